@@ -31,7 +31,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 
 # The longest first, so that two at a time end together.
 SHORT := mixed utl etcdctl watch compare http packages lease maintenance tonic python tls ctl go concurrency bolt wal tokens durability syscalls
-CLUSTERS := v2 v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration chaos flaws
+CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration chaos flaws
 
 .PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop interop-clusters interop-full bench profiled soak same-trace nightly clean
 

@@ -4,8 +4,7 @@ Debian's etcdctl 3.4 with ETCDCTL_API=2 and quoratectl run the same command line
 addresses: ctl2.txt on one member, and ctl2-members.txt on three. Exit status, standard output and standard error must be
 equal. Only times, and ids of members that were added, are masked.
 
-The servers are Debian's etcd 3.4. With --v2-server, both programs run against that server too, and their outputs must
-be the same again.
+Both programs run against Debian's etcd 3.4 and against quorate, and all four outputs must be the same.
 
 Then members die, a key is watched while it changes, and backups are restored.
 """
@@ -184,9 +183,7 @@ def check(report, options, work):
     etcdctl = install.etcdctl()
     link = work / "etcdctl"
     link.symlink_to(options.ctl)
-    servers = {"etcd 3.4": (install.etcd(), ETCD_FLAGS)}
-    if options.v2_server:
-        servers["the given server"] = (options.v2_server, options.server_flags)
+    servers = {"etcd 3.4": (install.etcd(), ETCD_FLAGS), "quorate": (options.v2_server or options.server, options.server_flags)}
     equal, used = 0, {}
     for path, run, ports in ((LINES, outputs, free_ports(5)), (MEMBER_LINES, member_outputs, free_ports(7))):
         lines = [Line(command) for command in read_commands(path)]
@@ -398,10 +395,12 @@ def check_backups(report, options, etcdctl, program, work):
     with Server(options.server, work / "quorate", ports, options.server_flags) as server:
         run = Run(program, work, server.start().endpoint)
         run.output(line("ETCDCTL_API=3 put a 1"))
-        refused = run.output(line("backup --data-dir quorate --backup-dir copy"))
-        server.stop()
-    done = run.output(line("backup --data-dir quorate --backup-dir copy"))
-    with Server(options.server, work / "copy", ports, options.server_flags) as server:
-        server.start()
-        found = run.output(line("ETCDCTL_API=3 get a"))
-    report.check("backup copies a stopped member of quorate", (refused[0], done[0], found[1]) == (1, 0, "a\n1\n"), (refused, done, found))
+        run.output(line("set b 2"))
+        copied = {"running": run.output(line("backup --data-dir quorate --backup-dir running"))}
+        server.kill()
+    copied["killed"] = run.output(line("backup --data-dir quorate --backup-dir killed"))
+    for name, done in copied.items():
+        with Server(options.server, work / name, ports, options.server_flags) as server:
+            server.start()
+            found = [run.output(line(text))[1] for text in ("ETCDCTL_API=3 get a", "get b")]
+        report.check(f"backup copies a {name} member of quorate", (done[0], found) == (0, ["a\n1\n", "2\n"]), (done, found))

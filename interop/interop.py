@@ -47,6 +47,7 @@ import tls
 import tokens
 import utl
 import v2
+import v2_guides
 import wal
 import watch
 from report import Report
@@ -73,6 +74,7 @@ GROUPS = {
     "flaws": ("published flaws of etcd: their tests find them", flaws.check),
     "v2": ("the v2 API: every answer compared", v2.check),
     "v2-clients": ("clients of the v2 API: python-etcd, node-etcd and Go's client", clients.check_v2),
+    "v2-guides": ("the steps of the guides for etcd 2", v2_guides.check),
     "patroni": ("Patroni elects a PostgreSQL server with the v2 API", postgres.check),
     "tls": ("TLS with etcdctl, curl and a member of etcd", tls.check),
     "logins": ("client libraries log in over TLS", logins.check),
@@ -104,7 +106,7 @@ def parse_options():
     parser.add_argument("--snapshot-copy", type=Path, default=release / "examples" / "snapshot_copy", help="imports and exports a snapshot (%(default)s)")
     parser.add_argument("--many-calls", type=Path, default=release / "examples" / "many_calls", help="makes many calls on one connection (%(default)s)")
     parser.add_argument("--ctl", type=Path, default=release / "quoratectl", help="the client for the command line (%(default)s)")
-    parser.add_argument("--v2-server", type=Path, help="a server with the v2 API, for the group ctl2 in addition to etcd 3.4")
+    parser.add_argument("--v2-server", type=Path, help="a server with the v2 API, for the group ctl2 instead of --server")
     parser.add_argument("--utl", type=Path, default=release / "quorateutl", help="the offline tools (%(default)s)")
     parser.add_argument("--sim", type=Path, default=ROOT / "target" / "debug" / "quorate-sim", help="the simulator, to check histories (%(default)s)")
     parser.add_argument(

@@ -15,7 +15,7 @@ import utl_large
 import utl_old
 import utl_v2
 from report import Problem
-from utl_tools import Tools, compare, convert, fill, kept_files
+from utl_tools import Tools, compare, convert, fill, fill_many, kept_files
 
 # Each of these must end with the same exit status and the same first lines as in etcdutl. `text`, `dir` and `full` exist.
 WRONG_COMMANDS = """
@@ -224,15 +224,17 @@ def check_bad_snapshots(report, tools, work):
         done = tools.run(tools.quorateutl, "snapshot", "restore", bad, *tools.restore_flags(work / "bad"))
         report.check(f"a snapshot {what} is refused, and nothing is written", done.status == 1 and not (work / "bad").exists(), done)
     with tools.server("quorate", work / "running").start() as server:
-        for command in ("convert", "defrag", "backup", "check"):
-            flags = ["--to", work / "copy"] if command == "backup" else ["--to", "etcd"] if command == "convert" else []
+        for command in ("convert", "defrag", "check"):
+            flags = ["--to", "etcd"] if command == "convert" else []
             done = tools.run(tools.quorateutl, command, "--data-dir", server.data_dir, "--timeout", "10ms", *flags)
             report.check(f"{command} is refused while the member runs", done.status == 1 and "a member runs on" in done.err, done)
+        fill_many(server, 1000)
+        tools.ours("backup", "--data-dir", server.data_dir, "--to", work / "live-copy")
         server.stop()
     tools.ours("defrag", "--data-dir", work / "running")
     tools.ours("backup", "--data-dir", work / "running", "--to", work / "copy")
-    same = tools.ours("hashkv", work / "running").out == tools.ours("hashkv", work / "copy").out
-    report.check("a backup has the same HashKV", same)
+    hashes = [tools.ours("hashkv", work / name).out for name in ("running", "copy", "live-copy")]
+    report.check("backups of a stopped and of a running member have its HashKV", len(set(hashes)) == 1, hashes)
 
 
 ROOT = ["--user", "root:secret"]

@@ -301,7 +301,14 @@ pub const ALL: &[Bug] = &[
     Bug {
         name: "removal-believed",
         source: "F-04",
-        what: "whoever says that this member was removed is believed, whatever way he went",
+        what: "a member that has a leader believes a peer which says that it was removed",
+        checker: EXPECT,
+        membership: true,
+    },
+    Bug {
+        name: "backup-keeps-the-cluster-id",
+        source: "F-05",
+        what: "the cluster that starts from a backup has the id of the old cluster",
         checker: EXPECT,
         membership: true,
     },

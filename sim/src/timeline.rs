@@ -116,6 +116,8 @@ pub enum Deed {
     DeclareLost(MachineSelector),
     /// Flips a bit in the log of a stopped member, in a record that other records follow.
     FlipBit(MachineSelector),
+    /// Replaces the data of a machine by the last backup.
+    RestoreBackup(MachineSelector),
     /// Calls the cluster as an operator or a client.
     Call {
         /// The call.
@@ -161,6 +163,10 @@ pub enum TimelineCall {
     Remove(MachineSelector),
     /// Promotes a learner to a voter.
     Promote(MachineSelector),
+    /// Sets the peer URL of a running member to that of its machine.
+    UpdatePeerUrl(MachineSelector),
+    /// Makes a backup of a running member, as `quoratectl backup` does.
+    BackUp(MachineSelector),
     /// Moves leadership to a member.
     MoveLeader(MachineSelector),
     /// Changes users, roles or permissions.
@@ -263,6 +269,8 @@ pub enum Quantity {
     Users,
     /// The number of roles.
     Roles,
+    /// The index of the last change of a v2 key.
+    V2Index,
 }
 
 /// A number, a name that `let` has given to a number, or their sum.

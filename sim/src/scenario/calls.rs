@@ -16,6 +16,7 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::Rt;
+use quorate_runtime::sync::oneshot;
 use quorate_types::Error;
 
 use super::{PermissionKind, TimelineCall, UserChange};
@@ -27,6 +28,7 @@ use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::workloads::Client;
 use crate::workloads::connection::Connection;
 use crate::workloads::users::{self, Login};
+use crate::world::backup::KeptBackup;
 use crate::world::clock;
 use crate::world::cluster::MemberMachine;
 use crate::world::net::MachineId;
@@ -60,12 +62,18 @@ pub struct Caller {
     outsider: Client,
     /// The users whom the timeline has added, with their passwords and tokens.
     users: BTreeMap<String, Login>,
+    last_backup: Option<KeptBackup>,
 }
 
 impl Caller {
     /// `rt` is the machine of the operator. The two clients make the calls to the KV service.
     pub fn new(stage: &Arc<Stage>, rt: Rt, client: Client, outsider: Client) -> Self {
-        Self { stage: Arc::clone(stage), rt, client, outsider, users: BTreeMap::new() }
+        Self { stage: Arc::clone(stage), rt, client, outsider, users: BTreeMap::new(), last_backup: None }
+    }
+
+    /// The last backup that the timeline has made.
+    pub fn last_backup(&self) -> Option<KeptBackup> {
+        self.last_backup.clone()
     }
 
     /// Makes a call as `user`, or as `root`. See [`Caller::call`].
@@ -219,6 +227,13 @@ impl Caller {
                 let mut cluster = self.cluster(at).await?;
                 answered(cluster.member_promote(pb::MemberPromoteRequest { id }).await).map(drop)
             }
+            TimelineCall::UpdatePeerUrl(_) => {
+                let about = about.expect("it is about a member");
+                let id = about.member().ok_or_else(|| format!("{} does not run", about.name))?.id().0;
+                let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![about.peer_url.clone()] };
+                answered(self.cluster(at).await?.member_update(request).await).map(drop)
+            }
+            TimelineCall::BackUp(_) => self.back_up(&about.expect("it is about a member")).await,
             TimelineCall::MoveLeader(_) => {
                 let about = about.expect("it is about a member");
                 let target_id = self.id_of(&about, at).await?;
@@ -234,6 +249,18 @@ impl Caller {
             TimelineCall::Users(change) => self.change_users(change, at).await,
             TimelineCall::Start(..) => unreachable!("the player starts members"),
         }
+    }
+
+    /// Runs the tool in the member's own process, because a simulated disk serves one process at a time.
+    async fn back_up(&mut self, machine: &MemberMachine) -> Result<(), String> {
+        let running = machine.server().zip(machine.member());
+        let (server, member) = running.ok_or_else(|| format!("{} does not run", machine.name))?;
+        let (rt, data_dir) = (server.rt.clone(), member.config().data_dir.clone());
+        let (reply, taken) = oneshot::channel();
+        server.rt.spawn(Box::pin(async move { drop(reply.send(KeptBackup::take(&rt, &data_dir).await)) }));
+        let taken = taken.await.map_err(|_| format!("{} has died", machine.name))?;
+        self.last_backup = Some(taken.map_err(|error| error.to_string())?);
+        Ok(())
     }
 
     async fn change_users(&mut self, change: &UserChange, at: Option<MachineId>) -> Result<(), String> {

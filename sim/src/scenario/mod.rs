@@ -150,7 +150,7 @@ pub struct SeededBug {
 pub const NEEDS: &[&str] = &["auth", "v2"];
 
 /// Those of [`NEEDS`] that the product lacks. Lines that need them are skipped.
-const MISSING: &[&str] = &["v2"];
+const MISSING: &[&str] = &[];
 
 /// True if `line` waits for a feature that the product lacks.
 fn must_wait(line: &TimelineLine) -> bool {

@@ -290,7 +290,7 @@ fn when(words: &mut LineWords) -> Result<(When, bool), ScenarioError> {
     Ok((when, words.take("maybe")))
 }
 
-const VERBS: [&str; 48] = [
+const VERBS: [&str; 51] = [
     "wait",
     "let",
     "start",
@@ -315,6 +315,9 @@ const VERBS: [&str; 48] = [
     "stop",
     "lose",
     "wipe",
+    "restore",
+    "back",
+    "update",
     "set",
     "declare",
     "flip",

@@ -166,6 +166,11 @@ impl Player {
                     self.stage.cluster.wipe(&machine, Death::PowerFailure);
                 }
             }
+            Deed::RestoreBackup(who) => {
+                let backup = self.caller.last_backup().ok_or("no backup was made")?;
+                let machine = self.one(who).await?;
+                self.stage.cluster.restore(self.stage.cluster.machine(machine), backup);
+            }
             Deed::SetApart(who) => {
                 for machine in self.machines_of(who).await? {
                     self.stage.cluster.retire(&machine);
@@ -275,6 +280,8 @@ impl Player {
             TimelineCall::Add(who, _)
             | TimelineCall::Remove(who)
             | TimelineCall::Promote(who)
+            | TimelineCall::UpdatePeerUrl(who)
+            | TimelineCall::BackUp(who)
             | TimelineCall::MoveLeader(who) => Some(self.one(who).await?),
             _ => None,
         };
@@ -456,6 +463,7 @@ impl Player {
             Quantity::LeasedKeys => leased_keys(&member)?,
             Quantity::AuthRevision => member.view().auth().revision(),
             Quantity::Users => member.view().auth().users().len() as u64,
+            Quantity::V2Index => member.v2_index(),
             Quantity::Roles => member.view().auth().roles().len() as u64,
         })
     }

@@ -198,6 +198,7 @@ impl Display for Deed {
             Deed::CrashInCall(who, calls) => write!(f, "crash {who} within {calls} disk calls"),
             Deed::Stop(who) => write!(f, "stop {who}"),
             Deed::Lose(who) => write!(f, "lose {who}"),
+            Deed::RestoreBackup(who) => write!(f, "restore the backup on {who}"),
             Deed::Wipe(who) => write!(f, "wipe {who}"),
             Deed::SetApart(who) => write!(f, "set {who} apart"),
             Deed::DeclareLost(who) => write!(f, "declare lost what {who} lacks"),
@@ -254,6 +255,8 @@ impl Display for TimelineCall {
                 write!(f, "add {machine}{}", if *is_learner { " as learner" } else { "" })
             }
             TimelineCall::Remove(who) => write!(f, "remove {who}"),
+            TimelineCall::UpdatePeerUrl(who) => write!(f, "update peer URL of {who}"),
+            TimelineCall::BackUp(who) => write!(f, "back up {who}"),
             TimelineCall::Promote(who) => write!(f, "promote {who}"),
             TimelineCall::MoveLeader(who) => write!(f, "move leader to {who}"),
             TimelineCall::Users(change) => write!(f, "{change}"),
@@ -304,6 +307,7 @@ impl Display for Quantity {
             Quantity::AuthRevision => "auth-revision",
             Quantity::Users => "users",
             Quantity::Roles => "roles",
+            Quantity::V2Index => "v2-index",
         })
     }
 }

@@ -32,6 +32,7 @@ use quorate_runtime::sync::watch;
 use quorate_store::View;
 use quorate_types::MemberId;
 
+use crate::world::backup::KeptBackup;
 use crate::world::clock::{self, MachineClock, SimTime};
 use crate::world::disk::{Death, SimDisk};
 use crate::world::loss::DeclaredLoss;
@@ -163,6 +164,8 @@ struct MachineState {
     role: Role,
     /// True if a founder on this machine begins with what [`restored`](crate::world::restored) makes.
     is_restored: bool,
+    /// The backup from which the next process makes its data directory.
+    backup: Option<KeptBackup>,
     process: Option<Process>,
     starts: u64,
     /// The ID of the last member that was started here.
@@ -265,6 +268,7 @@ impl Cluster {
                 state: Mutex::new(MachineState {
                     role: if number <= count { Role::Founder } else { Role::Spare },
                     is_restored: false,
+                    backup: None,
                     process: None,
                     starts: 0,
                     last_member: None,
@@ -366,6 +370,13 @@ impl Cluster {
             (state.role, state.has_run) = (Role::Joiner(members), false);
         }
         self.world.tell(format!("{} is to join", machine.name));
+    }
+
+    /// Replaces the data of `machine` by `backup`. Its next process is the only member of a new cluster.
+    pub fn restore(&self, machine: &MemberMachine, backup: KeptBackup) {
+        self.wipe(machine, Death::Kill);
+        let mut state = lock(&machine.state);
+        (state.role, state.is_restored, state.backup) = (Role::Founder, false, Some(backup));
     }
 
     /// Ends the process on `machine`, and gives the machine an empty disk.

@@ -11,6 +11,7 @@
 //! | `leases` | revokes leases that have ended |
 //! | `v2` | lets v2 keys expire |
 //! | `auto_compaction` | compacts without being asked |
+//! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
 //! | `defragment` | defragments once after the start, if the settings say so |
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use quorate_runtime::sync::watch;
 
 use crate::auto_compaction::AutoCompactor;
+use crate::backup::BackupResponder;
 use crate::cluster_version::VersionMonitor;
 use crate::corruption::CorruptionMonitor;
 use crate::defragment;
@@ -125,6 +127,14 @@ pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>) {
         stopping: stopping(),
     };
     rt.spawn(Box::pin(auto_compactor.run()));
+    let backup_responder = BackupResponder {
+        disk_room: parts.defragmenter.disk_room.clone(),
+        cluster_id,
+        reader: reader(),
+        metrics: metrics.database.clone(),
+        stopping: stopping(),
+    };
+    rt.spawn(Box::pin(backup_responder.run()));
     if let Some(threshold_bytes) = config.bootstrap_defrag_threshold_bytes {
         rt.spawn(Box::pin(defragment::at_start(parts.defragmenter.clone(), threshold_bytes)));
     }

@@ -15,8 +15,8 @@
 //!    fails all the same, the member stops; it must be started again when there is room.
 //! 4. The log takes no more than a part of its volume ([`log_bytes_max`]), whatever the size of its entries. If less than
 //!    the reserve is free, it gives up everything that the database has.
-//! 5. A defragmentation begins only when the disk has room for the copy ([`DiskRoom::check_copy`]). As long as writes are
-//!    accepted, the reserve must stay free beside it.
+//! 5. A defragmentation or a backup begins only when the disk has room for the copy ([`DiskRoom::check_copy`]). As long
+//!    as writes are accepted, the reserve must stay free beside it.
 //!
 //! *Who raises the alarm.* Each member raises it in its own name, for one of two reasons:
 //!
@@ -107,7 +107,10 @@ pub struct DiskRoom {
 
 impl DiskRoom {
     /// Runs `call` on the worker.
-    async fn on_worker<T: Send + 'static>(&self, call: fn(&Rt, &MemberConfig) -> io::Result<T>) -> io::Result<T> {
+    pub async fn on_worker<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Rt, &MemberConfig) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let (rt, config) = (self.rt.clone(), Arc::clone(&self.config));
         match spawn::run_on(&*self.worker, move || call(&rt, &config)).await {
             Ok(result) => result,

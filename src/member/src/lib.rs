@@ -22,13 +22,14 @@
 //! `start` opens the data (`bootstrap`), connects the parts, and runs the loops. After a crash, `bootstrap` finds out
 //! how far the database got, and the log is replayed from there. `background` lists the tasks that run beside the
 //! loops. `messages` has everything that the handles and the loops send each other. The tools for a stopped member use
-//! `offline`.
+//! `offline`; they copy a running member with `backup`.
 
 mod append_traffic;
 mod apply_loop;
 mod auth;
 mod auto_compaction;
 mod background;
+pub mod backup;
 mod bootstrap;
 mod cluster_version;
 mod config;
@@ -54,6 +55,7 @@ mod log_writer;
 mod membership;
 mod messages;
 mod metrics;
+mod new_log;
 pub mod offline;
 mod old_entries;
 mod parts;

@@ -9,8 +9,8 @@
 //! | `snapshot` | shows a snapshot, and restores one into a new data directory |
 //! | `convert` | turns a directory of etcd into one of Quorate, and back |
 //! | `check` `dump` `hashkv` | examine a member and change nothing |
-//! | `backup` `defrag` `migrate` `about` | the other commands |
-//! | `etcd_backup` | copies the directory of an etcd, for `quoratectl backup` |
+//! | `backup` | copies a member, also while it runs; `quoratectl backup` uses it too |
+//! | `defrag` `migrate` `about` | the other commands |
 //! | `snap_file` `old_log` | etcd's Raft snapshots, and the log of etcd 2 |
 //! | `stopped` | whose directory it is, and the lock that keeps a member from starting on it |
 //! | `new_dir` `ownership` | write a data directory, so that a crash never leaves half of one; and keep its owner |
@@ -25,7 +25,6 @@ mod cli;
 mod convert;
 mod defrag;
 mod dump;
-mod etcd_backup;
 mod failure;
 mod hashkv;
 mod migrate;

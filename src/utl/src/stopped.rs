@@ -98,6 +98,16 @@ pub struct Claimed {
 impl Claimed {
     /// Locks the directory. `rt` may be read-only; then nothing is changed.
     pub async fn take(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patience: Patience) -> Outcome<Self> {
+        Self::unless_running(rt, data_dir, wal_dir, patience).await?.ok_or_else(|| runs_on(data_dir))
+    }
+
+    /// Locks the directory. `None` if a member still runs on it when the time is over.
+    pub async fn unless_running(
+        rt: &Rt,
+        data_dir: &Path,
+        wal_dir: Option<PathBuf>,
+        patience: Patience,
+    ) -> Outcome<Option<Self>> {
         if Owner::of(data_dir)? == Owner::Etcd {
             return Err(Failure::new(format!("{} belongs to etcd", data_dir.display()))
                 .advise("Use etcdutl for it, or turn it into a directory of Quorate with `quorateutl convert`"));
@@ -108,8 +118,7 @@ impl Claimed {
             locked => Ok(Some(locked?)),
         })
         .await?;
-        let lock = lock.ok_or_else(|| runs_on(data_dir))?;
-        Ok(Self { config, _lock: lock })
+        Ok(lock.map(|lock| Self { config, _lock: lock }))
     }
 
     /// Opens the member's log and database as its next start would, without changing a file.

@@ -4,7 +4,7 @@ use super::phrases::{span, who};
 use crate::scenario::read::{LineWords, ScenarioError};
 use crate::scenario::{Deed, PermissionKind, Setting, TimelineCall, UserChange, WantedResult, options};
 
-pub(super) const CALLS: [&str; 19] = [
+pub(super) const CALLS: [&str; 21] = [
     "put",
     "grant",
     "get",
@@ -15,6 +15,8 @@ pub(super) const CALLS: [&str; 19] = [
     "add",
     "remove",
     "promote",
+    "update",
+    "back",
     "move",
     "start",
     "enable",
@@ -113,6 +115,10 @@ pub(super) fn call(words: &mut LineWords) -> Result<Option<TimelineCall>, Scenar
         TimelineCall::Remove(who(words)?)
     } else if words.take("promote") {
         TimelineCall::Promote(who(words)?)
+    } else if words.take("update peer URL of") {
+        TimelineCall::UpdatePeerUrl(who(words)?)
+    } else if words.take("back up") {
+        TimelineCall::BackUp(who(words)?)
     } else if words.take("move leader to") {
         TimelineCall::MoveLeader(who(words)?)
     } else if words.take("start") {

@@ -117,7 +117,7 @@ pub(super) fn figure(words: &mut LineWords) -> Result<NumberExpression, Scenario
     }
 }
 
-pub(super) const QUANTITIES: [&str; 10] = [
+pub(super) const QUANTITIES: [&str; 11] = [
     "term",
     "revision",
     "applied-index",
@@ -128,10 +128,13 @@ pub(super) const QUANTITIES: [&str; 10] = [
     "auth-revision",
     "users",
     "roles",
+    "v2-index",
 ];
 
 pub(super) fn quantity(words: &mut LineWords) -> Option<Quantity> {
-    use Quantity::{Applied, AuthRevision, Learners, LeasedKeys, Leases, Members, Revision, Roles, Term, Users};
-    let all = [Term, Revision, Applied, Members, Learners, Leases, LeasedKeys, AuthRevision, Users, Roles];
+    use Quantity::{
+        Applied, AuthRevision, Learners, LeasedKeys, Leases, Members, Revision, Roles, Term, Users, V2Index,
+    };
+    let all = [Term, Revision, Applied, Members, Learners, Leases, LeasedKeys, AuthRevision, Users, Roles, V2Index];
     all.into_iter().find(|quantity| words.take(&quantity.to_string()))
 }

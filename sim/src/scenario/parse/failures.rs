@@ -25,6 +25,8 @@ pub(super) fn harm(words: &mut LineWords) -> Result<Option<Deed>, ScenarioError>
         Deed::Lose(who(words)?)
     } else if words.take("wipe") {
         Deed::Wipe(who(words)?)
+    } else if words.take("restore the backup on") {
+        Deed::RestoreBackup(who(words)?)
     } else if words.take("set") {
         let who = who(words)?;
         words.need("apart")?;

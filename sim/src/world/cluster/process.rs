@@ -28,6 +28,10 @@ pub(super) async fn live(cluster: Arc<Cluster>, machine: Arc<MemberMachine>, rt:
     {
         return cluster.exited(&machine, number, format!("cannot find the founders: {error}")).await;
     }
+    let backup = lock(&machine.state).backup.take();
+    if let Some(Err(error)) = backup.map(|backup| backup.restore(&rt, &settings)) {
+        return cluster.exited(&machine, number, format!("cannot use the backup: {error}")).await;
+    }
     let is_restored = lock(&machine.state).is_restored;
     if is_restored
         && settings.initial_cluster_state == ClusterState::New

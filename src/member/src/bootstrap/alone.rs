@@ -39,7 +39,7 @@ use crate::data_dir::DataDirError;
 use crate::start_error::StartError;
 
 /// The peer URL of a member whose own log does not have it (etcd `server/storage/util.go`).
-const UNKNOWN_PEER_URL: &str = "http://localhost:2380";
+pub const UNKNOWN_PEER_URL: &str = "http://localhost:2380";
 
 /// The file in `member` that is there while a start with the flag is not finished. A tool that changes the log of one member
 /// only creates it, too, so that the member never meets the others again.

@@ -44,7 +44,7 @@ use crate::data_dir::{self, DataDirError, DirContent};
 use crate::disk_room::volume;
 use crate::start_error::StartError;
 use crate::{incoming, testify};
-pub use alone::{FORCING_NEW_CLUSTER, check_finished};
+pub use alone::{FORCING_NEW_CLUSTER, UNKNOWN_PEER_URL, check_finished};
 pub use founding::{FoundingPlan, plan_restored};
 use joining::JoinPlan;
 
@@ -324,6 +324,7 @@ fn assemble(
     })
 }
 
-fn wal_options(config: &MemberConfig) -> WalOptions {
+/// The settings of the log.
+pub fn wal_options(config: &MemberConfig) -> WalOptions {
     WalOptions { segment_bytes: config.wal_segment_bytes, unsafe_no_fsync: config.unsafe_no_fsync }
 }

@@ -93,7 +93,7 @@ pub fn all(program: &str) -> Command {
                 ),
         )
         .subcommand(
-            command("backup", "Copies the data directory of a stopped member")
+            command("backup", "Copies the data directory of a member. If it runs, the copy is a new cluster")
                 .arg(data_dir())
                 .arg(wal_dir())
                 .arg(value("to", "DIR", "The new directory").value_hint(ValueHint::DirPath)),

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_bolt::Reader;
 use quorate_member::offline::FORCING_NEW_CLUSTER;
+use quorate_member::offline::NewLog;
 use quorate_proto::raftpb;
 use quorate_raft::wal::{LoggedRecord, Recovered, SnapshotPosition, Wal, WalError, WalOptions, visit_records};
 use quorate_runtime::Rt;
@@ -25,7 +26,6 @@ use quorate_store::{
 use quorate_types::{ClusterId, LogIndex, MemberId, Revision, Term};
 
 use super::copied_log::CopiedLog;
-use super::new_log::NewLog;
 use super::v2_keys::Base;
 use super::{Hashes, Identity, Source, copied_log, to_v3, v2_keys};
 use crate::failure::{Failure, Outcome};
@@ -327,7 +327,7 @@ impl Source for EtcdMember {
             }
         }
         let (identity, conf_state) = (self.identity, imported.conf_state);
-        NewLog { identity, hard_state, conf_state, entries: &entries }.write(rt, wal)?;
+        NewLog { identity, hard_state, conf_state, entries: &entries }.write(rt, wal, WalOptions::default())?;
         for dir in [&snap, dir] {
             rt.sync_dir(dir).map_err(Failure::io("sync", dir))?;
         }

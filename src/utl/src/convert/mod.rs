@@ -12,7 +12,6 @@
 mod copied_log;
 mod from_etcd;
 mod log_dir;
-mod new_log;
 mod swap;
 #[cfg(test)]
 mod tests;
@@ -23,9 +22,10 @@ mod v2_keys;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_member::offline::Identity;
 use quorate_runtime::Rt;
 use quorate_store::HashKv;
-use quorate_types::{ClusterId, HumanBytes, LogIndex, MemberId, Term};
+use quorate_types::HumanBytes;
 
 use crate::failure::{Failure, Outcome};
 use crate::output;
@@ -33,23 +33,10 @@ use crate::ownership::give_to_owner_of;
 use crate::stopped::{Owner, Patience};
 use swap::Swap;
 
-pub use new_log::NewLog;
 pub use swap::Original;
 
 /// Space for the first segment of the new log, and for small files.
 const LOG_BYTES: u64 = 65 << 20;
-
-/// The member that is converted.
-#[derive(Clone, Copy, Debug)]
-pub struct Identity {
-    pub member: MemberId,
-    pub cluster: ClusterId,
-    /// The last entry that the database contains.
-    pub applied: LogIndex,
-    pub applied_term: Term,
-    /// The last entry of the log.
-    pub last: LogIndex,
-}
 
 /// An examined directory, from which the new files can be written.
 trait Source {

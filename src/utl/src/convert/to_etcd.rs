@@ -4,18 +4,18 @@
 use std::path::Path;
 
 use prost::Message as _;
-use quorate_member::offline::StoppedMember;
+use quorate_member::offline::{NewLog, StoppedMember};
 use quorate_proto::{raftpb, snappb};
+use quorate_raft::wal::WalOptions;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
 use quorate_store::View;
 use quorate_types::Revision;
 
-use super::new_log::NewLog;
 use super::{Hashes, Identity, Source};
 use crate::failure::{Failure, Outcome};
 use crate::stopped::{Claimed, Patience};
-use crate::{hashkv, progress};
+use crate::{hashkv, snapshot};
 
 /// A stopped member of Quorate.
 pub struct QuorateMember {
@@ -73,16 +73,7 @@ impl Source for QuorateMember {
         let view = self.member.store.reader().view();
         let database = snap.join("db");
 
-        let mut export = view.snapshot()?;
-        let bar = progress::bar("converting", export.len_bytes());
-        let file = rt.open(&database, OpenMode::CreateNew).map_err(Failure::io("create", &database))?;
-        let mut at = 0;
-        while let Some(chunk) = export.next_chunk()? {
-            file.write_all_at(&chunk, at).map_err(Failure::io("write", &database))?;
-            at += chunk.len() as u64;
-            bar.set_position(at);
-        }
-        file.sync_all().map_err(Failure::io("sync", &database))?;
+        snapshot::write(rt, &view, &database, "converting")?;
 
         write_raft_snapshot(rt, &snap, identity, &view)?;
 
@@ -93,7 +84,7 @@ impl Source for QuorateMember {
             conf_state: view.conf_state().clone(),
             entries: &self.member.entries[after_applied..],
         };
-        log.write(rt, wal)?;
+        log.write(rt, wal, WalOptions::default())?;
         for dir in [&snap, dir] {
             rt.sync_dir(dir).map_err(Failure::io("sync", dir))?;
         }

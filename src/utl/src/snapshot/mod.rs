@@ -12,8 +12,10 @@ use std::path::Path;
 use quorate_bolt::Reader;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
+use quorate_store::View;
 
 use crate::failure::{Failure, Outcome};
+use crate::progress;
 
 /// Opens a bbolt file.
 pub fn open(rt: &Rt, path: &Path) -> Outcome<Reader> {
@@ -49,4 +51,18 @@ pub fn storage_version(reader: &Reader) -> Outcome<Option<String>> {
         }
     }
     Ok(None)
+}
+
+/// Writes the snapshot of `view` into a new file, and syncs it. `what` is the text of the progress bar.
+pub fn write(rt: &Rt, view: &View, path: &Path, what: &str) -> Outcome {
+    let mut export = view.snapshot()?;
+    let bar = progress::bar(what, export.len_bytes());
+    let file = rt.open(path, OpenMode::CreateNew).map_err(Failure::io("create", path))?;
+    let mut at = 0;
+    while let Some(chunk) = export.next_chunk()? {
+        file.write_all_at(&chunk, at).map_err(Failure::io("write", path))?;
+        at += chunk.len() as u64;
+        bar.set_position(at);
+    }
+    file.sync_all().map_err(Failure::io("sync", path))
 }

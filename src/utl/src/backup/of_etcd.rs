@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use quorate_bolt::{PAGE_BYTES, Planner, Reader, Writer};
 use quorate_member::MemberConfig;
+use quorate_member::offline::{Identity, NewLog};
 use quorate_proto::raftpb;
 use quorate_raft::wal::{SnapshotPosition, Wal, WalOptions};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
 use quorate_types::{ClusterId, LogIndex, MemberId, Quoted};
 
-use crate::convert::{Identity, NewLog};
 use crate::failure::{Failure, Outcome};
 use crate::new_dir::NewDir;
 use crate::snap_file::SnapFile;
@@ -58,12 +58,7 @@ pub async fn run(rt: &Rt, request: Request<'_>) -> Outcome {
     let from = snapshot.as_ref().map_or(SnapshotPosition::START, |snapshot| snapshot.position);
     let (_, recovered) = Wal::open(above, &wal_dir, from, from.index, WalOptions::default())?;
     let (mut entries, hard_state) = (recovered.entries, recovered.hard_state);
-    for entry in &mut entries {
-        if let Some(what) = left_out(entry, with_v3) {
-            log(&what);
-            (entry.r#type, entry.data) = (Some(raftpb::EntryType::EntryNormal as i32), None);
-        }
-    }
+    leave_out(&mut entries, with_v3, log);
 
     let database = snap_dir.join("db");
     let lock = match with_v3 {
@@ -96,7 +91,7 @@ pub async fn run(rt: &Rt, request: Request<'_>) -> Outcome {
     let (member, cluster) = (MemberId(rt.random_u64()), ClusterId(rt.random_u64()));
     let identity = Identity { member, cluster, applied: from.index, applied_term: from.term, last };
     let conf_state = snapshot.map(|snapshot| snapshot.conf_state).unwrap_or_default();
-    NewLog { identity, hard_state, conf_state, entries: &entries }.write(rt, &new.wal_path())?;
+    NewLog { identity, hard_state, conf_state, entries: &entries }.write(rt, &new.wal_path(), WalOptions::default())?;
     rt.sync_dir(&new.snap_dir()).map_err(Failure::io("sync", &new.snap_dir()))?;
     new_dir.finish()
 }
@@ -124,6 +119,17 @@ struct LoggedRequest {
     /// The name and the URLs of a member, since etcd 3.5.
     #[prost(message, optional, tag = "1301")]
     attributes: Option<Present>,
+}
+
+/// Empties the entries about the old cluster's members, and those of the v3 API unless `with_v3` is set. Tells `log` of
+/// each one.
+pub fn leave_out(entries: &mut [raftpb::Entry], with_v3: bool, log: &dyn Fn(&str)) {
+    for entry in entries {
+        if let Some(what) = left_out(entry, with_v3) {
+            log(&what);
+            (entry.r#type, entry.data) = (Some(raftpb::EntryType::EntryNormal as i32), None);
+        }
+    }
 }
 
 /// If an entry is not copied, says why.

@@ -1,19 +1,34 @@
-//! Writes the log of a converted member. etcd and Quorate read the same format.
+//! Writes the log for a database that exists already. Conversions and backups call it. etcd and Quorate read the same
+//! format.
 
 use std::path::Path;
 
 use quorate_proto::{raftpb, walpb};
-use quorate_raft::wal::{Batch, Wal, WalOptions};
+use quorate_raft::wal::{Batch, Wal, WalError, WalOptions};
 use quorate_runtime::Rt;
-
-use super::Identity;
-use crate::failure::Outcome;
+use quorate_types::{ClusterId, LogIndex, MemberId, Term};
 
 /// The data of the entries that are written at once.
 const BATCH_BYTES: usize = 8 << 20;
 
+/// The ids of a member, and how far its data reach.
+#[derive(Clone, Copy, Debug)]
+pub struct Identity {
+    /// The member's id.
+    pub member: MemberId,
+    /// The id of its cluster.
+    pub cluster: ClusterId,
+    /// The last entry that the database contains.
+    pub applied: LogIndex,
+    /// The term of that entry.
+    pub applied_term: Term,
+    /// The last entry of the log.
+    pub last: LogIndex,
+}
+
 /// What the new log contains.
 pub struct NewLog<'a> {
+    /// The member whose log it is.
     pub identity: Identity,
     /// Term and vote must survive. The commit index is at least the last entry of the database.
     pub hard_state: raftpb::HardState,
@@ -25,10 +40,10 @@ pub struct NewLog<'a> {
 
 impl NewLog<'_> {
     /// Writes the log into `dir`, which must not have one.
-    pub fn write(self, rt: &Rt, dir: &Path) -> Outcome {
+    pub fn write(self, rt: &Rt, dir: &Path, options: WalOptions) -> Result<(), WalError> {
         let Self { identity, mut hard_state, conf_state, entries } = self;
         let metadata = walpb::Metadata { node_id: Some(identity.member.0), cluster_id: Some(identity.cluster.0) };
-        let mut wal = Wal::create(rt.clone(), dir, metadata, WalOptions::default())?;
+        let mut wal = Wal::create(rt.clone(), dir, metadata, options)?;
         let newest_term = entries.last().map_or(0, raftpb::Entry::term).max(identity.applied_term.0);
         if hard_state.term() < newest_term {
             // The log of a member that was killed can lack the last state. It has not voted in a later term.

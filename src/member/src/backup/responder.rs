@@ -1,0 +1,83 @@
+//! The member's side of a backup: a background task that looks for a tool's request, and writes a snapshot into it.
+//!
+//! The snapshot is the member's own state. No quorum confirms it, because a backup must also work when the quorum is
+//! lost.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_runtime::disk::{File, OpenMode};
+use quorate_runtime::select;
+use quorate_store::StoreReader;
+use quorate_types::{ClusterId, Error};
+
+use super::request_file::{self, CONTENT_OFFSET, SnapshotAnswer};
+use crate::disk_room::DiskRoom;
+use crate::metrics::DatabaseMetrics;
+use crate::save::{self, SnapshotPiece};
+use crate::stopping::StopSignal;
+
+/// Time between two looks for a request.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Answers one request after the other.
+pub struct BackupResponder {
+    /// Measures the room for a snapshot. Its worker also writes the snapshot.
+    pub disk_room: DiskRoom,
+    pub cluster_id: ClusterId,
+    pub reader: StoreReader,
+    pub metrics: DatabaseMetrics,
+    pub stopping: Arc<StopSignal>,
+}
+
+impl BackupResponder {
+    /// Runs until the member stops.
+    pub async fn run(self) {
+        loop {
+            select! {
+                biased;
+                () = self.stopping.asked() => return,
+                () = self.disk_room.rt.sleep(LOOK_INTERVAL) => {}
+            }
+            // If a request exists and cannot be opened, the tool reports that it gets no answer.
+            let Ok(file) = self.take_request().await else { continue };
+            let answer = self.write_snapshot(&file).await;
+            match &answer {
+                Ok(_) => tracing::info!("wrote a snapshot for a backup"),
+                Err(error) => tracing::warn!(error, "failed to write a snapshot for a backup"),
+            }
+            let answering = self.disk_room.on_worker(move |_, _| request_file::write_answer(&*file, &answer));
+            if let Err(error) = answering.await {
+                tracing::warn!(%error, "failed to answer the request for a backup");
+            }
+        }
+    }
+
+    async fn take_request(&self) -> io::Result<Arc<dyn File>> {
+        let taking = self.disk_room.on_worker(|rt, config| {
+            let path = request_file::path(&config.data_dir);
+            let file = rt.open(&path, OpenMode::ReadWrite)?;
+            rt.remove_file(&path)?;
+            Ok(file.into())
+        });
+        taking.await
+    }
+
+    async fn write_snapshot(&self, file: &Arc<dyn File>) -> SnapshotAnswer {
+        self.disk_room.check_copy(&self.reader).await?;
+        let saving = save::save(&self.disk_room.rt, self.reader.view(), &self.metrics, &self.stopping);
+        let mut snapshot = saving.await.map_err(|error| error.to_string())?;
+        let mut offset = CONTENT_OFFSET;
+        while let Some(piece) = snapshot.next().await {
+            let SnapshotPiece::Data(data) = piece.map_err(|error| error.to_string())? else {
+                return Ok(self.cluster_id);
+            };
+            let (file, len_bytes) = (Arc::clone(file), data.len() as u64);
+            let writing = self.disk_room.on_worker(move |_, _| file.write_all_at(&data, offset));
+            writing.await.map_err(|error| error.to_string())?;
+            offset += len_bytes;
+        }
+        Err(Error::Stopped.to_string())
+    }
+}

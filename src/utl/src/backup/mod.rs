@@ -1,0 +1,74 @@
+//! The commands `quorateutl backup` and `quoratectl backup`, which copy a data directory.
+//!
+//! | directory | `quorateutl backup` | `quoratectl backup` |
+//! |---|---|---|
+//! | of a stopped member | `same_member` | `new_cluster` |
+//! | of a running member | `new_cluster` | `new_cluster` |
+//! | of an etcd | refused | `of_etcd` |
+//!
+//! The copy of a running member is never the same member: the original goes on to vote and to confirm entries.
+
+mod new_cluster;
+mod of_etcd;
+mod same_member;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_member::MemberConfig;
+use quorate_runtime::Rt;
+
+use crate::failure::Outcome;
+use crate::new_dir::NewDir;
+use crate::stopped::{Claimed, Owner, Patience};
+
+/// `quorateutl backup`: copies the member in `data_dir` to `to`. `patience` is the time to wait for the member's stop.
+pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, to: &Path, patience: Patience) -> Outcome {
+    let new = MemberConfig::single("", to, "", "");
+    NewDir::check(&new)?;
+    match Claimed::unless_running(rt, data_dir, wal_dir, patience).await? {
+        Some(claimed) => same_member::copy(rt, &claimed, &new),
+        None => new_cluster::copy_running(rt, data_dir, new, &|text| tracing::info!("{text}")).await,
+    }
+}
+
+/// What `quoratectl backup` copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupRequest {
+    /// The data directory, of Quorate or of etcd.
+    pub data_dir: PathBuf,
+    /// The directory of its log, if that is not in the data directory.
+    pub wal_dir: Option<PathBuf>,
+    /// The new directory.
+    pub new_dir: PathBuf,
+    /// A separate new directory for the log.
+    pub new_wal_dir: Option<PathBuf>,
+    /// Whether to copy the keys of the v3 API from a directory of etcd. A copy of our own directories always has them.
+    pub with_v3: bool,
+}
+
+/// `quoratectl backup`: copies a data directory of Quorate or of etcd. The copy is the first member of another cluster.
+/// `log` is told what is left out, and the new ids.
+///
+/// # Errors
+/// What is wrong, and what to do.
+pub async fn back_up(rt: &Rt, request: BackupRequest, log: &dyn Fn(&str)) -> Result<(), String> {
+    let copied = copy_with_new_ids(rt, request, log).await;
+    copied.map_err(|failure| [Some(failure.what), failure.advice].into_iter().flatten().collect::<Vec<_>>().join("\n"))
+}
+
+async fn copy_with_new_ids(rt: &Rt, request: BackupRequest, log: &dyn Fn(&str)) -> Outcome {
+    let BackupRequest { data_dir, wal_dir, new_dir, new_wal_dir, with_v3 } = request;
+    let new = MemberConfig { wal_dir: new_wal_dir, ..MemberConfig::single("", &new_dir, "", "") };
+    if Owner::of_member_dir(&data_dir.join("member")) != Some(Owner::Quorate) {
+        let wal_dir = wal_dir.unwrap_or_else(|| data_dir.join("member/wal"));
+        return of_etcd::run(rt, of_etcd::Request { data_dir: &data_dir, wal_dir, new: &new, with_v3, log }).await;
+    }
+    NewDir::check(&new)?;
+    match Claimed::unless_running(rt, &data_dir, wal_dir, Some(Duration::ZERO)).await? {
+        Some(claimed) => new_cluster::copy_stopped(rt, &claimed, new, log),
+        None => new_cluster::copy_running(rt, &data_dir, new, log).await,
+    }
+}

@@ -1,0 +1,72 @@
+//! Copies a member of Quorate, running or stopped, as the only member of a new cluster. Both backup commands call it.
+//!
+//! A snapshot of the member goes into the new directory first. `quorate_member::backup` makes the new member from it.
+
+use std::path::Path;
+
+use quorate_member::backup::{Backup, SnapshotRequest};
+use quorate_member::{MemberConfig, offline};
+use quorate_runtime::Rt;
+use quorate_runtime::disk::remove_gently;
+
+use super::of_etcd::leave_out;
+use crate::failure::{Failure, Outcome};
+use crate::new_dir::NewDir;
+use crate::ownership::give_to_owner_of;
+use crate::stopped::Claimed;
+use crate::{progress, snapshot};
+
+/// The name of the snapshot, beside the new database until that is complete.
+const SNAPSHOT: &str = "backup.db";
+
+/// Copies the member that runs on `data_dir`.
+pub async fn copy_running(rt: &Rt, data_dir: &Path, new: MemberConfig, log: &dyn Fn(&str)) -> Outcome {
+    let new = offline::fit(rt, new);
+    let new_dir = NewDir::begin(rt, &new)?;
+    let database = MemberConfig::single("", data_dir, "", "").database_path();
+    // The snapshot is about as large as the database.
+    let bar = progress::bar("saving", rt.metadata(&database).map_err(Failure::io("stat", &database))?.len_bytes);
+    let request = SnapshotRequest::create(rt, data_dir).await.map_err(Failure::new)?;
+    // If the name is gone, the member has opened the file already.
+    if let Err(failure) = give_to_owner_of(&database, &request.path())
+        && rt.remove_file(&request.path()).is_ok()
+    {
+        return Err(failure.advise("Run this command as root, or as the user of the member"));
+    }
+    let snapshot = new.snap_dir().join(SNAPSHOT);
+    let cluster_id = request.save(&snapshot, |bytes| bar.set_position(bytes)).await.map_err(Failure::new)?;
+    drop(bar);
+    write_member(rt, &Backup { cluster_id, snapshot: &snapshot, entries: &[] }, data_dir, &new, log)?;
+    new_dir.finish()
+}
+
+/// Copies a stopped member. If it was killed, its log has entries that its database lacks; they are copied, too.
+pub fn copy_stopped(rt: &Rt, claimed: &Claimed, new: MemberConfig, log: &dyn Fn(&str)) -> Outcome {
+    let mut member = claimed.look(rt)?;
+    member.check_log_end(&claimed.config)?;
+    let new = offline::fit(rt, new);
+    let new_dir = NewDir::begin(rt, &new)?;
+    let snapshot = new.snap_dir().join(SNAPSHOT);
+    snapshot::write(rt, &member.store.reader().view(), &snapshot, "saving")?;
+    member.entries.retain(|entry| entry.index() > member.store.durable_index().0);
+    leave_out(&mut member.entries, true, log);
+    let backup = Backup { cluster_id: member.cluster_id, snapshot: &snapshot, entries: &member.entries };
+    write_member(rt, &backup, &claimed.config.data_dir, &new, log)?;
+    new_dir.finish()
+}
+
+/// Writes the new member's files for the owner of `data_dir`, and removes the snapshot.
+fn write_member(rt: &Rt, backup: &Backup<'_>, data_dir: &Path, new: &MemberConfig, log: &dyn Fn(&str)) -> Outcome {
+    let snapshot = backup.snapshot;
+    let bar = progress::bar("copying", rt.metadata(snapshot).map_err(Failure::io("stat", snapshot))?.len_bytes);
+    let copy = backup.write_member(&progress::reading(rt, snapshot, &bar), new)?;
+    drop(bar);
+    remove_gently(&**rt, snapshot).map_err(Failure::io("remove", snapshot))?;
+    give_to_owner_of(data_dir, &new.data_dir)?;
+    log(&format!(
+        "copied cluster {} up to entry {}. The copy is member {} of the new cluster {}: change its peer URL with `member \
+         update` before you add members",
+        backup.cluster_id, copy.last, copy.member, copy.cluster
+    ));
+    Ok(())
+}
