@@ -17,6 +17,8 @@ from report import Problem
 
 HERE = Path(__file__).resolve().parent
 POLICY = Path("/usr/sbin/policy-rc.d")
+# The commit from which packages are upgraded.
+PREVIOUS_RELEASE = "6efdb8215778d91cccb8b464b95d2f26b78c6c0f"
 
 
 def cache_dir():
@@ -200,6 +202,19 @@ def cargo():
     if not found:
         raise Problem("`cargo` is missing: install Rust (https://rustup.rs) and put it on the PATH")
     return found
+
+
+def previous_quorate() -> Path:
+    """Installs the previous release with `cargo install --git`, without optimisation, and returns its path."""
+    root = cache_dir() / f"quorate-{PREVIOUS_RELEASE[:7]}"
+    program = root / "bin" / "quorate"
+    if not program.exists():
+        print(f"-- building quorate {PREVIOUS_RELEASE[:7]}", flush=True)
+        source = ["--git", HERE.parent.as_uri(), "--rev", PREVIOUS_RELEASE, "quorate"]
+        quickly = [f"--config=profile.release.{setting}" for setting in ("opt-level=0", "lto=false", "debug=false", "codegen-units=16")]
+        command = [cargo(), "install", "--locked", *source, "--no-default-features", *quickly, "--root", str(root)]
+        run(command, "installing the previous release", env={**os.environ, "CARGO_TARGET_DIR": str(cache_dir() / "cargo")})
+    return program
 
 
 @functools.cache

@@ -20,11 +20,13 @@ PATIENCE_SECS = 30
 
 
 def build(script: str, options: argparse.Namespace, work: Path, version: str) -> list[Path]:
-    """Runs packaging/SCRIPT for the tested program. Returns the new files: the program's package is the first one."""
+    """Runs packaging/SCRIPT for the tested program, or for the previous release if `version` is OLD. Returns the new
+    files: the program's package is the first one."""
+    program = install.previous_quorate() if version == OLD else options.server
     out = work / f"{script}-{version}"
     out.mkdir()
     environment = {**os.environ, "VERSION": version, "DPKG_DEB_COMPRESSOR_TYPE": "none"}
-    install.run([str(ROOT / "packaging" / script), str(options.server), str(out)], script, env=environment)
+    install.run([str(ROOT / "packaging" / script), str(program), str(out)], script, env=environment)
     return sorted(out.iterdir(), key=lambda file: "etcd" in file.name)
 
 
@@ -325,15 +327,19 @@ def change(host: Machine, *words: str) -> str:
 
 def check_both_ways(report: Report, options: argparse.Namespace, work: Path) -> None:
     """One guide sets each option twice: in the settings file, and by a flag with the value of this variable. etcd refuses
-    this since version 3.4, and so does quorate."""
+    this since version 3.4. Quorate refuses it only if the values differ."""
     packages = build("deb.sh", options, work, NEW)
     with Machine(work, "both") as host:
         prepare(host, 1, packages, founders(1), "new")
         host.write(UNIT, GUIDE_UNIT.replace("/usr/bin/etcd", r"/usr/bin/etcd --name=\"${ETCD_NAME}\" --data-dir=\"${ETCD_DATA_DIR}\""))
         host.run("systemctl", "daemon-reload")
-        host.try_run("systemctl", "start", "etcd")
+        host.run("systemctl", "start", "etcd")
+        report.check("guides: a service passes its variables on as flags", list(ids(host)) == ["etcd1"], journal(host, "etcd"))
+        host.write(UNIT, GUIDE_UNIT.replace("/usr/bin/etcd", "/usr/bin/etcd --name=other"))
+        host.run("systemctl", "daemon-reload")
+        host.try_run("systemctl", "restart", "etcd")
         log = journal(host, "etcd")
-        report.check("guides: a flag and its variable together are refused, and the log says so", "conflicting environment variable is shadowed" in log, log)
+        report.check("guides: a flag and its variable with different values are refused, and the log says so", "conflicting environment variable is shadowed" in log, log)
 
 
 def check_guides(report: Report, options: argparse.Namespace, work: Path) -> None:

@@ -24,7 +24,7 @@ There are three ways to set a flag, here `--listen-client-urls`:
 | variable, also in `/etc/quorate/quorate.conf` | `ETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:2379` |
 | configuration file (`--config-file`) | `listen-client-urls: http://10.0.0.1:2379`. All other flags and variables are then ignored |
 
-Do not set a flag and its variable together: the member refuses to start, as etcd does.
+If a flag and its variable have different values, the member refuses to start, as etcd does.
 [compat.md](compat.md#flags-and-configuration) lists the flags that differ from etcd.
 """
 GROUP = re.compile(r"(\S.*):")

@@ -86,6 +86,7 @@ fn daemon() -> ExitReason {
     if let Some(ending) = proxies::run(&words) {
         return ending;
     }
+    let shown_words = flags::secrets::shown_words(&words);
     match flags::read(words.get(1..).unwrap_or_default()) {
         Ok(Invocation::Help) => {
             eprintln!("{}", flags::USAGE);
@@ -99,9 +100,9 @@ fn daemon() -> ExitReason {
         Err(CommandLineError::Usage(sentence)) => wrong_usage(&sentence),
         Err(CommandLineError::Leftover(sentence)) => {
             let _log = start_log(LogConfig::default());
-            refuse(&words, &sentence)
+            refuse(&shown_words, &sentence)
         }
-        Ok(Invocation::Run(settings)) => member(&words, settings),
+        Ok(Invocation::Run(settings)) => member(&shown_words, settings),
     }
 }
 
@@ -139,6 +140,7 @@ fn config_file(settings: &Settings, variables: &BTreeMap<String, String>) -> Opt
     given.or_else(|| variables.get("ETCD_CONFIG_FILE").filter(|path| !path.is_empty()).cloned())
 }
 
+/// Runs a member. `words` is the command line as logs and pages may show it.
 fn member(words: &[String], mut settings: Settings) -> ExitReason {
     // Variables that are not valid UTF-8 cannot be settings.
     let variables: BTreeMap<String, String> = std::env::vars_os()

@@ -83,7 +83,9 @@ impl Joining {
     fn new(rt: &Rt, url: &str, proxy: &str, own: Option<String>) -> Result<Self, JoinError> {
         let http = HttpClient::new(rt, proxy).map_err(JoinError::Other)?;
         if !proxy.is_empty() {
-            tracing::info!(proxy_url = proxy, "running proxy with discovery");
+            // A login in the URL must not reach the log.
+            let proxy_url = proxy.rsplit_once('@').map_or(proxy, |(_login, host)| host);
+            tracing::info!(proxy_url, "running proxy with discovery");
         }
         let directory = Directory::new(http, url).map_err(JoinError::Other)?;
         Ok(Self { rt: rt.clone(), directory, own, backoff: Backoff::default(), seen: BTreeSet::new() })

@@ -1,12 +1,14 @@
 //! Reads settings from `ETCD_*` variables, by etcd's rules.
 //!
-//! The variable of `--some-flag` is `ETCD_SOME_FLAG`. An empty variable counts as unset. If a setting has both its flag
-//! and its variable, the program ends with an error, as in etcd since 3.4: it could not know which of the two is meant.
+//! The variable of `--some-flag` is `ETCD_SOME_FLAG`. An empty variable counts as unset. If a flag and its variable
+//! have different values, the program ends with an error, as etcd does since 3.4. Equal values get a warning, as in etcd
+//! 3.3, because the services of many guides pass each variable on as a flag.
 
 use std::collections::BTreeMap;
 
 use quorate_types::Quoted;
 
+use super::secrets::shown_value;
 use super::table::{self, Flag};
 use super::{Origin, Settings};
 
@@ -19,6 +21,11 @@ pub enum VariableNotice {
         name: String,
         /// The value of the variable.
         value: String,
+    },
+    /// The variable has the same value as its flag.
+    Repeated {
+        /// The name of the variable.
+        name: String,
     },
     /// The variable begins with `ETCD_`, but belongs to no flag.
     Unknown {
@@ -41,6 +48,12 @@ impl VariableNotice {
             VariableNotice::Used { name, value } => {
                 tracing::info!(variable_name = name, variable_value = value, "recognized and used environment variable")
             }
+            VariableNotice::Repeated { name } => {
+                tracing::warn!(
+                    variable_name = name,
+                    "recognized environment variable, but unused: shadowed by corresponding flag"
+                );
+            }
             VariableNotice::Unknown { variable } => {
                 tracing::warn!(environment_variable = variable, "unrecognized environment variable");
             }
@@ -54,7 +67,7 @@ impl VariableNotice {
 /// Why the variables cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VariableError {
-    /// The variable's flag is given, too.
+    /// The variable's flag is given, too, with another value.
     Shadowed {
         /// The name of the variable.
         name: String,
@@ -87,14 +100,17 @@ pub fn apply(
     let (mut shadowed, mut invalid) = (None, None);
     for (name, flag) in flags {
         let Some(value) = variables.get(&name).filter(|value| !value.is_empty()) else { continue };
-        if settings.is_given(flag.name) {
-            shadowed.get_or_insert(VariableError::Shadowed { name });
-            continue;
-        }
+        let is_given = settings.is_given(flag.name);
         match flag.kind.parse(value) {
+            Ok(parsed) if is_given && parsed == settings.get(flag.name).0 => {
+                notices.push(VariableNotice::Repeated { name: name.clone() });
+            }
+            _ if is_given => {
+                shadowed.get_or_insert(VariableError::Shadowed { name: name.clone() });
+            }
             Ok(parsed) => {
                 settings.set(flag, parsed, Origin::Environment);
-                notices.push(VariableNotice::Used { name: name.clone(), value: value.clone() });
+                notices.push(VariableNotice::Used { name: name.clone(), value: shown_value(&name, value) });
             }
             Err(why) => {
                 invalid = Some(VariableError::Invalid(format!("invalid value {} for {name}: {why}", Quoted(value))));
@@ -106,7 +122,10 @@ pub fn apply(
         return (notices, Err(conflict));
     }
     let unknown = variables.iter().filter(|(name, _)| name.starts_with("ETCD_"));
-    notices.extend(unknown.map(|(name, value)| VariableNotice::Unknown { variable: format!("{name}={value}") }));
+    notices.extend(
+        unknown
+            .map(|(name, value)| VariableNotice::Unknown { variable: format!("{name}={}", shown_value(name, value)) }),
+    );
     (notices, invalid.map_or(Ok(()), Err))
 }
 
@@ -148,12 +167,14 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_and_its_variable_conflict() {
+    fn a_flag_and_its_variable_conflict_unless_their_values_are_equal() {
         let mut settings = Settings::defaults();
         let flag = table::find("name").unwrap();
         settings.set(flag, flag.kind.parse("x").unwrap(), Origin::CommandLine);
-        let (_, outcome) = apply(&mut settings, &variables(&[("ETCD_NAME", "x"), ("ETCD_MAX_WALS", "bad")]));
+        let (_, outcome) = apply(&mut settings, &variables(&[("ETCD_NAME", "y"), ("ETCD_MAX_WALS", "bad")]));
         assert_eq!(outcome, Err(VariableError::Shadowed { name: "ETCD_NAME".into() }));
+        let repeated = vec![VariableNotice::Repeated { name: "ETCD_NAME".into() }];
+        assert_eq!(apply(&mut settings, &variables(&[("ETCD_NAME", "x")])), (repeated, Ok(())));
         let (_, outcome) = apply(&mut settings, &variables(&[("ETCD_NAME", "")]));
         assert_eq!(outcome, Ok(()));
     }

@@ -10,6 +10,7 @@
 pub mod environment;
 pub mod file;
 pub mod go_rules;
+pub mod secrets;
 pub mod table;
 pub mod value;
 pub mod yaml;

@@ -67,9 +67,19 @@ fn a_leftover_word_is_logged_and_ends_with_status_1() {
 }
 
 #[test]
-fn a_setting_given_by_flag_and_variable_is_a_conflict() {
+fn passwords_in_flags_and_variables_are_not_logged() {
     let dir = tempfile::tempdir().unwrap();
-    let said = run(quorate(dir.path()).args(["--name", "x"]).env("ETCD_NAME", "x"));
+    let mut command = quorate(dir.path());
+    command.args(["--discovery-user", "ann:secret", "--heartbeat-interval=0"]);
+    let said = run(command.env("ETCD_DISCOVERY_PASSWORD", "secret").env("ETCD_ROOT_PASSWORD", "secret"));
+    let log: String = said.log().iter().map(ToString::to_string).collect();
+    assert!(!log.contains("secret") && log.matches("***").count() == 3, "{log}");
+}
+
+#[test]
+fn a_flag_and_its_variable_with_different_values_are_a_conflict() {
+    let dir = tempfile::tempdir().unwrap();
+    let said = run(quorate(dir.path()).args(["--name", "x"]).env("ETCD_NAME", "y"));
     assert_eq!(said.status.code(), Some(1));
     let line = said.line(
         "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
