@@ -7,6 +7,7 @@
 - `quorate --proxy on` in front of etcd 3.4: requests of the v2 API, compared with etcd's own proxy.
 """
 
+import argparse
 import json
 import re
 import socket
@@ -14,6 +15,7 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 import etcdctl
 import install
@@ -21,10 +23,11 @@ import scenario
 import tls
 from cluster import NAMES, Cluster
 from etcdctl import Command
-from report import Problem
+from report import Problem, Report
 from server import Server, free_ports
 
 START_TIMEOUT_SECS = 30
+CALLS = 50_000
 WATCHES = re.compile(r"^etcd_debugging_mvcc_watcher_total (\S+)$", re.M)
 
 # Requests of the v2 API: method, path, body.
@@ -121,6 +124,7 @@ class ProxiedServer(Server):
 
 def check(report, options, work):
     check_commands(report, options, work)
+    check_calls(report, options, work)
     failover = str(install.go_build("failover"))
     for kind in ("gateway", "grpc-proxy"):
         check_failover(report, options, work, kind, failover)
@@ -139,6 +143,21 @@ def check_commands(report, options, work):
         reference = ProxiedServer(etcd, work / f"etcd37-{file.stem}", ports, proxy_port, flags)
         candidate = ProxiedServer(options.server, work / f"quorate-{file.stem}", ports, proxy_port, [*flags, *options.server_flags])
         etcdctl.compare(report, file, commands_min, reference, candidate, "grpc-proxy: ", mask)
+
+
+def three_members(binary: Path, folder: Path, flags: list[str]) -> Cluster:
+    flat = free_ports(6)
+    ports = {member: (flat[2 * place], flat[2 * place + 1]) for place, member in enumerate(NAMES[:3])}
+    return Cluster(binary, folder, ports, flags)
+
+
+def check_calls(report: Report, options: argparse.Namespace, work: Path) -> None:
+    """The project's own client makes its puts and gets through the gRPC proxy, in front of three members."""
+    with three_members(options.server, work / "calls", options.server_flags) as cluster:
+        endpoints = ",".join(cluster.endpoint(member) for member in cluster.members)
+        with Proxy([options.server, "grpc-proxy", "start", f"--endpoints={endpoints}"], work / "calls-proxy.log") as proxy:
+            command = [str(options.many_calls), f"127.0.0.1:{proxy.port}", str(CALLS)]
+            scenario.run(report, "grpc-proxy, quorate's client", command, work / "calls.log")
 
 
 def mask(command, output):
@@ -166,10 +185,8 @@ def check_failover(report, options, work, kind, program):
 def check_crowd(report, options, work, binary, name):
     """Ten thousand watchers in front of three members, and the death of the member that feeds them."""
     work.mkdir()
-    flat = free_ports(6)
-    ports = {member: (flat[2 * place], flat[2 * place + 1]) for place, member in enumerate(NAMES[:3])}
     program, label = install.go_build("crowd"), f"grpc-proxy, 10,000 watchers, members of {name}"
-    with Cluster(binary, work / "members", ports, options.server_flags if binary == options.server else []) as cluster:
+    with three_members(binary, work / "members", options.server_flags if binary == options.server else []) as cluster:
         endpoints = [cluster.endpoint(member) for member in cluster.members]
         pages = f"http://127.0.0.1:{free_ports(1)[0]}"
         command = [options.server, "grpc-proxy", "start", f"--endpoints={','.join(endpoints)}", f"--metrics-addr={pages}"]
