@@ -32,6 +32,9 @@ pub struct Access {
 impl Access {
     /// A refusal if the request names a host that is not on the list.
     pub(crate) fn refuse_host(&self, parts: &Parts) -> Option<Response<ApiBody>> {
+        if allows(&self.hosts, ALL) {
+            return None;
+        }
         let host = host_name(parts);
         if allows(&self.hosts, &host) {
             return None;

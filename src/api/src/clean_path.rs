@@ -59,7 +59,8 @@ pub fn send_to(method: &Method, path: &str, query: Option<&str>, status: StatusC
 /// Removes empty segments, `.` and `..` from `path`. A slash at the end stays.
 pub fn clean(path: &str) -> String {
     // Most paths are clean.
-    if path.strip_prefix('/').is_some_and(|names| names.split('/').all(|name| !matches!(name, "" | "." | ".."))) {
+    let is_plain = |name: &[u8]| !matches!(name, b"" | b"." | b"..");
+    if path.strip_prefix('/').is_some_and(|names| names.as_bytes().split(|byte| *byte == b'/').all(is_plain)) {
         return path.to_owned();
     }
     let mut segments = Vec::new();

@@ -13,10 +13,14 @@ pub const HTML: &str = "text/html; charset=utf-8";
 /// The content type of JSON, as etcd writes it.
 pub const JSON: &str = "application/json";
 
+/// Room for the headers of the usual responses, so that their map does not grow.
+const HEADERS_USUAL: usize = 12;
+
 /// A response with a body.
 pub fn respond(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<ApiBody> {
     let mut response = Response::new(ApiBody::Plain(body));
     *response.status_mut() = status;
+    response.headers_mut().reserve(HEADERS_USUAL);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }

@@ -114,6 +114,8 @@ pub struct Server {
     /// Limits the calls over JSON that are in flight.
     pub(crate) gateway_places: Arc<Semaphore>,
     pub(crate) has_v2: bool,
+    /// The id of the cluster, as each response of the v2 API has it.
+    pub(crate) cluster_id_header: http::HeaderValue,
     /// True once the directories for users and roles of the v2 API exist.
     pub(crate) v2_directories_made: AtomicBool,
     /// When this server was started.
@@ -152,6 +154,7 @@ impl Api {
         let (requests, answers) = (budget(), budget());
         let server = Server {
             started: rt.wall_now(),
+            cluster_id_header: member.cluster_id().to_string().try_into().expect("hex digits are valid"),
             rt,
             member,
             metrics: Arc::new(metrics),

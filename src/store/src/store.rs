@@ -31,6 +31,7 @@ use crate::publish::PublishedState;
 use crate::row_cache::RowCache;
 use crate::state::{RowTotals, StoreState};
 use crate::sync::Arc;
+use crate::v2::{V2Admission, V2Flush};
 use crate::view::{StoreReader, View};
 
 /// The replicated state and its database. One task owns it; all others read through a [`StoreReader`].
@@ -43,6 +44,8 @@ pub struct Store {
     db_size_bytes: Arc<AtomicU64>,
     /// Users and roles, for readers that need no view. Publications update it.
     auth: Arc<ArcSwap<Auth>>,
+    /// What v2 requests ask before they are served. Publications update it.
+    v2_admission: Arc<ArcSwap<V2Admission>>,
     /// Index and term of the last entry that is completely applied.
     applied: (LogIndex, Term),
     /// The entry that is applied in part, with its index and term.
@@ -85,9 +88,11 @@ pub struct Defragmented {
 }
 
 /// After a flush that took long, the next one begins later: after this many times as long, but at most after
-/// [`PAUSE_MAX`]. Each `fdatasync` of the log waits for a flush on the same disk, and one large flush writes less than
-/// several small ones, because changes of v2 keys are spread over the whole table.
+/// [`PAUSE_MAX`]. Each `fdatasync` of the log waits for a flush on the same disk.
 const PAUSE_FACTOR: u32 = 3;
+/// The pause is also at least this long for each v2 key that the flush wrote. Such keys are spread over their whole
+/// table, so one large flush writes far fewer pages than several small ones.
+const PAUSE_PER_V2_KEY: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Which jobs are due, and when. A job is *out* from [`Store::take_job`] until [`Store::finish_job`]. At most one is
@@ -97,6 +102,8 @@ struct JobSchedule {
     last: JobKind,
     /// The size of the rows in the flush that is out.
     sealed: RowTotals,
+    /// The number of v2 keys in that flush.
+    sealed_v2_keys: u32,
     flush_began_at: MonoTime,
     flush_at: MonoTime,
     compact_at: MonoTime,
@@ -178,6 +185,7 @@ impl Store {
             options,
             db_size_bytes: Arc::new(AtomicU64::new(state.db_size_bytes())),
             auth: Arc::new(ArcSwap::new(Arc::clone(&state.auth))),
+            v2_admission: Arc::new(ArcSwap::from_pointee(V2Admission::of(&state.v2, &state.membership))),
             applied: (state.applied_index, state.applied_term),
             published: Arc::new(PublishedState::new(state, View::of)),
             under_way: None,
@@ -189,6 +197,7 @@ impl Store {
                 out: None,
                 last: JobKind::Compact,
                 sealed: RowTotals::default(),
+                sealed_v2_keys: 0,
                 flush_began_at: start,
                 flush_at: start,
                 compact_at: start,
@@ -219,6 +228,7 @@ impl Store {
         self.published = published;
         self.db_size_bytes = db_size_bytes;
         self.auth = auth;
+        self.v2_admission = old.v2_admission;
         self.publish();
         Retired { database: old.database }
     }
@@ -230,6 +240,7 @@ impl Store {
             quota_bytes: self.options.quota_bytes,
             db_size_bytes: self.db_size_bytes.clone(),
             auth: self.auth.clone(),
+            v2_admission: self.v2_admission.clone(),
         }
     }
 
@@ -366,6 +377,9 @@ impl Store {
             self.db_size_bytes.store(state.db_size_bytes(), Ordering::Relaxed);
             if !Arc::ptr_eq(&self.auth.load(), &state.auth) {
                 self.auth.store(Arc::clone(&state.auth));
+            }
+            if !self.v2_admission.load().is_current(&state.v2, &state.membership) {
+                self.v2_admission.store(Arc::new(V2Admission::of(&state.v2, &state.membership)));
             }
             self.published.announce(&state);
             // Watchers of v2 keys get their events now, because readers can see them from now on.
@@ -515,6 +529,7 @@ impl Store {
         };
         assert_eq!(record.row_bytes, state.row_bytes, "all rows are durable or in this flush");
         self.jobs.sealed = sealed;
+        self.jobs.sealed_v2_keys = v2.as_ref().map_or(0, V2Flush::node_count).try_into().unwrap_or(u32::MAX);
         JobWork::Flush(Box::new(Flush {
             rows: state.rows.seal(),
             totals: RowTotals { row_bytes: sealed.row_bytes + v2_bytes, ..sealed },
@@ -628,7 +643,8 @@ impl Store {
             CommittedJobKind::Flushed { conf_state } => {
                 assert_eq!(out, JobKind::Flush, "the outcome belongs to the job that was taken");
                 self.jobs.sealed = RowTotals::default();
-                let pause = ((now - self.jobs.flush_began_at) * PAUSE_FACTOR).min(PAUSE_MAX);
+                let took = now - self.jobs.flush_began_at;
+                let pause = (took * PAUSE_FACTOR).max(PAUSE_PER_V2_KEY * self.jobs.sealed_v2_keys).min(PAUSE_MAX);
                 self.jobs.flush_at = now + pause.max(self.options.flush_interval);
                 // Thousands of keys can have changed. Readers do not wait until they are sorted in.
                 let (recent, written) = self.published.lock().v2.take_recent();

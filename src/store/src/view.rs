@@ -36,7 +36,7 @@ use crate::rows::Rows;
 use crate::snapshot::{self, SnapshotExport, SnapshotSource, StateWithoutRows};
 use crate::state::StoreState;
 use crate::sync::Arc;
-use crate::v2::{self, V2Time, V2View};
+use crate::v2::{self, V2Admission, V2Time, V2View};
 
 /// The state after one entry.
 #[derive(Clone)]
@@ -377,6 +377,7 @@ pub struct StoreReader {
     /// The size that the quota limits.
     pub(crate) db_size_bytes: Arc<AtomicU64>,
     pub(crate) auth: Arc<ArcSwap<Auth>>,
+    pub(crate) v2_admission: Arc<ArcSwap<V2Admission>>,
 }
 
 impl StoreReader {
@@ -422,9 +423,7 @@ impl StoreReader {
     /// The members except `own` of which the replicated state does not say that they can read entries about v2 keys.
     /// Makes no view.
     pub fn v2_unproven(&self, own: MemberId) -> Vec<Member> {
-        let state = self.published.lock();
-        let members = state.membership.members().iter();
-        members.filter(|member| member.id != own && !state.v2.is_reader(member.id)).cloned().collect()
+        self.v2_admission.load().unproven(own)
     }
 
     /// The time by which v2 keys expire, as the last entries have told it. Makes no view.
@@ -434,7 +433,7 @@ impl StoreReader {
 
     /// True if clients of the v2 API have to log in. Makes no view.
     pub fn v2_needs_login(&self) -> bool {
-        self.published.lock().v2.needs_login()
+        self.v2_admission.load().needs_login()
     }
 
     /// The numbers of requests about v2 keys.

@@ -41,7 +41,7 @@ impl Form {
     {
         let mut form = Form::default();
         let has_body = parts.method == Method::POST || parts.method == Method::PUT;
-        if has_body && media_type(&parts.headers)? == FORM {
+        if has_body && is_form(&parts.headers)? {
             let body = whole_body::read(body, BODY_BYTES_MAX).await.map_err(|error| {
                 if error.is::<LengthLimitError>() { "http: POST too large".to_owned() } else { error.to_string() }
             })?;
@@ -76,7 +76,10 @@ impl Form {
 /// Decodes a name or a value. Bytes that are no UTF-8 are replaced: in JSON, etcd replaces them, too.
 fn decoded(text: &[u8]) -> Result<String, String> {
     match decode(text, true) {
-        Some(decoded) => Ok(String::from_utf8_lossy(&decoded).into_owned()),
+        Some(decoded) => {
+            Ok(String::from_utf8(decoded)
+                .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
+        }
         None => Err(format!("invalid URL escape {}", Quoted(&String::from_utf8_lossy(bad_escape(text))))),
     }
 }
@@ -86,6 +89,11 @@ fn bad_escape(text: &[u8]) -> &[u8] {
     let is_bad = |at: &usize| text[*at] == b'%' && decode(&text[*at..text.len().min(at + 3)], true).is_none();
     let at = (0..text.len()).find(is_bad).unwrap_or_default();
     &text[at..text.len().min(at + 3)]
+}
+
+/// True if the body is a form. Most clients send exactly [`FORM`], which needs no parsing.
+fn is_form(headers: &HeaderMap) -> Result<bool, String> {
+    Ok(headers.get(CONTENT_TYPE).is_some_and(|given| given == FORM) || media_type(headers)? == FORM)
 }
 
 /// The media type of the body, in lower case.

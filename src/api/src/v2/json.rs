@@ -4,6 +4,12 @@ use std::fmt::Write as _;
 
 use quorate_store::v2::{Event, Node};
 
+/// The bytes of a string that are examined together.
+const BLOCK_BYTES: usize = 16;
+
+/// About what a node takes besides its key and its value.
+const NODE_OVERHEAD_BYTES: usize = 128;
+
 /// A JSON text that is being written.
 #[derive(Default)]
 pub struct Json(String);
@@ -34,7 +40,7 @@ impl Json {
     pub fn string(&mut self, text: &str) -> &mut Self {
         self.0.push('"');
         let mut rest = text;
-        while let Some(plain_bytes) = rest.bytes().position(may_need_escape) {
+        while let Some(plain_bytes) = first_special(rest.as_bytes()) {
             let (plain, special) = rest.split_at(plain_bytes);
             self.0.push_str(plain);
             let mut characters = special.chars();
@@ -84,12 +90,22 @@ impl Json {
 /// True for the first byte of each character that [`Json::string`] escapes, and of a few others. It is never a byte within
 /// a character.
 const fn may_need_escape(byte: u8) -> bool {
-    matches!(byte, 0..=0x1f | b'"' | b'\\' | b'<' | b'>' | b'&' | 0xe2 | 0xef)
+    (byte < 0x20) | (byte >= 0xe2) | (byte == b'"') | (byte == b'\\') | (byte == b'<') | (byte == b'>') | (byte == b'&')
+}
+
+/// The position of the first byte that may need an escape. Blocks are examined without a branch for each byte, so that
+/// the compiler can use vector instructions.
+fn first_special(text: &[u8]) -> Option<usize> {
+    let is_plain =
+        |block: &&[u8; BLOCK_BYTES]| block.iter().fold(0, |any, byte| any | u8::from(may_need_escape(*byte))) == 0;
+    let plain_bytes = text.as_chunks().0.iter().take_while(is_plain).count() * BLOCK_BYTES;
+    Some(plain_bytes + text[plain_bytes..].iter().position(|byte| may_need_escape(*byte))?)
 }
 
 /// The form of an event. `prefix` is removed from the keys.
 pub fn event(event: &Event, prefix: &str) -> String {
-    let mut json = Json::default();
+    let bytes = |node: &Node| NODE_OVERHEAD_BYTES + node.key.len() + node.value.as_ref().map_or(0, String::len);
+    let mut json = Json(String::with_capacity(bytes(&event.node) + event.prev_node.as_ref().map_or(0, bytes)));
     json.raw("{\"action\":").string(event.action.name()).raw(",\"node\":");
     node(&mut json, &event.node, prefix);
     if let Some(before) = &event.prev_node {

@@ -1,6 +1,7 @@
 //! Answers requests for keys: `/v2/keys`.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
@@ -78,12 +79,17 @@ where
     };
     let mut response = respond(StatusCode::OK, JSON, api.answers.make_text(read).await?);
     describe(api, index, &mut response);
-    if let Some(age) = age
-        && let Ok(age) = HeaderValue::try_from(format!("{}.{:03}", age.as_secs(), age.subsec_millis()))
-    {
-        response.headers_mut().insert(READ_AGE, age);
+    if let Some(age) = age {
+        response.headers_mut().insert(READ_AGE, in_seconds(age));
     }
     Ok(response)
+}
+
+fn in_seconds(age: Duration) -> HeaderValue {
+    match age.as_millis() {
+        0 => const { HeaderValue::from_static("0.000") },
+        _ => format!("{}.{:03}", age.as_secs(), age.subsec_millis()).try_into().expect("digits are valid"),
+    }
 }
 
 /// A quorum read has a method of its own in the log.

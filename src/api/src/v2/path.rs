@@ -45,7 +45,7 @@ impl V2Path {
 
     fn of_decoded(given: &str) -> Option<V2Path> {
         // Most requests are for other pages.
-        if !given.contains(PREFIX) {
+        if !given.starts_with(PREFIX) && !given.contains(PREFIX) {
             return None;
         }
         let clean = clean_path::clean(given);
@@ -68,6 +68,9 @@ pub fn redirect(method: &Method, path: &str, uri: &Uri) -> Response<ApiBody> {
 
 /// Decodes URL encoding. `None` if two hex digits are missing after a percent sign. In forms, `+` means a space.
 pub fn decode(text: &[u8], is_form: bool) -> Option<Vec<u8>> {
+    if !text.contains(&b'%') && !text.contains(&b'+') {
+        return Some(text.to_vec());
+    }
     let mut decoded = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some((&byte, after)) = rest.split_first() {
@@ -91,7 +94,7 @@ fn hex_digit(digit: u8) -> Option<u8> {
 
 /// Joins `path` to `folder`, and removes empty segments, `.` and `..`, like Go's `path.Join`.
 pub fn join(folder: &str, path: &str) -> String {
-    let joined = clean_path::clean(&format!("{folder}/{path}"));
+    let joined = clean_path::clean(&[folder, "/", path.trim_start_matches('/')].concat());
     match joined.strip_suffix('/') {
         Some(shorter) if !shorter.is_empty() => shorter.to_owned(),
         _ => joined,

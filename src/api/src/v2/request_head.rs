@@ -31,7 +31,6 @@ pub fn refuse_method(method: &Method, allowed: &[Method]) -> Option<Response<Api
 
 /// Adds the id of the cluster.
 pub fn with_cluster_id(api: &Api, mut response: Response<ApiBody>) -> Response<ApiBody> {
-    let id = HeaderValue::try_from(api.member.cluster_id().to_string()).expect("hex digits are valid");
-    response.headers_mut().insert(CLUSTER_ID, id);
+    response.headers_mut().insert(CLUSTER_ID, api.cluster_id_header.clone());
     response
 }

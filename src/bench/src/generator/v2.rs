@@ -1,24 +1,33 @@
 //! A client for etcd's v2 API. HTTP/1.1 carries one request at a time, so each client has a connection of its own.
+//!
+//! The client writes its requests itself, and keeps nothing of an answer but its status. It shares the cores with the
+//! server, and a general HTTP client would take nearly as much of them as the server that is measured.
 
 use std::fmt::Display;
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 
-use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST, HeaderValue};
-use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt as _, Full};
-use hyper::client::conn::http1::{self, SendRequest};
-use quorate_http::HyperStream;
+use httparse::Status::Complete;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::grpc::CallError;
 
+/// The most headers of an answer.
+const HEADERS_MAX: usize = 32;
+
+/// The least room for one read.
+const READ_BYTES: usize = 4096;
+
 /// A client's connection.
 pub struct V2Client {
-    sender: SendRequest<Full<Bytes>>,
-    host: HeaderValue,
-    /// The form that a put sends.
-    form: Bytes,
+    stream: TcpStream,
+    /// What follows the path in a get.
+    get_end: String,
+    /// What follows the path in a put, with the form.
+    put_end: String,
+    /// The request, and then its answer.
+    buffer: Vec<u8>,
 }
 
 fn broken(error: impl Display) -> CallError {
@@ -26,45 +35,93 @@ fn broken(error: impl Display) -> CallError {
 }
 
 impl V2Client {
-    /// Connects to `address`. A task on the calling reactor drives the connection. Puts will store `value` as letters,
-    /// because values of this API are texts.
+    /// Connects to `address`. Puts will store `value` as letters, because values of this API are texts.
     pub async fn connect(address: SocketAddr, value: &[u8]) -> Result<Self, CallError> {
         let stream = TcpStream::connect(address).await.map_err(broken)?;
         stream.set_nodelay(true).map_err(broken)?;
-        let (sender, connection) = http1::handshake(HyperStream::new(stream)).await.map_err(broken)?;
-        // If the connection fails, the next request reports it.
-        tokio::spawn(connection);
-        let letters = value.iter().map(|byte| b'a' + byte % 26);
-        let form = b"value=".iter().copied().chain(letters).collect();
-        Ok(Self { sender, host: HeaderValue::from_str(&address.to_string()).map_err(broken)?, form })
+        let letters = value.iter().map(|byte| char::from(b'a' + byte % 26));
+        let form: String = "value=".chars().chain(letters).collect();
+        let head = format!(" HTTP/1.1\r\nHost: {address}\r\n");
+        let put_end = format!(
+            "{head}Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
+            form.len()
+        );
+        Ok(Self { stream, get_end: format!("{head}\r\n"), put_end, buffer: Vec::new() })
     }
 
     /// Stores this client's value under `key`.
     pub async fn put(&mut self, key: &str) -> Result<(), CallError> {
-        let form = self.form.clone();
-        self.call(Method::PUT, format!("/v2/keys/{key}"), form).await
+        call(&mut self.stream, &mut self.buffer, &["PUT /v2/keys/", key, &self.put_end]).await
     }
 
     /// Reads `key`, from the member's own state or through a quorum.
     pub async fn get(&mut self, key: &str, through_quorum: bool) -> Result<(), CallError> {
         let query = if through_quorum { "?quorum=true" } else { "" };
-        self.call(Method::GET, format!("/v2/keys/{key}{query}"), Bytes::new()).await
+        call(&mut self.stream, &mut self.buffer, &["GET /v2/keys/", key, query, &self.get_end]).await
     }
+}
 
-    async fn call(&mut self, method: Method, path: String, form: Bytes) -> Result<(), CallError> {
-        let mut request = Request::new(Full::new(form));
-        *request.method_mut() = method;
-        *request.uri_mut() = path.try_into().map_err(broken)?;
-        request.headers_mut().insert(HOST, self.host.clone());
-        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-        self.sender.ready().await.map_err(broken)?;
-        let answer = self.sender.send_request(request).await.map_err(broken)?;
-        let status = answer.status();
-        let text = answer.into_body().collect().await.map_err(broken)?.to_bytes();
-        match status {
-            StatusCode::OK | StatusCode::CREATED => Ok(()),
-            status => {
-                Err(CallError::Refused { code: status.as_u16().into(), message: String::from_utf8_lossy(&text).into() })
+/// Sends the parts of a request with one write, and reads the whole answer.
+async fn call(stream: &mut TcpStream, buffer: &mut Vec<u8>, request: &[&str]) -> Result<(), CallError> {
+    buffer.clear();
+    request.iter().for_each(|part| buffer.extend_from_slice(part.as_bytes()));
+    stream.write_all(buffer).await.map_err(broken)?;
+    buffer.clear();
+    loop {
+        buffer.reserve(READ_BYTES);
+        if stream.read_buf(buffer).await.map_err(broken)? == 0 {
+            return Err(broken("the server has closed it"));
+        }
+        match whole_answer(buffer)? {
+            None => {}
+            Some((200 | 201, _)) => return Ok(()),
+            Some((status, body)) => {
+                return Err(CallError::Refused { code: status.into(), message: String::from_utf8_lossy(body).into() });
+            }
+        }
+    }
+}
+
+/// The status and the body of the answer in `received`. `None` while a part of it is missing.
+fn whole_answer(received: &[u8]) -> Result<Option<(u16, &[u8])>, CallError> {
+    let (mut answer, mut headers) = (httparse::Response::new(&mut []), [MaybeUninit::uninit(); HEADERS_MAX]);
+    let parsed =
+        httparse::ParserConfig::default().parse_response_with_uninit_headers(&mut answer, received, &mut headers);
+    let Complete(head_bytes) = parsed.map_err(broken)? else { return Ok(None) };
+    let body = &received[head_bytes..];
+    let is_whole = match answer.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length")) {
+        Some(length) => body.len() >= str::from_utf8(length.value).map_err(broken)?.parse().map_err(broken)?,
+        // Go's server sends long answers in chunks.
+        None => has_last_chunk(body)?,
+    };
+    Ok(answer.code.filter(|_| is_whole).map(|status| (status, body)))
+}
+
+fn has_last_chunk(mut body: &[u8]) -> Result<bool, CallError> {
+    while let Complete((start, data_bytes)) = httparse::parse_chunk_size(body).map_err(broken)? {
+        let end = usize::try_from(data_bytes).map_err(broken)?.saturating_add(start + "\r\n".len());
+        match body.get(end..) {
+            Some(_) if data_bytes == 0 => return Ok(true),
+            Some(rest) => body = rest,
+            None => break,
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_counts_only_with_its_last_byte() {
+        for (status, answer) in [
+            (404, "HTTP/1.1 404 Not Found\r\nContent-Length: 3\r\n\r\n{}\n"),
+            (200, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n0\r\n\r\n\r\n1\r\nx\r\n0\r\n\r\n"),
+        ] {
+            for end in 0..=answer.len() {
+                let found = whole_answer(&answer.as_bytes()[..end]).unwrap().map(|(status, _)| status);
+                assert_eq!(found, (end == answer.len()).then_some(status), "{end} bytes of {answer:?}");
             }
         }
     }

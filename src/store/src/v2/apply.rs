@@ -97,13 +97,13 @@ impl Change<'_> {
         let value = record.value.as_deref().unwrap_or_default();
         let index_matches = *prev_index == 0 || *prev_index == record.modified_index;
         let value_matches = prev_value.is_empty() || prev_value == value;
-        let by_index = format!("[{prev_index} != {}]", record.modified_index);
-        let by_value = format!("[{prev_value} != {value}]");
+        let by_index = || format!("[{prev_index} != {}]", record.modified_index);
+        let by_value = || format!("[{prev_value} != {value}]");
         let cause = match (value_matches, index_matches) {
             (true, true) => return Ok(()),
-            (true, false) => by_index,
-            (false, true) => by_value,
-            (false, false) => format!("{by_value} {by_index}"),
+            (true, false) => by_index(),
+            (false, true) => by_value(),
+            (false, false) => format!("{} {}", by_value(), by_index()),
         };
         Err(self.refuse(ErrorCode::TestFailed, cause))
     }

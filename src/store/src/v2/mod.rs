@@ -16,6 +16,7 @@
 //!
 //! **Keys of an etcd** come from its last Raft snapshot and its log (`etcd`).
 
+mod admission;
 mod apply;
 mod clock;
 mod error;
@@ -34,6 +35,7 @@ mod statistics;
 mod tables;
 mod watch;
 
+pub(crate) use self::admission::V2Admission;
 pub use self::apply::{READERS_PATH, V2Answer, is_in_reach};
 pub(crate) use self::apply::{V2Progress, cost_bytes, may_stop_halfway};
 pub use self::error::{Error, ErrorCode};

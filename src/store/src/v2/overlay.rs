@@ -36,7 +36,6 @@ impl<V: Clone> Overlay<V> {
         self.len == 0
     }
 
-    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.len
     }

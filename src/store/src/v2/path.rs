@@ -17,7 +17,8 @@ pub(super) fn is_fixed(path: &str) -> bool {
 /// The shortest form of an absolute path, as Go's `path.Clean` makes it: without empty names, `.` and `..`.
 pub(super) fn clean(path: &str) -> String {
     // Most paths are clean.
-    if path.strip_prefix('/').is_some_and(|names| names.split('/').all(|name| !matches!(name, "" | "." | ".."))) {
+    let is_plain = |name: &[u8]| !matches!(name, b"" | b"." | b"..");
+    if path.strip_prefix('/').is_some_and(|names| names.as_bytes().split(|byte| *byte == b'/').all(is_plain)) {
         return path.to_owned();
     }
     let mut names: Vec<&str> = Vec::new();
@@ -47,7 +48,7 @@ pub(super) fn with_parents(path: &str) -> impl Iterator<Item = &str> {
 
 /// The number of names in a clean path.
 pub(super) fn levels(path: &str) -> usize {
-    if path == "/" { 0 } else { path.matches('/').count() }
+    if path == "/" { 0 } else { path.bytes().filter(|byte| *byte == b'/').count() }
 }
 
 /// `dir`, with a slash at its end.

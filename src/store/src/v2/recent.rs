@@ -1,7 +1,11 @@
 //! The nodes that were written to the database last. Most reads find their node here, without the database.
 //!
 //! Everything here is also in the database. So nothing is lost when nodes are dropped, and a start begins without any.
+//!
+//! The hash of a key chooses a bucket, and a full bucket drops its oldest nodes. So a look-up reads one short list,
+//! whatever the keys are. Views share the buckets; a change copies the bucket only if a view has it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use quorate_runtime::tunable;
@@ -12,16 +16,32 @@ use super::record::NodeRecord;
 /// The most bytes that the nodes take. Small in tests, so that they also read nodes from the database.
 const BYTES_MAX: usize = if cfg!(test) { 4 << 10 } else { 64 << 20 };
 
+/// The most bytes that the nodes of one bucket take. A larger node is always read from the database.
+const BUCKET_BYTES_MAX: usize = if cfg!(test) { 1 << 10 } else { 8 << 10 };
+
 /// What a node costs besides its key and its value.
 const NODE_OVERHEAD_BYTES: usize = size_of::<NodeRecord>() + 64;
 
-/// The nodes, by the keys of their rows; `None` for a node that does not exist. Copies cost two pointers.
+/// The nodes, by the keys of their rows. A copy costs one pointer.
 #[derive(Clone, Default)]
 pub(crate) struct RecentNodes {
-    /// The newest ones. When they take half of the bytes, they become the older ones.
-    newer: ChangedNodes,
-    newer_bytes: usize,
-    older: ChangedNodes,
+    /// Empty until the first node is added. Each bucket has its oldest node first.
+    buckets: Arc<Vec<Arc<VecDeque<RecentNode>>>>,
+}
+
+#[derive(Clone)]
+struct RecentNode {
+    hash: u32,
+    weight_bytes: u32,
+    key: Arc<[u8]>,
+    /// `None` for a node that does not exist.
+    record: Option<Arc<NodeRecord>>,
+}
+
+impl RecentNode {
+    fn has_key(&self, hash: u32, key: &[u8]) -> bool {
+        self.hash == hash && *self.key == *key
+    }
 }
 
 fn weight_bytes(key: &[u8], record: Option<&NodeRecord>) -> usize {
@@ -31,7 +51,9 @@ fn weight_bytes(key: &[u8], record: Option<&NodeRecord>) -> usize {
 
 impl RecentNodes {
     pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Arc<NodeRecord>>> {
-        self.newer.get(key).or_else(|| self.older.get(key))
+        let hash = crc32c::crc32c(key);
+        let bucket = &self.buckets[(hash as usize).checked_rem(self.buckets.len())?];
+        bucket.iter().find(|node| node.has_key(hash, key)).map(|node| &node.record)
     }
 
     /// Adds changes that have just been written to the database.
@@ -42,21 +64,28 @@ impl RecentNodes {
         self
     }
 
-    /// Adds a node as it is in the database, or will be before anybody looks for it here.
-    pub(super) fn insert(&mut self, key: Arc<[u8]>, record: Option<Arc<NodeRecord>>) {
-        self.newer_bytes += weight_bytes(&key, record.as_deref());
-        if let Some(replaced) = self.newer.insert(Arc::clone(&key), record) {
-            self.newer_bytes -= weight_bytes(&key, replaced.as_deref());
+    /// Adds a node as it is in the database, or as it will be before a reader looks for it here.
+    fn insert(&mut self, key: Arc<[u8]>, record: Option<Arc<NodeRecord>>) {
+        let bytes_max = tunable!("v2-recent-bytes", BYTES_MAX);
+        let buckets = Arc::make_mut(&mut self.buckets);
+        if buckets.is_empty() {
+            buckets.resize_with(bytes_max.div_ceil(BUCKET_BYTES_MAX), Arc::default);
         }
-        if self.newer_bytes > tunable!("v2-recent-bytes", BYTES_MAX) / 2 {
-            self.older = std::mem::take(&mut self.newer);
-            self.newer_bytes = 0;
+        let (hash, bucket_count) = (crc32c::crc32c(&key), buckets.len());
+        let bucket = Arc::make_mut(&mut buckets[hash as usize % bucket_count]);
+        bucket.retain(|node| !node.has_key(hash, &key));
+        let new_bytes = weight_bytes(&key, record.as_deref());
+        let Some(others_bytes_max) = (bytes_max / bucket_count).checked_sub(new_bytes) else { return };
+        while bucket.iter().map(|node| node.weight_bytes as usize).sum::<usize>() > others_bytes_max {
+            bucket.pop_front();
         }
+        let weight_bytes = u32::try_from(new_bytes).expect("the node fits into a bucket");
+        bucket.push_back(RecentNode { hash, weight_bytes, key, record });
     }
 
-    /// Keeps a node for longer that was found among the older ones or in the database.
+    /// Adds a node that was found elsewhere, unless it is here already.
     pub(super) fn keep(&mut self, key: &[u8], record: &Arc<NodeRecord>) {
-        if self.newer.get(key).is_none() {
+        if self.get(key).is_none() {
             self.insert(key.into(), Some(Arc::clone(record)));
         }
     }
@@ -87,5 +116,14 @@ mod tests {
         assert!((fitting / 2..=fitting + 2).contains(&kept.len()), "{fitting} fit, and {kept:?} are kept");
         recent.insert(key(7), None);
         assert_eq!(recent.get(&key(7)), Some(&None), "it was removed");
+    }
+
+    #[test]
+    fn a_node_that_is_too_large_removes_its_old_value_but_not_from_copies() {
+        let mut recent = RecentNodes::default();
+        recent.insert(b"a".as_slice().into(), record(1));
+        let copy = recent.clone();
+        recent.insert(b"a".as_slice().into(), record(BUCKET_BYTES_MAX));
+        assert_eq!((recent.get(b"a"), copy.get(b"a")), (None, Some(&record(1))));
     }
 }

@@ -154,23 +154,12 @@ impl V2State {
         watch::lock(&self.watchers).end_all();
     }
 
-    /// True if the member can read entries about v2 keys.
-    pub(crate) fn is_reader(&self, id: MemberId) -> bool {
-        self.readers.binary_search(&id).is_ok()
-    }
-
     pub(crate) fn time(&self) -> V2Time {
         V2Time { last: self.time.last, is_running: !self.expirations.is_empty() }
     }
 
     pub(crate) fn statistics(&self) -> Statistics {
         self.counters.read(watch::lock(&self.watchers).count() as u64)
-    }
-
-    /// True if clients have to log in. Counts as a read, as in etcd.
-    pub(crate) fn needs_login(&self) -> bool {
-        count(if self.needs_login.is_some() { &self.counters.gets_success } else { &self.counters.gets_fail });
-        self.needs_login == Some(true)
     }
 
     /// The size of all nodes, for the quota.
@@ -397,6 +386,13 @@ pub(crate) struct V2Flush {
     pub(super) nodes: ChangedNodes,
     pub(super) history: HistoryChanges,
     pub(super) record: StoreRecord,
+}
+
+impl V2Flush {
+    /// The number of nodes that have changed.
+    pub(crate) fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
 }
 
 impl V2State {

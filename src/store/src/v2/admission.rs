@@ -1,0 +1,51 @@
+//! What each request of the v2 API needs to know before it is served. [`StoreReader`](crate::StoreReader) answers from
+//! it.
+//!
+//! The store publishes it apart from views, and only when it changes. So a request neither waits for the writer's lock
+//! nor makes a view.
+
+use std::sync::Arc;
+
+use quorate_types::MemberId;
+
+use super::state::V2State;
+use super::statistics::{Counters, count};
+use crate::membership::{Member, Membership};
+
+/// Whether clients have to log in, and which members can read entries about v2 keys.
+pub(crate) struct V2Admission {
+    needs_login: Option<bool>,
+    membership: Arc<Membership>,
+    readers: Arc<[MemberId]>,
+    counters: Arc<Counters>,
+}
+
+impl V2Admission {
+    pub(crate) fn of(state: &V2State, membership: &Arc<Membership>) -> Self {
+        Self {
+            needs_login: state.needs_login,
+            membership: Arc::clone(membership),
+            readers: Arc::clone(&state.readers),
+            counters: Arc::clone(&state.counters),
+        }
+    }
+
+    /// True if [`V2Admission::of`] would make the same again.
+    pub(crate) fn is_current(&self, state: &V2State, membership: &Arc<Membership>) -> bool {
+        self.needs_login == state.needs_login
+            && Arc::ptr_eq(&self.membership, membership)
+            && self.readers == state.readers
+    }
+
+    /// True if clients have to log in. Counts as a read, as in etcd.
+    pub(crate) fn needs_login(&self) -> bool {
+        count(if self.needs_login.is_some() { &self.counters.gets_success } else { &self.counters.gets_fail });
+        self.needs_login == Some(true)
+    }
+
+    /// The members except `own` that are not known to read entries about v2 keys.
+    pub(crate) fn unproven(&self, own: MemberId) -> Vec<Member> {
+        let members = self.membership.members().iter();
+        members.filter(|member| member.id != own && !self.readers.contains(&member.id)).cloned().collect()
+    }
+}
