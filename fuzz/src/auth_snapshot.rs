@@ -1,8 +1,8 @@
 //! Fuzz target `auth-snapshot`: snapshots of a store with users and roles, with changes.
 //!
-//! Half of the changes are bits of the file. The others are pairs of its buckets: the values and names of users and roles,
-//! and whether authentication is on. An import must be refused, or the new store has exactly the users and roles of the
-//! changed file. A snapshot of that store must lead to an equal one.
+//! Half of the changes are bits of the file. The others are pairs of its buckets: the values and names of users and
+//! roles, and whether authentication is on. An import must be refused, or the new store has exactly the users and roles
+//! of the changed file. A snapshot of that store must lead to an equal one.
 
 use std::collections::BTreeMap;
 use std::path::Path;

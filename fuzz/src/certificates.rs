@@ -1,8 +1,8 @@
 //! Fuzz target `certificates`: certificates of peers, and the files by which they are judged, with changes.
 //!
-//! A server that sends a valid certificate is trusted, unless the list of revoked certificates names it. If a bit of the
-//! signed part differs, it must be refused. If the operator's files differ, any judgement is right, but its memory must be
-//! proportional to the files.
+//! A server that sends a valid certificate is trusted, unless the list of revoked certificates names it. If a bit of
+//! the signed part differs, it must be refused. If the operator's files differ, any judgement is right, but its memory
+//! must be proportional to the files.
 
 use std::sync::OnceLock;
 

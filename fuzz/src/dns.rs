@@ -1,4 +1,4 @@
-//! Fuzz target `dns`: answers of DNS servers, which anybody may forge.
+//! Fuzz target `dns`: answers of DNS servers, which an attacker can forge.
 //!
 //! The inputs are arbitrary bytes behind a header and a question that fit. Reading must not panic, its memory must be
 //! bounded, and every target must be a possible host name.

@@ -78,7 +78,7 @@ func (s *smith) percent(odds int) bool { return s.dice.IntN(100) < odds }
 
 func drawn[T any](s *smith, from ...T) T { return from[s.dice.IntN(len(from))] }
 
-// holder is somebody with a name and a key, who may have several certificates.
+// holder has a name and a key, and may have several certificates.
 type holder struct {
 	name string
 	key  crypto.Signer

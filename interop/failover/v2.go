@@ -81,7 +81,7 @@ func persist(ctx context.Context, call func() (*client.Response, error)) *client
 	}
 }
 
-// lock is true if nobody else holds the lock.
+// lock is true if no other client holds the lock.
 func lock(ctx context.Context, keys client.KeysAPI) bool {
 	for {
 		_, err := keys.Create(ctx, lockKey, "me")

@@ -1,8 +1,8 @@
 //! Fuzz target `auth`: entries about users, roles, keys and leases, applied to a store.
 //!
-//! A slow model (`model`) says which entries must be refused, and which users and roles there are afterwards. Now and then
-//! the store is closed and opened again: its whole state must be the same. The simple tokens that a member remembers must
-//! be those of logins that no later entry has ended.
+//! A slow model (`model`) says which entries must be refused, and which users and roles there are afterwards. Now and
+//! then the store is closed and opened again: its whole state must be the same. The simple tokens that a member
+//! remembers must be those of logins that no later entry has ended.
 
 pub mod bench;
 mod model;

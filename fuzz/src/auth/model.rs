@@ -1,7 +1,7 @@
 //! A slow model of users and roles, with etcd's rules. It shares no code with the store.
 //!
-//! Keys begin with one of a few letters. So a set of keys is a set of *points*, one bit for each: every letter itself, the
-//! keys that begin with it and are longer, and the keys behind all letters.
+//! Keys begin with one of a few letters. So a set of keys is a set of *points*, one bit for each: every letter itself,
+//! the keys that begin with it and are longer, and the keys behind all letters.
 
 use std::collections::{BTreeMap, BTreeSet};
 

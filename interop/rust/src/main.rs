@@ -1,4 +1,5 @@
-//! Workers of a shop that elect one of them and take turns, with the Rust client `etcd-client`: `quorate-interop-rust ENDPOINT...`
+//! Workers of a shop that elect one of them and take turns, with the Rust client `etcd-client`: `quorate-interop-rust
+//! ENDPOINT...`
 //!
 //! Locks and elections are those of the server: this client calls its services `Lock` and `Election`.
 
@@ -180,8 +181,8 @@ async fn try_campaign(client: &Client, lease: i64) -> bool {
     soon(async || client.election_client().campaign(ELECTION, "worker 2", lease).await).await
 }
 
-/// Whether what others want, too, could be had soon. The client tells of a connection that failed long ago when it is asked next:
-/// that is no answer.
+/// Whether what others want, too, could be had soon. The client tells of a connection that failed long ago when it is
+/// asked next: that is no answer.
 async fn soon<T>(call: impl AsyncFn() -> Result<T, Error>) -> bool {
     timeout(IN_VAIN, persist(call)).await.is_ok()
 }

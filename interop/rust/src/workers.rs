@@ -1,5 +1,5 @@
-//! What goes on all the time: orders are counted, leases renewed, changes watched. The client neither opens a stream again that
-//! ended nor repeats a call; whoever uses it does.
+//! Background tasks that count orders, renew leases and watch changes. The client neither opens a stream again that
+//! ended nor repeats a call; these tasks do both.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

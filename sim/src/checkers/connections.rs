@@ -2,8 +2,8 @@
 //! answered, given up, late or numerous must not disturb the other calls and watches on their connection.
 //!
 //! This holds for the clients of the simulator, which follow all rules of HTTP/2. A connection may still end because
-//! the network breaks it, the member's process dies, or the client closes it. It may also end if the member's clock leaps
-//! during the handshake, because a handshake has a time limit.
+//! the network breaks it, the member's process dies, or the client closes it. It may also end if the member's clock
+//! leaps during the handshake, because a handshake has a time limit.
 
 use super::{Case, Checker};
 use crate::world::cluster::CLIENT_PORT;

@@ -1,4 +1,4 @@
-//! The checker `secrets`: members write no password to their disks, and nobody can guess a simple token.
+//! The checker `secrets`: members write no password to their disks, and simple tokens cannot be guessed.
 //!
 //! A simple token has a random part, and the number of its login. Two random parts have hardly a letter in the same
 //! place. If they have many, the other letters of the next token could be tried out.

@@ -42,9 +42,9 @@ fn speaks(member: &Installed) -> Option<Minor> {
 
 /// The members at the time of `decision`, each with its release.
 ///
-/// The simulator records a removal only once an operator knows of it. Meanwhile the process of the removed member may have
-/// been started again. So a member is also left out if the next record of its machine says that it was removed, or if the
-/// cluster had applied a removal that is recorded later.
+/// The simulator records a removal only once an operator knows of it. Meanwhile the process of the removed member may
+/// have been started again. So a member is also left out if the next record of its machine says that it was removed, or
+/// if the cluster had applied a removal that is recorded later.
 fn members<'a>(evidence: &'a Evidence, decision: &Decision) -> impl Iterator<Item = &'a Installed> {
     let (mut members, mut has_later_news) = (BTreeMap::new(), BTreeSet::new());
     // When each machine was last without a member.

@@ -162,8 +162,8 @@ fn of_txn(txn: &pb::TxnRequest, needs: &mut Vec<Need>) {
 }
 
 impl LeaseRequest {
-    /// The rights that the request needs. For renewals and questions they depend on the keys of leases in the state of one
-    /// member, so none are demanded. But an answer that names keys needs the right to read them.
+    /// The rights that the request needs. For renewals and questions they depend on the keys of leases in the state of
+    /// one member, so none are demanded. But an answer that names keys needs the right to read them.
     pub fn needs(&self) -> Vec<Need> {
         match self {
             LeaseRequest::Grant(_) => vec![Need::User],
@@ -174,8 +174,8 @@ impl LeaseRequest {
 }
 
 impl AuthRequest {
-    /// The rights that the request needs. Users may ask about themselves and their roles, so none are demanded for these
-    /// questions.
+    /// The rights that the request needs. Users may ask about themselves and their roles, so none are demanded for
+    /// these questions.
     pub fn needs(&self) -> Vec<Need> {
         match self {
             AuthRequest::Status | AuthRequest::Authenticate(_) | AuthRequest::UserGet(_) | AuthRequest::RoleGet(_) => {

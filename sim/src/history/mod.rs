@@ -337,8 +337,8 @@ impl Recorder {
         operation.outcome = outcome;
     }
 
-    /// Records a call together with its user. As long as the Auth service was not called there are no users, and nothing
-    /// is recorded.
+    /// Records a call together with its user. As long as the Auth service was not called there are no users, and
+    /// nothing is recorded.
     pub fn access(&self, access: access::Access) {
         let mut state = lock(&self.state);
         if !state.auth.is_empty() {

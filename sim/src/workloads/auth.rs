@@ -1,8 +1,8 @@
 //! The workload `auth`: an operator adds and deletes users and roles, grants and revokes them, and changes passwords,
 //! while users with narrow rights try what they may do and what they may not. The checker `rights` judges the calls.
 //!
-//! One client plays both: it calls as `root` for the changes, and then as one of the users that it has made. Now and then
-//! it uses the token of a user who was deleted or has a new password, or turns authentication off for a moment.
+//! One client plays both: it calls as `root` for the changes, and then as one of the users that it has made. Now and
+//! then it uses the token of a user who was deleted or has a new password, or turns authentication off for a moment.
 //!
 //! If the outcome of a change is unknown, the client leaves that user or role alone and makes a new one. So most rights
 //! are known for certain. The other clients of the run call as the shared users of [`super::users`], which stay as they

@@ -1,7 +1,7 @@
 //! The users as whom simulated clients call, and the calls of the Auth service.
 //!
-//! A run with users has two that all clients share: `root`, and `everyone`, who may read and write all keys. Clients log
-//! in only when a member demands it, so they need not know whether authentication is on.
+//! A run with users has two that all clients share: `root`, and `everyone`, who may read and write all keys. Clients
+//! log in only when a member demands it, so they need not know whether authentication is on.
 
 use std::sync::Arc;
 

@@ -174,8 +174,8 @@ impl Drop for DropJobs {
 /// How often a long job notices that the disk has another speed.
 const SPEED_CHECK: Duration = Duration::from_millis(500);
 
-/// Sleeps as long as a job takes that would take the time `left` at the present speed of `disk`. If the speed changes, so
-/// does the time for the rest of the job.
+/// Sleeps as long as a job takes that would take the time `left` at the present speed of `disk`. If the speed changes,
+/// so does the time for the rest of the job.
 async fn sleep_at_the_speed_of(disk: &SimDisk, mut left: Duration) {
     let mut slowness_percent = disk.slowness_percent();
     while left > SPEED_CHECK {

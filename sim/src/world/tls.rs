@@ -1,9 +1,10 @@
 //! TLS in simulated processes: the real `quorate-tls` over simulated streams, with seeded randomness.
 //!
-//! A seed must always give the same bytes. So rustls takes its random numbers and its keys from the run, and the certificate
-//! has a fixed Ed25519 key: an ECDSA signature would draw a random number of its own, and vary in length.
+//! A seed must always give the same bytes. So rustls takes its random numbers and its keys from the run, and the
+//! certificate has a fixed Ed25519 key: an ECDSA signature would draw a random number of its own, and vary in length.
 //!
-//! All members have the same certificate, which has signed itself. They verify each other by it, and clients verify them.
+//! All members have the same certificate, which has signed itself. They verify each other by it, and clients verify
+//! them.
 
 use std::cell::RefCell;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The Auth service: logins, users, roles and permissions.
 //!
-//! All requests go through the log, also those that only ask. So the rules are in the store (`quorate_store`, `auth`), and
-//! here only passwords are hashed.
+//! All requests go through the log, also those that only ask. So the rules are in the store (`quorate_store`, `auth`),
+//! and here only passwords are hashed.
 
 use std::sync::Arc;
 
@@ -23,8 +23,8 @@ use crate::errors::status;
 use crate::proposal::mismatch;
 use crate::state::Api;
 
-/// A response about users and roles, made from its header and the store's answer. `None` if the answer belongs to another
-/// kind of request.
+/// A response about users and roles, made from its header and the store's answer. `None` if the answer belongs to
+/// another kind of request.
 trait AuthResponse: Sized {
     fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self>;
 }

@@ -84,8 +84,8 @@ impl Api {
         Ok(response)
     }
 
-    /// Refuses an answer if users or roles have changed since the auth revision `checked_at`, or if keys were attached to the
-    /// lease meanwhile that the caller may not read.
+    /// Refuses an answer if users or roles have changed since the auth revision `checked_at`, or if keys were attached
+    /// to the lease meanwhile that the caller may not read.
     async fn check_shown_keys(&self, checked_at: u64, keys: &[Bytes]) -> Result<(), Status> {
         if !self.member.auth().is_enabled() {
             return Ok(());
@@ -111,8 +111,8 @@ impl Api {
         Ok(response)
     }
 
-    /// Refuses the call unless the caller may do this with all keys that are attached to a lease, or to any lease if `id` is
-    /// `None`.
+    /// Refuses the call unless the caller may do this with all keys that are attached to a lease, or to any lease if
+    /// `id` is `None`.
     async fn check_lease_keys(&self, access: KeyAccess, id: Option<LeaseId>) -> Result<(), Status> {
         if !self.member.auth().is_enabled() {
             return Ok(());

@@ -11,8 +11,8 @@
 //! - `dispatch` finds the handler of a gRPC method, and `call` runs it. `admission` is the one place that each call
 //!   passes before its handler.
 //! - The handlers are methods of [`Api`], which holds what they share (`state`). They are in `kv`, `watch`, `lease`,
-//!   `cluster`, `maintenance`, `snapshot` and `auth`; `concurrency` has locks and elections; `grpc_health` and `reflection` are
-//!   gRPC's own services. `check` validates requests, and `proposal` makes the writes.
+//!   `cluster`, `maintenance`, `snapshot` and `auth`; `concurrency` has locks and elections; `grpc_health` and
+//!   `reflection` are gRPC's own services. `check` validates requests, and `proposal` makes the writes.
 //! - The pages are in `health`, `probes`, `scrape` (`/metrics`), `version`, `debug`, `pprof` and `recent_calls`.
 //! - `response`, `body`, `messages` and `errors` build responses. `grpc` is gRPC's framing and compression.
 //!

@@ -1,7 +1,7 @@
 //! Finds out in whose name a call is made, and refuses calls that need a login or the role `root`.
 //!
-//! Rights on keys are checked elsewhere: those of writes when the entry is applied, and those of reads on the view that is
-//! read.
+//! Rights on keys are checked elsewhere: those of writes when the entry is applied, and those of reads on the view that
+//! is read.
 
 use std::sync::Arc;
 

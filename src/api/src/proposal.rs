@@ -1,5 +1,5 @@
-//! Proposes a write to the cluster and returns its response. The handlers of `kv`, `lease`, `maintenance` and `auth` write
-//! this way.
+//! Proposes a write to the cluster and returns its response. The handlers of `kv`, `lease`, `maintenance` and `auth`
+//! write this way.
 
 use quorate_proto::etcdserverpb::{
     AlarmResponse, CompactionResponse, DeleteRangeResponse, InternalRaftRequest, LeaseGrantResponse,

@@ -33,8 +33,8 @@ impl<'a> TimedRead<'a> {
         Self { api, operation, trace: Trace::begin(name, now), last_at: now }
     }
 
-    /// Runs `read` on a view for the caller, with as much memory as the response needs. Unless the read is serializable, the view
-    /// contains every write that was acknowledged before.
+    /// Runs `read` on a view for the caller, with as much memory as the response needs. Unless the read is
+    /// serializable, the view contains every write that was acknowledged before.
     pub async fn read<A: Message>(
         &mut self,
         is_serializable: bool,
@@ -79,8 +79,8 @@ impl<'a> TimedRead<'a> {
     }
 }
 
-/// Returns an error if the member is behind the auth revision at which the caller has logged in. Then it cannot know the
-/// caller's present rights.
+/// Returns an error if the member is behind the auth revision at which the caller has logged in. Then it cannot know
+/// the caller's present rights.
 fn still_valid(view: &View, caller: &AuthInfo) -> Result<(), Error> {
     let is_known = !view.auth().is_enabled() || [0, view.auth().revision()].contains(&caller.revision);
     if is_known { Ok(()) } else { Err(Error::AuthOldRevision) }

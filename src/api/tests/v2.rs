@@ -99,7 +99,7 @@ fn users_log_in_by_password_or_certificate() {
             ("alice", "/v2/keys/a/x", 201),
             ("alice", "/v2/keys/b", 401),
             ("root", "/v2/keys/b", 201),
-            // Unknown users are guests, who may use all keys until somebody changes that.
+            // Unknown users are guests, who may use all keys until an operator changes that.
             ("nobody", "/v2/keys/c", 201),
         ] {
             let answer = served.ask(&of(name), Method::PUT, path, "value=1").await;

@@ -333,7 +333,8 @@ fn login(matches: &ArgMatches) -> anyhow::Result<Option<Login>> {
     Ok(Some(Login { name: name.to_owned(), password: password.to_owned() }))
 }
 
-/// The settings for TLS, and the hosts of the endpoints. As in etcdctl, an `https` URL or any option for TLS enables it.
+/// The settings for TLS, and the hosts of the endpoints. As in etcdctl, an `https` URL or any option for TLS enables
+/// it.
 fn tls(matches: &ArgMatches, endpoints: &[&String]) -> anyhow::Result<Option<(Box<TlsSettings>, Vec<String>)>> {
     let settings = TlsSettings {
         trusted_ca_file: get::<String>(matches, "cacert")?.clone(),

@@ -7,8 +7,8 @@
 //!   status `Unavailable`, and [`Connection::closed`] completes.
 //! - *Close:* the connection closes when the last clone and the last response body are dropped.
 //!
-//! The connection has no timeouts. If the server vanishes silently, only [`Pings`] or a deadline that the caller sets end a
-//! call.
+//! The connection has no timeouts. If the server vanishes silently, only [`Pings`] or a deadline that the caller sets
+//! end a call.
 
 use std::fmt;
 use std::io;
@@ -95,8 +95,8 @@ impl Connection {
         Self::over(rt, stream, address).await
     }
 
-    /// Connects to `address` with TLS, as the runtime's TLS client does it. It must offer HTTP/2. The server's certificate
-    /// must be valid for `server_name`. A task on the calling reactor drives the connection.
+    /// Connects to `address` with TLS, as the runtime's TLS client does it. It must offer HTTP/2. The server's
+    /// certificate must be valid for `server_name`. A task on the calling reactor drives the connection.
     pub async fn connect_secure(rt: &Rt, address: Address, server_name: String) -> Result<Connection, ConnectError> {
         let stream = rt
             .connect_secure(address.clone(), server_name)

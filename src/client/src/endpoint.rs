@@ -35,8 +35,8 @@ impl DialError {
 }
 
 impl Place {
-    /// Opens a stream to the first address of the host that accepts a connection. If there is `tls`, the stream uses it,
-    /// and the server's certificate must be valid for the name beside it.
+    /// Opens a stream to the first address of the host that accepts a connection. If there is `tls`, the stream uses
+    /// it, and the server's certificate must be valid for the name beside it.
     pub async fn open(
         &self,
         rt: &Rt,
@@ -149,8 +149,10 @@ mod tests {
             let endpoint = Endpoint::parse(text).unwrap();
             assert_eq!((endpoint.place, endpoint.secure), (place, secure), "{text}");
         }
-        for text in ["", "host", "host:port", "http://host:99999"] {
-            assert!(Endpoint::parse(text).is_err(), "{text}");
+        for (text, why) in
+            [("", "missing"), ("host", "missing"), ("host:port", "invalid"), ("http://host:99999", "invalid")]
+        {
+            assert_eq!(Endpoint::parse(text), Err(format!("address {text}: {why} port")));
         }
     }
 }

@@ -77,7 +77,7 @@ impl Login {
             (None, "") => (user, password::ask(prompt).map_err(Failure::error)?),
             (_, password) => (user, password.to_owned()),
         };
-        // As with etcdctl, nobody can log in without a name or without a password.
+        // As with etcdctl, a login needs both a name and a password.
         if name.is_empty() || password.is_empty() {
             return Ok(Login::Anonymous);
         }

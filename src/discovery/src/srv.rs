@@ -57,8 +57,8 @@ pub async fn clients(net: &(impl Net + ?Sized), domain: &str, service_name: &str
 
 /// Returns the founding members of a cluster, as the records name them. `name` and `advertised` belong to this member.
 ///
-/// This member is the one whose target has an address of its peer URLs. The records do not tell the names of the others,
-/// so they are called `0`, `1` and so on, until they publish their names.
+/// This member is the one whose target has an address of its peer URLs. The records do not tell the names of the
+/// others, so they are called `0`, `1` and so on, until they publish their names.
 ///
 /// # Errors
 /// No member was found, or this one is not among them. The text is etcd's.

@@ -32,8 +32,8 @@ pub enum DirContent {
     Member,
 }
 
-/// The file that keeps a member from starting on files that are not complete. It is in a data directory while a tool writes
-/// its first content, and in `member` while a conversion replaces a log that has a directory of its own.
+/// The file that keeps a member from starting on files that are not complete. It is in a data directory while a tool
+/// writes its first content, and in `member` while a conversion replaces a log that has a directory of its own.
 pub const UNFINISHED: &str = "quorate.unfinished";
 
 /// Why a data directory cannot be used.

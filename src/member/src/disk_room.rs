@@ -11,10 +11,11 @@
 //! 2. The less room there is, the fewer rows may wait for the database ([`pending_bytes_max`]), because a flush needs
 //!    room for all of them.
 //! 3. A flush begins only when the disk has room for it ([`DiskRoom::wait_for_flush`]). Until then the rows stay in
-//!    memory and are read there. The log always has its next segment allocated. So a disk that fills up faster than the alarm can be raised does no harm at first. If a write
-//!    fails all the same, the member stops; it must be started again when there is room.
-//! 4. The log takes no more than a part of its volume ([`log_bytes_max`]), whatever the size of its entries. If less than
-//!    the reserve is free, it gives up everything that the database has.
+//!    memory and are read there. The log always has its next segment allocated. So a disk that fills up faster than the
+//!    alarm can be raised does no harm at first. If a write fails all the same, the member stops; it must be started
+//!    again when there is room.
+//! 4. The log takes no more than a part of its volume ([`log_bytes_max`]), whatever the size of its entries. If less
+//!    than the reserve is free, it gives up everything that the database has.
 //! 5. A defragmentation or a backup begins only when the disk has room for the copy ([`DiskRoom::check_copy`]). As long
 //!    as writes are accepted, the reserve must stay free beside it.
 //!

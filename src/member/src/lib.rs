@@ -330,8 +330,8 @@ impl Member {
         self.parts.logins.hash_password(password).await
     }
 
-    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id` is
-    /// `None`.
+    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id`
+    /// is `None`.
     ///
     /// # Errors
     /// `PermissionDenied`, `AuthOldRevision`, `UserEmpty`, `Stopped`.
@@ -433,8 +433,8 @@ impl Member {
         self.promote_member_for(&Credentials::default(), id).await
     }
 
-    /// Makes a voter of a learner, as [`Member::promote_member`] does, for a client with these credentials. The caller has
-    /// checked the client's rights. If another member leads, that one checks them again.
+    /// Makes a voter of a learner, as [`Member::promote_member`] does, for a client with these credentials. The caller
+    /// has checked the client's rights. If another member leads, that one checks them again.
     ///
     /// # Errors
     /// As [`Member::promote_member`].
@@ -553,8 +553,8 @@ impl Member {
         self.parts.core.status.raft()
     }
 
-    /// How old a read of [`Member::view`] can be: about as long ago it was known to be complete. `None` if this member has
-    /// not heard from a leader yet.
+    /// How old a read of [`Member::view`] can be: about as long ago it was known to be complete. `None` if this member
+    /// has not heard from a leader yet.
     pub fn read_age(&self) -> Option<Duration> {
         let status = &self.parts.core.status;
         if status.reads_need_no_round.load(Ordering::Acquire) {

@@ -1,8 +1,8 @@
 //! Knows how old a read of this member's own state can be.
 //!
-//! Each message of the leader tells what was committed when it was sent. Once this member has applied that, its state is
-//! at most as old as the message. A leader asks a quorum instead: until one of its members has another leader, nothing
-//! else can be committed.
+//! Each message of the leader tells what was committed when it was sent. Once this member has applied that, its state
+//! is at most as old as the message. A leader asks a quorum instead: until one of its members has another leader,
+//! nothing else can be committed.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -41,8 +41,8 @@ impl ReadAge {
         }
     }
 
-    /// How old the state after the entry `applied` can be. `None` if this member has not heard from a leader yet, or has
-    /// not applied what it heard of.
+    /// How old the state after the entry `applied` can be. `None` if this member has not heard from a leader yet, or
+    /// has not applied what it heard of.
     pub fn age(&self, now: MonoTime, applied: LogIndex) -> Option<Duration> {
         let mut moments = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some((at, _)) = moments.waiting.pop_front_if(|(_, committed)| *committed <= applied) {

@@ -96,14 +96,14 @@ impl Dialer {
 pub struct Members {
     rt: Rt,
     dialer: Dialer,
-    links: Mutex<Vec<Arc<Link>>>,
+    links: Mutex<Vec<Arc<MemberConnection>>>,
     turn: AtomicUsize,
     /// Told of each new connection, and of each failed attempt.
     news: Notify,
 }
 
 /// An endpoint with its connection.
-struct Link {
+struct MemberConnection {
     endpoint: Endpoint,
     state: Mutex<LinkState>,
     /// Dropped when the endpoint is removed.
@@ -117,7 +117,7 @@ struct LinkState {
     error: Option<String>,
 }
 
-impl Link {
+impl MemberConnection {
     fn state(&self) -> MutexGuard<'_, LinkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -147,7 +147,8 @@ impl Members {
                 continue;
             }
             let (removal, removed) = watch::channel(());
-            let link = Arc::new(Link { endpoint, state: Mutex::default(), removal: Mutex::new(Some(removal)) });
+            let link =
+                Arc::new(MemberConnection { endpoint, state: Mutex::default(), removal: Mutex::new(Some(removal)) });
             links.push(Arc::clone(&link));
             let (members, reactor) = (Arc::clone(self), links.len() % self.rt.reactor_count());
             let start = move || -> BoxFuture<'static, ()> { Box::pin(members.keep_connected(link, removed)) };
@@ -163,7 +164,7 @@ impl Members {
         self.links().iter().map(|link| link.endpoint.text.clone()).collect()
     }
 
-    async fn keep_connected(self: Arc<Self>, link: Arc<Link>, mut removed: watch::Receiver<()>) {
+    async fn keep_connected(self: Arc<Self>, link: Arc<MemberConnection>, mut removed: watch::Receiver<()>) {
         let mut pause = PAUSE_MIN;
         let keeping = async {
             loop {
@@ -244,7 +245,7 @@ impl Members {
         Err(failed)
     }
 
-    fn links(&self) -> MutexGuard<'_, Vec<Arc<Link>>> {
+    fn links(&self) -> MutexGuard<'_, Vec<Arc<MemberConnection>>> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -20,8 +20,8 @@ const BBOLT_PAGE_SIZES: [u64; 5] = [4096, 8192, 16384, 32768, 65536];
 const LOCK_FILE: &str = "quorate.lock";
 const DATABASE_FILE: &str = "quorate.redb";
 
-/// A directory that `quorateutl` has not finished writing has this file. `quorateutl convert` keeps the original files in
-/// `member.etcd` or `member.quorate`.
+/// A directory that `quorateutl` has not finished writing has this file. `quorateutl convert` keeps the original files
+/// in `member.etcd` or `member.quorate`.
 const UNFINISHED: &str = quorate_member::offline::UNFINISHED;
 
 /// The content of a usable data directory.

@@ -99,7 +99,7 @@ pub fn run(arguments: &[String]) -> ExitReason {
     let matches = match cli().try_get_matches_from(name.chain(arguments.iter().cloned())) {
         Ok(matches) => matches,
         Err(error) => {
-            // Fails if the output is closed. Nobody reads the text then.
+            // Fails if the output is closed. The text has no reader then.
             let _ = error.print();
             return ExitReason::Status(error.exit_code());
         }

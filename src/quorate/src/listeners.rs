@@ -17,7 +17,8 @@ pub struct BoundListener {
     pub has_plain: bool,
 }
 
-/// Binds the addresses of `urls`. `tls` serves those with TLS. An address has one listener, even if several URLs name it.
+/// Binds the addresses of `urls`. `tls` serves those with TLS. An address has one listener, even if several URLs name
+/// it.
 pub async fn bind(
     rt: &Rt,
     urls: &[Url],

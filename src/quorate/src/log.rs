@@ -1,7 +1,7 @@
 //! The log: one JSON object per line, in the format of etcd's logger (zap).
 //!
 //! ```text
-//! {"level":"info","ts":"2026-11-21T00:18:00.505000Z","caller":"quorate/run.rs:80","msg":"ready to serve client requests"}
+//! {"level":"info","ts":"2026-11-21T00:18:00.505000Z","caller":"quorate/run.rs:80","msg":"saved snapshot"}
 //! ```
 //!
 //! `level`, `ts`, `caller` and `msg` come first, then the event's fields in their order. An underscore in a field's

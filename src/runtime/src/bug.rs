@@ -54,8 +54,8 @@ mod simulated {
         is_wanted
     }
 
-    /// Switches on a bug for the whole process, if this build has any. The result tells whether it has. Only the first call
-    /// counts.
+    /// Switches on a bug for the whole process, if this build has any. The result tells whether it has. Only the first
+    /// call counts.
     pub fn switch_on(name: &str) -> bool {
         EVERYWHERE.get_or_init(|| name.to_owned()) == name
     }

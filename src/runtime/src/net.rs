@@ -80,8 +80,8 @@ pub trait Net {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Returns the service records of `_service._proto.domain`, in the order in which a client should try them. If there
-    /// are none, the error is `NotFound`.
+    /// Returns the service records of `_service._proto.domain`, in the order in which a client should try them. If
+    /// there are none, the error is `NotFound`.
     fn lookup_srv(&self, name: String) -> BoxFuture<'_, io::Result<Vec<SrvRecord>>>;
 }
 

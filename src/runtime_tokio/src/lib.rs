@@ -9,8 +9,8 @@
 //! 4. Each [worker](quorate_runtime::spawn::Worker) finishes its queued jobs, and its thread ends. So after `run` has
 //!    returned, no thread can touch a file any more.
 //!
-//! Each trait of `quorate_runtime` has a file here: `clock`, `disk`, `net`, `random`, and `spawn` with the workers. `dns`
-//! looks up service records for `net`.
+//! Each trait of `quorate_runtime` has a file here: `clock`, `disk`, `net`, `random`, and `spawn` with the workers.
+//! `dns` looks up service records for `net`.
 
 mod clock;
 mod disk;

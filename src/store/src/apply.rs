@@ -12,9 +12,9 @@
 //! - An entry that changes state which this version does not have is never skipped: it is an error, and the member
 //!   stops (`unsupported`).
 //!
-//! Refusals are checked in etcd's order: the CORRUPT alarm, the NOSPACE alarm, the rights of the user, then the request.
-//! The quota comes last. A write that exceeds it is applied all the same, so that members stay equal, and is then answered
-//! with an error.
+//! Refusals are checked in etcd's order: the CORRUPT alarm, the NOSPACE alarm, the rights of the user, then the
+//! request. The quota comes last. A write that exceeds it is applied all the same, so that members stay equal, and is
+//! then answered with an error.
 
 use quorate_proto::etcdserverpb::{
     AlarmResponse, AlarmType, CompactionResponse, DeleteRangeResponse, InternalRaftRequest, LeaseGrantResponse,
@@ -339,7 +339,8 @@ fn start_request(
         let downgrade = DowngradeInfo { target_version: ver, enabled };
         Arc::make_mut(&mut state.membership).set_downgrade(downgrade).map(|()| Response::Empty)
     } else if request.range.is_some() || request.downgrade_version_test.is_some() {
-        // Reads once went through the log. Now the member that was asked answers them. A test of versions changes nothing.
+        // Reads once went through the log. Now the member that was asked answers them. A test of versions changes
+        // nothing.
         Ok(Response::Empty)
     } else if let Some(answered) = auth::apply(&mut state.auth, &mut request, state.applied_index.next()) {
         state.is_auth_dirty |= matches!(answered, Ok(AuthAnswer::Done));

@@ -292,8 +292,8 @@ impl Store {
         self.published.lock().leases.keys(id).map(Bytes::copy_from_slice).collect()
     }
 
-    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id` is
-    /// `None`.
+    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id`
+    /// is `None`.
     pub fn check_lease_keys(&self, info: &AuthInfo, access: KeyAccess, id: Option<LeaseId>) -> Result<(), Error> {
         let state = self.published.lock();
         match id {

@@ -1,6 +1,6 @@
 //! Examines every byte of a database that no member uses.
 //!
-//! A member reads the index rows at its start, and the other rows only when somebody asks for them. So it can run for
+//! A member reads the index rows at its start, and the other rows only when a client asks for them. So it can run for
 //! months with a damaged row. Here all rows are read and compared with each other.
 
 use std::path::Path;

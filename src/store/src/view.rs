@@ -207,8 +207,8 @@ impl View {
         Some(&downgrade.target_version)
     }
 
-    /// True if a downgrade of the cluster was ever requested. Then entries of the log may have set a higher version than
-    /// the cluster speaks now.
+    /// True if a downgrade of the cluster was ever requested. Then entries of the log may have set a higher version
+    /// than the cluster speaks now.
     pub fn has_seen_downgrade(&self) -> bool {
         self.membership.downgrade().is_some()
     }
@@ -266,8 +266,8 @@ impl View {
         self.snapshot_source().export()
     }
 
-    /// Gives all rows up to `revision` to `visit`, in the order of writing: all changes that were not compacted yet. Blocks
-    /// on the disk.
+    /// Gives all rows up to `revision` to `visit`, in the order of writing: all changes that were not compacted yet.
+    /// Blocks on the disk.
     pub fn visit_rows(&self, revision: Revision, mut visit: impl FnMut(Change<'_>)) -> Result<(), StoreError> {
         let mut scan = self.rows.scan(revision.0.min(self.revision))?;
         let mut pass_on = |row: ScannedRow<'_>| {

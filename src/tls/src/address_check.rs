@@ -11,8 +11,8 @@ use rustls::pki_types::CertificateDer;
 
 use crate::certificate::{Certificate, quoted_list};
 
-/// Checks that `leaf` is valid for `client`. A certificate without names is valid everywhere, and so is every certificate
-/// on a unix socket.
+/// Checks that `leaf` is valid for `client`. A certificate without names is valid everywhere, and so is every
+/// certificate on a unix socket.
 pub async fn check_address(
     net: &(impl Net + Sync + ?Sized),
     leaf: &CertificateDer<'_>,

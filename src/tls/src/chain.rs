@@ -4,17 +4,16 @@
 //! that a server also uses itself, and certificates of version 1, as `openssl x509 -req` creates them. So the chain is
 //! built here. Signatures are verified by the same algorithms as in rustls.
 //!
-//! A certificate is trusted if it is one of the trusted certificates, or if there is a *chain*: a trusted certificate has
-//! signed it, directly or through intermediate certificates that the peer has sent.
+//! A certificate is trusted if it is one of the trusted certificates, or if there is a *chain*: a trusted certificate
+//! has signed it, directly or through intermediate certificates that the peer has sent.
 //!
-//! | rule | for |
-//! |---|---|
-//! | It is valid at this time, and has no critical extension that is unknown here. | each certificate |
-//! | It is a CA certificate, its key usage allows to sign others, and no more intermediate certificates follow than it permits. | each certificate that has signed another one |
-//! | It is not in the chain yet, not even with another signature (`Link::has`). So authorities that have signed each other cause no loop. | each certificate that has signed another one |
-//! | The extended key usage of each certificate that has any allows the purpose. | the whole chain |
-//! | No certificate has a name that one above it excludes (`names`). | the whole chain |
-//! | All have a common policy, if one of them demands that (`policies`). | the whole chain |
+//! - *Each certificate* is valid at this time, and has no critical extension that is unknown here.
+//! - *Each signer* is a CA certificate whose key usage allows to sign others. No more intermediate certificates follow
+//!   than it permits.
+//! - *No signer* is in the chain twice, not even with another signature (`ChainLink::has`). So authorities that have
+//!   signed each other cause no loop.
+//! - *In the whole chain*, each extended key usage allows the purpose. No certificate has a name that one above it
+//!   excludes (`names`). All have a common policy, if one of them demands that (`policies`).
 //!
 //! If a chain breaks a rule, another one may still obey them all.
 
@@ -135,7 +134,7 @@ impl Roots {
         };
         let peers = Certificate::parse(leaf).map_err(Distrust::Other)?;
         search.check(&peers)?;
-        let chain = Link { certificate: &peers, below: None };
+        let chain = ChainLink { certificate: &peers, below: None };
         let is_root = self.named(peers.fields.subject().as_raw()).iter().any(|root| root.as_ref() == peers.der);
         let found = if is_root { search.accept(&chain) } else { search.extend(&chain) };
         found.map_err(|reason| search.broken.distrust().unwrap_or(reason))
@@ -150,12 +149,12 @@ fn without_repetitions<T: AsRef<[u8]> + Clone>(certificates: impl IntoIterator<I
 
 /// The upper end of a chain, with everything below it. The lowest certificate is the peer's.
 #[derive(Clone, Copy)]
-struct Link<'a> {
+struct ChainLink<'a> {
     certificate: &'a Certificate<'a>,
-    below: Option<&'a Link<'a>>,
+    below: Option<&'a ChainLink<'a>>,
 }
 
-impl<'a> Link<'a> {
+impl<'a> ChainLink<'a> {
     /// The certificates, from the upper end to the peer's.
     fn certificates(&self) -> impl Iterator<Item = &'a Certificate<'a>> + use<'a> {
         std::iter::successors(Some(*self), |link| link.below.copied()).map(|link| link.certificate)
@@ -167,9 +166,9 @@ impl<'a> Link<'a> {
 
     /// True if the chain has a certificate for the same name, key and alternative names.
     ///
-    /// As in Go, the comparison begins with the peer's certificate. It ends with false at the first one for this name and
-    /// key that has alternative names while `candidate` has none, or the other way round. So a search may go in circles
-    /// until [`SIGNATURES_MAX`].
+    /// As in Go, the comparison begins with the peer's certificate. It ends with false at the first one for this name
+    /// and key that has alternative names while `candidate` has none, or the other way round. So a search may go in
+    /// circles until [`SIGNATURES_MAX`].
     fn has(&self, candidate: &Certificate<'_>) -> bool {
         let names = |certificate: &Certificate<'_>| {
             certificate.extension(SUBJECT_ALTERNATIVE_NAME).map(|extension| extension.value.to_vec())
@@ -233,7 +232,7 @@ impl BrokenRules {
 
 impl Search<'_> {
     /// Looks for certificates that continue the chain up to a trusted one.
-    fn extend(&mut self, chain: &Link<'_>) -> Result<(), Distrust> {
+    fn extend(&mut self, chain: &ChainLink<'_>) -> Result<(), Distrust> {
         let child = chain.certificate;
         let issuer = child.fields.issuer().as_raw();
         let roots: Vec<_> = self.roots.named(issuer).iter().filter_map(|der| Certificate::parse(der).ok()).collect();
@@ -256,7 +255,7 @@ impl Search<'_> {
                 hint.get_or_insert((why, candidate));
                 continue;
             }
-            let longer = Link { certificate: candidate, below: Some(chain) };
+            let longer = ChainLink { certificate: candidate, below: Some(chain) };
             let continued = self.check(candidate).and_then(|()| check_place(candidate, chain.len() - 1, is_root));
             match continued.and_then(|()| if is_root { self.accept(&longer) } else { self.extend(&longer) }) {
                 Ok(()) => return Ok(()),
@@ -267,7 +266,7 @@ impl Search<'_> {
     }
 
     /// Checks the rules for whole chains.
-    fn accept(&mut self, chain: &Link<'_>) -> Result<(), Distrust> {
+    fn accept(&mut self, chain: &ChainLink<'_>) -> Result<(), Distrust> {
         let mut certificates: Vec<_> = chain.certificates().collect();
         certificates.reverse();
         if !policies::have_common_policy(&certificates) {
@@ -337,8 +336,8 @@ impl Search<'_> {
     }
 }
 
-/// The error if no trusted certificate has signed a certificate. `hint` is an authority with the right name, and why it is
-/// not the one.
+/// The error if no trusted certificate has signed a certificate. `hint` is an authority with the right name, and why it
+/// is not the one.
 fn unknown_authority(hint: Option<(&str, &Certificate<'_>)>) -> Distrust {
     let text = "x509: certificate signed by unknown authority";
     Distrust::UnknownAuthority(match hint {

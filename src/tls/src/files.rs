@@ -1,8 +1,9 @@
 //! Certificate files, which may be replaced at any time.
 //!
-//! As in etcd, a new connection uses the files as they are now, so certificates are renewed without a restart. The files
-//! are small and read each time, but parsed only if their content has changed. Comparing the content cannot miss a
-//! change, which comparing times could. A worker reads them, because a file system that hangs must not stop a reactor.
+//! As in etcd, a new connection uses the files as they are now, so certificates are renewed without a restart. The
+//! files are small and read each time, but parsed only if their content has changed. Comparing the content cannot miss
+//! a change, which comparing times could. A worker reads them, because a file system that hangs must not stop a
+//! reactor.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};

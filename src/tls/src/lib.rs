@@ -1,14 +1,15 @@
 //! TLS for all connections, with etcd's settings, checks and log lines.
 //!
-//! - [`TlsSettings`] are what an operator sets, for clients or for peers. [`generated`] makes them with a certificate of
-//!   its own (`--auto-tls`).
+//! - [`TlsSettings`] are what an operator sets, for clients or for peers. [`generated`] makes them with a certificate
+//!   of its own (`--auto-tls`).
 //! - [`TlsListener`] wraps any listener of a runtime. [`TlsServer`] makes the handshakes of its connections, with all
 //!   checks of clients.
 //! - [`TlsDialer`] makes connections to servers. A runtime uses it for `Net::connect_secure`.
 //!
 //! rustls does the cryptography. Which certificates are trusted, and for which hosts, is decided here by Go's rules
-//! (`chain`, `certificate`), because setups that work with etcd must work without changes. Clock, files and streams come from
-//! the runtime. rustls draws its own random numbers, so a simulation replaces them ([`Protocol::with_provider`]).
+//! (`chain`, `certificate`), because setups that work with etcd must work without changes. Clock, files and streams
+//! come from the runtime. rustls draws its own random numbers, so a simulation replaces them
+//! ([`Protocol::with_provider`]).
 
 mod address_check;
 mod certificate;

@@ -1,7 +1,7 @@
 //! Lists of revoked certificates (`--client-crl-file`, `--peer-crl-file`).
 //!
-//! As in etcd, a certificate is refused if its serial number is on the list. Issuer, signature and dates of the list are
-//! not checked. The file is read for each new connection, and open connections go on.
+//! As in etcd, a certificate is refused if its serial number is on the list. Issuer, signature and dates of the list
+//! are not checked. The file is read for each new connection, and open connections go on.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -101,8 +101,8 @@ async fn answer(mut stream: BoxStream, request: &[u8]) -> Result<String, String>
     Ok(String::from_utf8(answer).unwrap())
 }
 
-/// Checks that the server refused a connection with this TLS alert. The server closes the connection without reading the
-/// request, so the client may see only that. Some systems report it as a reset.
+/// Checks that the server refused a connection with this TLS alert. The server closes the connection without reading
+/// the request, so the client may see only that. Some systems report it as a reset.
 fn assert_refused(answer: &Result<String, String>, alert: &str) {
     let why = answer.as_ref().unwrap_err();
     let expected = [alert, "closed connection", "reset by peer", "Broken pipe"];

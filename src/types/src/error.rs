@@ -207,8 +207,8 @@ errors! {
     PasswordTooLong, Unknown, "bcrypt: password length exceeds 72 bytes";
     /// A client logs in at a member that can verify signed tokens, but has no private key to sign any.
     TokenVerifyOnly, Unknown, "auth: token signing attempted with verify-only key";
-    /// A password was given for a user who has none and logs in with a certificate; or a password hash in a request is no
-    /// base64.
+    /// A password was given for a user who has none and logs in with a certificate; or a password hash in a request is
+    /// no base64.
     NoPasswordUser, Unknown, "auth: authentication failed, password was given for no password user";
     /// A lease cannot be renewed, because this member cannot confirm that it leads.
     NotPrimary, Unknown, "not a primary lessor";

@@ -99,8 +99,8 @@ impl Url {
         Ok(urls)
     }
 
-    /// Parses the list `name=url,name=url` of a new cluster's members. The result is sorted by name, and each member's URLs
-    /// are sorted.
+    /// Parses the list `name=url,name=url` of a new cluster's members. The result is sorted by name, and each member's
+    /// URLs are sorted.
     pub fn parse_cluster(text: &str) -> Result<Vec<(String, Vec<String>)>, String> {
         let mut members: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for pair in text.split(',').filter(|pair| !pair.is_empty()) {

@@ -1,5 +1,5 @@
-//! `migrate`: in etcd, rewrites the database for another version. Quorate's database has a format of its own, which every
-//! release since reads, whichever version of etcd its cluster speaks. So nothing needs to be rewritten.
+//! `migrate`: in etcd, rewrites the database for another version. Quorate's database has a format of its own, which
+//! every release since reads, whichever version of etcd its cluster speaks. So nothing needs to be rewritten.
 
 use std::path::Path;
 

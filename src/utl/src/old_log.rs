@@ -12,8 +12,8 @@ use crate::failure::{Failure, Outcome};
 /// The length of the field before each record.
 const LENGTH_BYTES: u64 = 8;
 
-/// Adds the missing padding to all files of a log. Checksums cover the records only, and stay valid. `rt` must be read-only,
-/// so that the files on the disk do not change.
+/// Adds the missing padding to all files of a log. Checksums cover the records only, and stay valid. `rt` must be
+/// read-only, so that the files on the disk do not change.
 pub fn pad(rt: &Rt, wal_dir: &Path) -> Outcome {
     let names = rt.list_dir(wal_dir).map_err(Failure::io("open", wal_dir))?;
     for path in names.iter().filter(|name| name.ends_with(".wal")).map(|name| wal_dir.join(name)) {
@@ -32,8 +32,8 @@ pub fn pad(rt: &Rt, wal_dir: &Path) -> Outcome {
     Ok(())
 }
 
-/// Returns the file with padding. `None` if nothing is missing. A record that is cut off at the end of the file was never
-/// acknowledged, and is left out, as in etcd 2.
+/// Returns the file with padding. `None` if nothing is missing. A record that is cut off at the end of the file was
+/// never acknowledged, and is left out, as in etcd 2.
 fn padded(file: &[u8]) -> Option<Vec<u8>> {
     let (mut new, mut rest, mut is_changed) = (Vec::new(), file, false);
     while let Some((field, after)) = rest.split_first_chunk() {

@@ -1,8 +1,8 @@
 //! A disk that changes nothing. What is written stays in memory, above the real files.
 //!
 //! A member that starts finishes what a crash has interrupted: it cuts off the torn end of its log, renames a received
-//! database, and repairs the database. On this disk the tools run the same code, and see the data as the next start will
-//! see them. The real files stay as they are.
+//! database, and repairs the database. On this disk the tools run the same code, and see the data as the next start
+//! will see them. The real files stay as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -263,7 +263,7 @@ mod tests {
             let mut read = vec![0; 9100];
             opened.read_exact_at(&mut read, 0).unwrap();
             assert_eq!(read, expected);
-            assert!(opened.read_exact_at(&mut read, 1).is_err());
+            assert_eq!(opened.read_exact_at(&mut read, 1).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
 
             above.rename(&file, &other).unwrap();
             above.open(&dir.path().join("new"), OpenMode::CreateNew).unwrap();

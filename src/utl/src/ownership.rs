@@ -1,5 +1,5 @@
-//! Keeps the owner of a data directory. The tools usually run as root, and the member as another user, who could not open
-//! root's files.
+//! Keeps the owner of a data directory. The tools usually run as root, and the member as another user, who could not
+//! open root's files.
 
 use std::fs;
 use std::io;

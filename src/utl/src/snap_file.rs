@@ -22,8 +22,8 @@ pub struct SnapFile {
 }
 
 impl SnapFile {
-    /// The newest snapshot up to the entry `at_most` that is intact and that the log knows. After a crash, the log can lack
-    /// the newest one. `log` is told which files are passed over, and why.
+    /// The newest snapshot up to the entry `at_most` that is intact and that the log knows. After a crash, the log can
+    /// lack the newest one. `log` is told which files are passed over, and why.
     pub fn newest(
         rt: &Rt,
         snap_dir: &Path,

@@ -36,7 +36,8 @@ impl Owner {
         }
     }
 
-    /// Finds out whose directory it is. A directory without a member is an error, with the text that etcdutl has for it.
+    /// Finds out whose directory it is. A directory without a member is an error, with the text that etcdutl has for
+    /// it.
     pub fn of(data_dir: &Path) -> Outcome<Self> {
         Self::of_member(data_dir, None)
     }
@@ -55,8 +56,8 @@ impl Owner {
     }
 }
 
-/// True if there are snapshots or a log, and no database. Only etcd 2 has no database. A member of Quorate that founds a
-/// cluster has already locked its data directory when it creates these files.
+/// True if there are snapshots or a log, and no database. Only etcd 2 has no database. A member of Quorate that founds
+/// a cluster has already locked its data directory when it creates these files.
 fn is_of_etcd_2(member_dir: &Path, wal_dir: &Path) -> bool {
     let has = |dir: &Path, end: &str| {
         let names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());

@@ -1,4 +1,5 @@
-//! A small member for tests: a few hundred entries in a log of several segments, and a database that is a little behind.
+//! A small member for tests: a few hundred entries in a log of several segments, and a database that is a little
+//! behind.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! A runtime with another disk. All code of a member reaches files through its runtime. So the tools can run that code on
-//! data that must not change ([`overlay`](crate::overlay)), or watch its progress ([`progress`](crate::progress)).
+//! A runtime with another disk. All code of a member reaches files through its runtime. So the tools can run that code
+//! on data that must not change ([`overlay`](crate::overlay)), or watch its progress ([`progress`](crate::progress)).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,19 +1,19 @@
-//! The checker `rights`: while authentication is on, each user can do exactly what its roles allow. The calls of the Auth
-//! service tell who had which rights when (see [`facts`]).
+//! The checker `rights`: while authentication is on, each user can do exactly what its roles allow. The calls of the
+//! Auth service tell who had which rights when (see [`facts`]).
 //!
 //! - No call is answered that its user had no right to at any moment of the call. The same holds for calls without a
 //!   token, and with a token that a change of users had withdrawn before.
 //! - No call is refused with "permission denied" if its user had the right to it during the whole call.
-//! - A watch gets no event of a key that its user could not read at any moment since the event's revision. It is neither
-//!   refused nor cancelled if its user could read all its keys.
-//! - A write carries the auth revision of the member that proposed it. It takes effect only if no user or role has changed
-//!   since. So these revisions never go back in the order of the writes.
-//! - The Auth service tells the truth about users, roles and permissions, takes no wrong password, and counts each change
-//!   once.
+//! - A watch gets no event of a key that its user could not read at any moment since the event's revision. It is
+//!   neither refused nor cancelled if its user could read all its keys.
+//! - A write carries the auth revision of the member that proposed it. It takes effect only if no user or role has
+//!   changed since. So these revisions never go back in the order of the writes.
+//! - The Auth service tells the truth about users, roles and permissions, takes no wrong password, and counts each
+//!   change once.
 //!
-//! Some calls are answered from what the member holds, however far behind it is. They are judged by the revision in their
-//! answer: the member knew all changes that were made before that revision. Without a revision, they are judged by the token:
-//! a member accepts it only once it knows of the login, and so of all changes before that.
+//! Some calls are answered from what the member holds, however far behind it is. They are judged by the revision in
+//! their answer: the member knew all changes that were made before that revision. Without a revision, they are judged
+//! by the token: a member accepts it only once it knows of the login, and so of all changes before that.
 
 mod facts;
 mod ranges;

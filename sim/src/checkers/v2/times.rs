@@ -14,7 +14,7 @@ use crate::world::clock::SimTime;
 /// The largest deviation.
 const TOLERANCE: Duration = Duration::from_secs(2);
 
-/// While nobody leads, nothing expires. So long it may take until a leader that was cut off is replaced.
+/// The longest time until a leader that was cut off is replaced. No key expires while there is no leader.
 const ELECTS_WITHIN: Duration = Duration::from_secs(2);
 
 /// So long after the start of a process its time may deviate more.

@@ -16,8 +16,8 @@
 //! - `prev_kv` is the row at the revision before. It is empty if the key is new, and may be empty if that revision was
 //!   compacted.
 //! - Fragments come only if they were asked for, and are joined before everything else is checked.
-//! - A cancellation has a reason: the client asked for it, the request is invalid, the next events were compacted, or the
-//!   user has no right to the keys.
+//! - A cancellation has a reason: the client asked for it, the request is invalid, the next events were compacted, or
+//!   the user has no right to the keys.
 //! - When all faults are over, every change arrives within the recovery limit.
 
 mod event;

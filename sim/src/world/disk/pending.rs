@@ -14,7 +14,8 @@ pub struct PendingChange<C> {
     pub change: C,
 }
 
-/// Lets the calls that are under way at `now` go on at a higher speed: the rest of their time is `to` instead of `from`.
+/// Lets the calls that are under way at `now` go on at a higher speed: the rest of their time is `to` instead of
+/// `from`.
 pub fn speed_up<C>(pending: &mut [PendingChange<C>], now: SimTime, from: u64, to: u64) {
     for item in pending {
         for time in [&mut item.start, &mut item.end] {

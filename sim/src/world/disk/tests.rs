@@ -69,7 +69,9 @@ fn a_dead_process_gets_errors_and_its_locks_are_free() {
     let held = process.lock_exclusive(Path::new("/var/lib/lock")).unwrap();
     assert_eq!(process.lock_exclusive(Path::new("/var/lib/lock")).err().unwrap().kind(), io::ErrorKind::WouldBlock);
     disk.end_process(Death::Kill, clock::now());
-    assert!(file.write_all_at(b"y", 0).is_err() && file.sync_data().is_err() && file.len_bytes().is_err());
+    for call in [file.write_all_at(b"y", 0), file.sync_data(), file.len_bytes().map(drop)] {
+        assert_eq!(call.unwrap_err().to_string(), "the simulated process is dead");
+    }
     let next = disk.begin_process();
     let _held_now = next.lock_exclusive(Path::new("/var/lib/lock")).unwrap();
     drop(held);

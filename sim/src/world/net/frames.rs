@@ -34,7 +34,7 @@ const HELD_AT_MOST: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct Frames {
     offices: BTreeMap<MachineId, Office>,
-    links: BTreeMap<(MachineId, MachineId), Link>,
+    links: BTreeMap<(MachineId, MachineId), FrameLink>,
     next_office: u64,
     next_parcel: u64,
 }
@@ -51,7 +51,7 @@ struct Office {
 }
 
 #[derive(Default)]
-struct Link {
+struct FrameLink {
     last_arrival: SimTime,
     /// The parcels that wait because the link is cut, and since when each of them waits.
     held: Vec<(SimTime, Parcel)>,

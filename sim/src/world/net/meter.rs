@@ -1,5 +1,5 @@
-//! Measures how much a server reads from one of its connections before other tasks have their turn. It measures what the
-//! server gets: below TLS, one read of the server appears as several.
+//! Measures how much a server reads from one of its connections before other tasks have their turn. It measures what
+//! the server gets: below TLS, one read of the server appears as several.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -76,8 +76,8 @@ impl Incoming for MeteredIncoming {
     }
 }
 
-/// A connection, with the bytes that its server has read in its newest turn. The turn of a task lasts from one moment of
-/// simulated time to the next, because other tasks run only then.
+/// A connection, with the bytes that its server has read in its newest turn. The turn of a task lasts from one moment
+/// of simulated time to the next, because other tasks run only then.
 struct MeteredStream {
     stream: BoxStream,
     meter: Meter,

@@ -162,8 +162,8 @@ impl Observer {
         }
     }
 
-    /// Waits until there is a leader. Returns the revision for the response, and the leader's encoded key-value. `None` if
-    /// the caller may not read the election.
+    /// Waits until there is a leader. Returns the revision for the response, and the leader's encoded key-value. `None`
+    /// if the caller may not read the election.
     async fn find(&mut self) -> Result<Option<(i64, Bytes)>, Status> {
         loop {
             let mut first = match Arc::clone(&self.api).range(first_of(&self.prefix)).await {

@@ -46,8 +46,8 @@ pub fn answer(members: &[StoredMember]) -> Response<ApiBody> {
     respond(StatusCode::OK, JSON, Bytes::from(format!("{members}\n")))
 }
 
-/// Promotes the learner `id`, which is the rest of the path. If clients must log in, the member that was asked passes on
-/// its client's token.
+/// Promotes the learner `id`, which is the rest of the path. If clients must log in, the member that was asked passes
+/// on its client's token.
 pub async fn promote(member: &Member, token: Option<String>, id: &str) -> Response<ApiBody> {
     // Rust would accept a plus sign, but Go's `ParseUint` does not.
     let Some(id) = id.parse().ok().filter(|_| !id.starts_with('+')).map(MemberId) else {

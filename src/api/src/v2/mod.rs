@@ -1,12 +1,12 @@
 //! etcd's v2 API over HTTP, as etcd 3.4 serves it with `--enable-v2`.
 //!
 //! 1. `path` finds out whether a request is for this API, and redirects paths such as `/v2//keys`.
-//! 2. `keys` answers `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` knows whether the client
-//!    may do this, and the member does it. `watch` sends changes to clients that wait for them.
+//! 2. `keys` answers `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` knows whether the
+//!    client may do this, and the member does it. `watch` sends changes to clients that wait for them.
 //! 3. `members`, `machines`, `stats` and `auth` answer the other pages.
 //!
-//! `request_head`, `json` and `error` write responses, `json_syntax` finds mistakes in JSON. Texts, headers and the order of checks are
-//! etcd's (`etcdserver/api/v2http`). docs/v2.md has the differences.
+//! `request_head`, `json` and `error` write responses, `json_syntax` finds mistakes in JSON. Texts, headers and the
+//! order of checks are etcd's (`etcdserver/api/v2http`). docs/v2.md has the differences.
 
 mod auth;
 mod error;

@@ -182,8 +182,8 @@ fn head(answer: &WatchAnswer, identity: HeaderIds) -> (WatchResponse, bool) {
     (head, false)
 }
 
-/// etcd's texts (`server/storage/mvcc/watcher.go`, `server/etcdserver/api/v3rpc/watch.go`). Refusals for lack of rights are
-/// written as Go writes a gRPC error.
+/// etcd's texts (`server/storage/mvcc/watcher.go`, `server/etcdserver/api/v3rpc/watch.go`). Refusals for lack of rights
+/// are written as Go writes a gRPC error.
 fn reason_text(reason: Refusal) -> Cow<'static, str> {
     match reason {
         Refusal::NegativeRevision => Error::Compacted.message().into(),

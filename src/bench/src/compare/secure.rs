@@ -1,7 +1,7 @@
 //! Servers with TLS and users: what an encrypted request with a login costs.
 //!
-//! The certificate is a new one for the curve P-256. Only the server has one, and clients do not verify it: that part of
-//! a handshake is theirs, and the measurement is about the server. Sessions are never resumed, as in Go's clients.
+//! The certificate is a new one for the curve P-256. Only the server has one, and clients do not verify it: that part
+//! of a handshake is theirs, and the measurement is about the server. Sessions are never resumed, as in Go's clients.
 
 use std::fs;
 use std::path::PathBuf;

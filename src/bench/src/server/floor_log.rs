@@ -87,7 +87,7 @@ impl FloorLog {
         self.rt.spawn(Box::pin(async move {
             while let Some(batch) = durable.recv().await {
                 for waiting in batch {
-                    // Fails if the client has gone away, and then nobody waits.
+                    // Fails if the client has gone away.
                     let _ = waiting.send(());
                 }
             }

@@ -189,8 +189,8 @@ end
 complete -c {program} -f -a '(__{function}_complete)'
 "#;
 
-/// Up to version 7.2, PowerShell drops an empty argument of a program, unless it is written as two quotes. If a completer
-/// returns nothing, PowerShell proposes file names; an empty text prevents that.
+/// Up to version 7.2, PowerShell drops an empty argument of a program, unless it is written as two quotes. If a
+/// completer returns nothing, PowerShell proposes file names; an empty text prevents that.
 const POWERSHELL: &str = r#"
 # Completion of {program} for PowerShell.
 Register-ArgumentCompleter -Native -CommandName '{program}' -ScriptBlock {

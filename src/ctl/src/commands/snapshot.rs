@@ -186,6 +186,6 @@ mod tests {
         }
         let mut cut = Received::default();
         cut.take(&SnapshotResponse { blob: whole[..131].to_vec().into(), ..SnapshotResponse::default() });
-        assert!(cut.finish().is_err());
+        assert!(cut.finish().unwrap_err().contains("its SHA-256 does not match"));
     }
 }

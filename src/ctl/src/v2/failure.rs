@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use super::client::error::CallError;
+use super::client::error::V2CallError;
 use crate::failure::Failure;
 
 /// The exit statuses of etcdctl for the v2 API.
@@ -26,7 +26,7 @@ pub fn failed(exit: Exit, text: impl Display) -> Failure {
 }
 
 /// Prints why a call has failed, with a line for each server that was tried.
-pub fn reported(exit: Exit, error: &CallError) -> Failure {
+pub fn reported(exit: Exit, error: &V2CallError) -> Failure {
     let failure = failed(exit, error);
     if let Some(detail) = error.detail() {
         eprintln!("{detail}");

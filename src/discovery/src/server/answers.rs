@@ -23,7 +23,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::clock::timeout;
 use serde::Serialize;
 
-use super::registry::{Cluster, Record, Refusal, Registration, Wish};
+use super::registry::{Cluster, Record, Registration, RegistryError, Wish};
 use super::store::{DiskFailed, Store};
 use crate::form;
 
@@ -97,12 +97,12 @@ impl Answers {
                 let body = Limited::new(body, BODY_BYTES_MAX).collect();
                 match timeout(&*self.rt, BODY_LIMIT, body).await {
                     Ok(Ok(body)) => self.register(token, id, query, &String::from_utf8_lossy(&body.to_bytes())).await,
-                    _ => Err(Failure::Refused(Refusal::invalid(format!(
+                    _ => Err(AnswerError::Refused(RegistryError::invalid(format!(
                         "the form has more than {BODY_BYTES_MAX} bytes"
                     )))),
                 }
             }
-            (_, true) => Err(Failure::Refused(Refusal::not_found(head.uri.path()))),
+            (_, true) => Err(AnswerError::Refused(RegistryError::not_found(head.uri.path()))),
             (_, false) => {
                 let mut answer = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
                 answer.headers_mut().insert(ALLOW, http::HeaderValue::from_static("GET, PUT"));
@@ -112,7 +112,7 @@ impl Answers {
         answered.unwrap_or_else(|failure| self.refuse(&failure))
     }
 
-    async fn new_token(&self, query: &str) -> Result<Answer, Failure> {
+    async fn new_token(&self, query: &str) -> Result<Answer, AnswerError> {
         let size = form::value(query, "size").filter(|size| !size.is_empty()).unwrap_or_else(|| SIZE_DEFAULT.into());
         let mut random = [0; 16];
         self.rt.fill_random(&mut random);
@@ -128,7 +128,7 @@ impl Answers {
     }
 
     /// Answers for `_config` and `_config/size`.
-    fn size(&self, token: &str, path: &[&str]) -> Result<Answer, Failure> {
+    fn size(&self, token: &str, path: &[&str]) -> Result<Answer, AnswerError> {
         self.read(token, |cluster| {
             let (created_index, modified_index) = (cluster.index, cluster.index);
             let size = Node {
@@ -149,7 +149,7 @@ impl Answers {
         })
     }
 
-    fn members(&self, token: &str) -> Result<Answer, Failure> {
+    fn members(&self, token: &str) -> Result<Answer, AnswerError> {
         self.read(token, |cluster| {
             let nodes = cluster.members.iter().map(|(id, registration)| member_node(token, id, registration)).collect();
             let (key, index) = (format!("/{token}"), cluster.index);
@@ -157,24 +157,24 @@ impl Answers {
         })
     }
 
-    fn member(&self, token: &str, id: &str) -> Result<Answer, Failure> {
+    fn member(&self, token: &str, id: &str) -> Result<Answer, AnswerError> {
         self.read(token, |cluster| Some(member_node(token, id, cluster.members.get(id)?)))
     }
 
-    fn read(&self, token: &str, find: impl FnOnce(&Cluster) -> Option<Node>) -> Result<Answer, Failure> {
+    fn read(&self, token: &str, find: impl FnOnce(&Cluster) -> Option<Node>) -> Result<Answer, AnswerError> {
         let registry = self.store.registry();
-        let cluster = registry.cluster(token).ok_or_else(|| Refusal::not_found(format!("/{token}")))?;
-        let node = find(cluster).ok_or_else(|| Refusal::not_found(format!("/{token}")))?;
+        let cluster = registry.cluster(token).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
+        let node = find(cluster).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
         Ok(json(StatusCode::OK, registry.index(), &Event { action: "get", node }))
     }
 
-    async fn register(&self, token: &str, id: &str, query: &str, form: &str) -> Result<Answer, Failure> {
+    async fn register(&self, token: &str, id: &str, query: &str, form: &str) -> Result<Answer, AnswerError> {
         let field = |name| form::value(form, name).or_else(|| form::value(query, name));
         let must_exist = match field("prevExist").as_deref() {
             None | Some("") => None,
             Some("true") => Some(true),
             Some("false") => Some(false),
-            Some(_) => return Err(Refusal::invalid("invalid value for \"prevExist\"").into()),
+            Some(_) => return Err(RegistryError::invalid("invalid value for \"prevExist\"").into()),
         };
         let value = field("value").unwrap_or_default();
         let wish = Wish::Member { token: token.into(), id: id.into(), value, must_exist };
@@ -193,7 +193,7 @@ impl Answers {
     }
 
     /// Waits for a registration: of member `id`, or of any member.
-    async fn wait(&self, token: &str, id: Option<&str>, query: &str) -> Result<Answer, Failure> {
+    async fn wait(&self, token: &str, id: Option<&str>, query: &str) -> Result<Answer, AnswerError> {
         let mut changes = self.store.changes();
         let given = form::value(query, "waitIndex").and_then(|index| index.parse().ok()).filter(|index| *index > 0);
         let from = given.unwrap_or_else(|| self.store.registry().index() + 1);
@@ -202,7 +202,8 @@ impl Answers {
                 changes.borrow_and_update();
                 {
                     let registry = self.store.registry();
-                    let cluster = registry.cluster(token).ok_or_else(|| Refusal::not_found(format!("/{token}")))?;
+                    let cluster =
+                        registry.cluster(token).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
                     let matching = cluster.members.iter().filter(|(member, registration)| {
                         registration.modified >= from && id.is_none_or(|id| id == *member)
                     });
@@ -221,12 +222,12 @@ impl Answers {
         }
     }
 
-    fn refuse(&self, failure: &Failure) -> Answer {
+    fn refuse(&self, failure: &AnswerError) -> Answer {
         let index = self.store.registry().index();
         let refusal = match failure {
-            Failure::Refused(refusal) => refusal,
-            Failure::Disk => {
-                &Refusal { code: 300, message: "Raft Internal Error", cause: "the disk has failed".into() }
+            AnswerError::Refused(refusal) => refusal,
+            AnswerError::Disk => {
+                &RegistryError { code: 300, message: "Raft Internal Error", cause: "the disk has failed".into() }
             }
         };
         let status = match refusal.code {
@@ -235,26 +236,26 @@ impl Answers {
             300 => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::BAD_REQUEST,
         };
-        let &Refusal { code: error_code, message, ref cause } = refusal;
+        let &RegistryError { code: error_code, message, ref cause } = refusal;
         json(status, index, &ErrorBody { error_code, message, cause, index })
     }
 }
 
 /// Why a request gets an error.
-enum Failure {
-    Refused(Refusal),
+enum AnswerError {
+    Refused(RegistryError),
     Disk,
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
-        Failure::Refused(refusal)
+impl From<RegistryError> for AnswerError {
+    fn from(refusal: RegistryError) -> Self {
+        AnswerError::Refused(refusal)
     }
 }
 
-impl From<DiskFailed> for Failure {
+impl From<DiskFailed> for AnswerError {
     fn from(_: DiskFailed) -> Self {
-        Failure::Disk
+        AnswerError::Disk
     }
 }
 

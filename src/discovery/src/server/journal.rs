@@ -4,8 +4,9 @@
 //! 5f2b1c07 {"token":{"token":"…","size":3,"index":1,"at_secs":0}}
 //! ```
 //!
-//! A line is synced before the server acts on it, and before the next one is written. So after a crash only the last line
-//! can be incomplete, and nobody knows of it. The file is written anew at each start, and when most of it is outdated.
+//! A line is synced before the server acts on it, and before the next one is written. So after a crash only the last
+//! line can be incomplete, and no client was told of it. The file is written anew at each start, and when most of it is
+//! outdated.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -42,13 +42,13 @@ pub enum Wish {
 
 /// Why a change is refused, with etcd's v2 error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct RegistryError {
     pub code: u32,
     pub message: &'static str,
     pub cause: String,
 }
 
-impl Refusal {
+impl RegistryError {
     pub fn not_found(path: impl Into<String>) -> Self {
         Self { code: 100, message: "Key not found", cause: path.into() }
     }
@@ -116,34 +116,36 @@ impl Registry {
     }
 
     /// Checks a change at `at_secs`, and returns its record. [`Registry::apply`] makes the change.
-    pub fn check(&self, wish: Wish, at_secs: u64) -> Result<Record, Refusal> {
+    pub fn check(&self, wish: Wish, at_secs: u64) -> Result<Record, RegistryError> {
         let index = self.index + 1;
         match wish {
             Wish::Token { size, .. } if !(1..=SIZE_MAX).contains(&size) => {
-                Err(Refusal::invalid(format!("size must be a number from 1 to {SIZE_MAX}")))
+                Err(RegistryError::invalid(format!("size must be a number from 1 to {SIZE_MAX}")))
             }
-            Wish::Token { .. } if self.clusters.len() >= self.tokens_max => {
-                Err(Refusal { code: 300, message: "Raft Internal Error", cause: "there are too many tokens".into() })
-            }
+            Wish::Token { .. } if self.clusters.len() >= self.tokens_max => Err(RegistryError {
+                code: 300,
+                message: "Raft Internal Error",
+                cause: "there are too many tokens".into(),
+            }),
             Wish::Token { token, size } => Ok(Record::Token { token, size, index, at_secs }),
             Wish::Member { token, id, value, must_exist } => {
                 let path = format!("/{token}/{id}");
-                let cluster = self.cluster(&token).ok_or_else(|| Refusal::not_found(format!("/{token}")))?;
+                let cluster = self.cluster(&token).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
                 if value.is_empty() || value.len() > VALUE_BYTES_MAX {
-                    return Err(Refusal::invalid(format!("value must have 1 to {VALUE_BYTES_MAX} bytes")));
+                    return Err(RegistryError::invalid(format!("value must have 1 to {VALUE_BYTES_MAX} bytes")));
                 }
                 let is_id = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
                 if id.len() > ID_BYTES_MAX || !id.bytes().all(is_id) {
-                    return Err(Refusal::invalid(format!("{path}: not an id of a member")));
+                    return Err(RegistryError::invalid(format!("{path}: not an id of a member")));
                 }
                 let before = cluster.members.get(&id);
                 match (must_exist, before) {
                     (Some(false), Some(_)) => {
-                        return Err(Refusal { code: 105, message: "Key already exists", cause: path });
+                        return Err(RegistryError { code: 105, message: "Key already exists", cause: path });
                     }
-                    (Some(true), None) => return Err(Refusal::not_found(path)),
+                    (Some(true), None) => return Err(RegistryError::not_found(path)),
                     (_, None) if cluster.members.len() >= cluster.size + MEMBERS_BEYOND_SIZE => {
-                        return Err(Refusal::invalid("too many members have registered"));
+                        return Err(RegistryError::invalid("too many members have registered"));
                     }
                     _ => {}
                 }

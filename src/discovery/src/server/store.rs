@@ -1,5 +1,5 @@
-//! The registry with its file. One task makes all changes, one after the other: check, write to the file, apply, answer.
-//! So nobody sees a change that a crash could undo.
+//! The registry with its file. One task makes all changes, one after the other: check, write to the file, apply,
+//! answer. So no client sees a change that a crash could undo.
 
 use std::io;
 use std::path::Path;
@@ -13,7 +13,7 @@ use quorate_runtime::{Rt, select};
 
 use super::Limits;
 use super::journal::{self, Journal};
-use super::registry::{Record, Refusal, Registry, Wish};
+use super::registry::{Record, Registry, RegistryError, Wish};
 
 /// Changes that may wait for the disk. Further clients wait for a place.
 const QUEUE: usize = 256;
@@ -23,7 +23,7 @@ const NOTE_TIME_EVERY: Duration = Duration::from_secs(10 * 60);
 /// The registry, for readers and for clients that want a change.
 pub struct Store {
     registry: Arc<Mutex<Registry>>,
-    wishes: mpsc::Sender<(Wish, oneshot::Sender<Result<Record, Refusal>>)>,
+    wishes: mpsc::Sender<(Wish, oneshot::Sender<Result<Record, RegistryError>>)>,
     /// The index of the newest change.
     changes: watch::Receiver<u64>,
 }
@@ -65,7 +65,7 @@ impl Store {
     }
 
     /// Makes a change, and returns when it is on disk. The outer error means that the disk has failed.
-    pub async fn change(&self, wish: Wish) -> Result<Result<Record, Refusal>, DiskFailed> {
+    pub async fn change(&self, wish: Wish) -> Result<Result<Record, RegistryError>, DiskFailed> {
         let (answer, answered) = oneshot::channel();
         self.wishes.send((wish, answer)).await.map_err(|_| DiskFailed)?;
         answered.await.map_err(|_| DiskFailed)
@@ -88,7 +88,7 @@ pub struct Writer {
     registry: Arc<Mutex<Registry>>,
     journal: Arc<Mutex<Journal>>,
     changed: watch::Sender<u64>,
-    wanted: mpsc::Receiver<(Wish, oneshot::Sender<Result<Record, Refusal>>)>,
+    wanted: mpsc::Receiver<(Wish, oneshot::Sender<Result<Record, RegistryError>>)>,
     begun_at: MonoTime,
     /// The running time at `begun_at`.
     begun_secs: u64,

@@ -5,9 +5,9 @@
 //! | `/_etcd/registry/TOKEN/_config/size` | the number of founders. The operator puts it there |
 //! | `/_etcd/registry/TOKEN/members/ID` | `name=url,name=url`. Each member puts its own |
 //!
-//! The members that came first found the cluster, as many as the size says. A member reads the list, registers, and then
-//! reads it again after each change, until it is complete. If the other cluster cannot be reached, the member tries again
-//! and again.
+//! The members that came first found the cluster, as many as the size says. A member reads the list, registers, and
+//! then reads it again after each change, until it is complete. If the other cluster cannot be reached, the member
+//! tries again and again.
 //!
 //! Source: etcd `server/etcdserver/api/v3discovery/discovery.go`.
 
@@ -24,7 +24,7 @@ use quorate_types::GoDuration;
 use crate::backoff::Backoff;
 use crate::founders::{founders, has_place};
 use crate::{Founder, Founders, JoinError};
-use service::{CallError, Service};
+use service::{Service, ServiceError};
 
 /// How to reach the other cluster.
 #[derive(Clone, Debug)]
@@ -197,7 +197,7 @@ impl Joining {
     }
 
     /// The outer error means that the service gave no answer.
-    async fn read(&mut self) -> Result<Result<Registry, JoinError>, CallError> {
+    async fn read(&mut self) -> Result<Result<Registry, JoinError>, ServiceError> {
         let (found, _) = self.service.get(&self.size_key, false).await.inspect_err(|error| {
             tracing::warn!(
                 cluster_size_key = self.size_key,
@@ -248,8 +248,8 @@ impl Joining {
     }
 
     /// Waits before the next attempt. Fails if there is no use in another one.
-    async fn wait_after(&mut self, error: CallError, step: &'static str) -> Result<(), JoinError> {
-        if let CallError::LoginRefused(text) = error {
+    async fn wait_after(&mut self, error: ServiceError, step: &'static str) -> Result<(), JoinError> {
+        if let ServiceError::LoginRefused(text) = error {
             return Err(JoinError::Other(text));
         }
         let wait = self.backoff.next_wait();

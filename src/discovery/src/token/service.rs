@@ -26,16 +26,16 @@ const PING_AFTER_MIN: Duration = Duration::from_secs(10);
 
 /// Why a request has failed.
 #[derive(Debug)]
-pub enum CallError {
+pub enum ServiceError {
     /// The servers do not accept the user or the password.
     LoginRefused(String),
     /// Anything else. Another attempt may succeed.
     Failed(String),
 }
 
-impl fmt::Display for CallError {
+impl fmt::Display for ServiceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (CallError::LoginRefused(text) | CallError::Failed(text)) = self;
+        let (ServiceError::LoginRefused(text) | ServiceError::Failed(text)) = self;
         f.write_str(text)
     }
 }
@@ -76,7 +76,7 @@ impl Service {
     }
 
     /// Reads a key, or all keys that begin with it, with the revision at which they were read.
-    pub async fn get(&mut self, key: &str, is_prefix: bool) -> Result<(Vec<KeyValue>, i64), CallError> {
+    pub async fn get(&mut self, key: &str, is_prefix: bool) -> Result<(Vec<KeyValue>, i64), ServiceError> {
         let range_end = if is_prefix { prefix_end(key) } else { Vec::new() };
         let request = RangeRequest { key: key.to_owned().into(), range_end: range_end.into(), ..Default::default() };
         let answer = self.call(async |connection: Connection| {
@@ -85,12 +85,12 @@ impl Service {
         });
         let answer = answer.await?;
         let pairs = answer.kvs.into_iter().map(KeyValue::decode).collect::<Result<Vec<_>, _>>();
-        let pairs = pairs.map_err(|error| CallError::Failed(format!("the answer is not a key-value: {error}")))?;
+        let pairs = pairs.map_err(|error| ServiceError::Failed(format!("the answer is not a key-value: {error}")))?;
         Ok((pairs, answer.header.map_or(0, |header| header.revision)))
     }
 
     /// Writes a key. The write may be made twice.
-    pub async fn put(&mut self, key: &str, value: &str) -> Result<(), CallError> {
+    pub async fn put(&mut self, key: &str, value: &str) -> Result<(), ServiceError> {
         let request = PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() };
         self.call(async |connection: Connection| {
             let origin = connection.origin();
@@ -132,7 +132,10 @@ impl Service {
     }
 
     /// Makes a call, on other servers if one does not answer, as long as a request may take.
-    async fn call<T>(&mut self, call: impl AsyncFn(Connection) -> Result<Response<T>, Status>) -> Result<T, CallError> {
+    async fn call<T>(
+        &mut self,
+        call: impl AsyncFn(Connection) -> Result<Response<T>, Status>,
+    ) -> Result<T, ServiceError> {
         let (rt, limit) = (self.rt.clone(), self.settings.request_timeout);
         self.failure.clear();
         let calling = async {
@@ -150,7 +153,7 @@ impl Service {
                         // The next attempt also logs in anew.
                         self.connection = None;
                         if status.code() != Code::Unavailable {
-                            return Err(CallError::Failed(status.message().to_owned()));
+                            return Err(ServiceError::Failed(status.message().to_owned()));
                         }
                         self.next += 1;
                         status.message().clone_into(&mut self.failure);
@@ -161,13 +164,13 @@ impl Service {
         };
         match timeout(&*rt, limit, Box::pin(calling)).await {
             Ok(done) => done,
-            Err(_) if self.failure.is_empty() => Err(CallError::Failed("context deadline exceeded".into())),
-            Err(_) => Err(CallError::Failed(format!("context deadline exceeded: {}", self.failure))),
+            Err(_) if self.failure.is_empty() => Err(ServiceError::Failed("context deadline exceeded".into())),
+            Err(_) => Err(ServiceError::Failed(format!("context deadline exceeded: {}", self.failure))),
         }
     }
 
     /// The current connection, or a new one to the first server that accepts it. `None` if no server does.
-    async fn connected(&mut self) -> Result<Option<Connection>, CallError> {
+    async fn connected(&mut self) -> Result<Option<Connection>, ServiceError> {
         if let Some(connection) = self.connection.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(Some(connection.clone()));
         }
@@ -179,7 +182,7 @@ impl Service {
                     self.connection = Some(connection.clone());
                     return Ok(Some(connection));
                 }
-                Ok(Err(CallError::Failed(error))) => self.failure = format!("{}: {error}", endpoint.text),
+                Ok(Err(ServiceError::Failed(error))) => self.failure = format!("{}: {error}", endpoint.text),
                 Ok(Err(refused)) => return Err(refused),
                 Err(_) => self.failure = format!("{}: no connection in time", endpoint.text),
             }
@@ -188,26 +191,26 @@ impl Service {
         Ok(None)
     }
 
-    async fn connect(&self, endpoint: &Endpoint) -> Result<Connection, CallError> {
+    async fn connect(&self, endpoint: &Endpoint) -> Result<Connection, ServiceError> {
         let tls = self.tls.as_ref().filter(|_| endpoint.secure == Secure::Always);
         let tls = tls.map(|tls| (tls as &dyn TlsClient, endpoint.host()));
         let opened = endpoint.open(&self.rt, tls).await;
-        let (stream, address) = opened.map_err(|error| CallError::Failed(io_error_text(&error)))?;
+        let (stream, address) = opened.map_err(|error| ServiceError::Failed(io_error_text(&error)))?;
         let pings = Pings {
             after: self.settings.keepalive_time.max(PING_AFTER_MIN),
             patience: self.settings.keepalive_timeout,
             while_idle: false,
         };
         let connection = Connection::with_pings(&self.rt, stream, address, pings).await;
-        let connection = connection.map_err(|error| CallError::Failed(error.to_string()))?;
+        let connection = connection.map_err(|error| ServiceError::Failed(error.to_string()))?;
         let Some(Login { name, password }) = &self.settings.login else { return Ok(connection) };
         match connection.log_in(name, password).await {
             Ok(connection) => Ok(connection),
             Err(status) if status.message() == Error::AuthNotEnabled.message() => Ok(connection),
             Err(status) if status.code() == Code::InvalidArgument => {
-                Err(CallError::LoginRefused(status.message().to_owned()))
+                Err(ServiceError::LoginRefused(status.message().to_owned()))
             }
-            Err(status) => Err(CallError::Failed(status.message().to_owned())),
+            Err(status) => Err(ServiceError::Failed(status.message().to_owned())),
         }
     }
 }

@@ -33,7 +33,7 @@ struct Event {
 
 /// An error of the service.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ServiceErrorBody {
     #[serde(rename = "errorCode")]
     pub code: u32,
     #[serde(default)]
@@ -44,7 +44,7 @@ pub struct Refusal {
     index: u64,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ServiceErrorBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {} ({}) [{}]", self.code, self.message, self.cause, self.index)
     }
@@ -61,7 +61,7 @@ pub enum KeysError {
     /// The service was not reached, or is not working. Another attempt may succeed.
     Unavailable(String),
     /// The service refuses the request.
-    Refused(Refusal),
+    Refused(ServiceErrorBody),
     /// The answer does not belong to the protocol.
     NotTheProtocol,
 }

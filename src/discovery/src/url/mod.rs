@@ -7,9 +7,9 @@
 //! | `_config/size` | the number of founders |
 //! | `ID` | `name=url,name=url`. Each member creates its own |
 //!
-//! The members that came first found the cluster, as many as the size says. A member reads the directory, registers, and
-//! then reads it again after each change, until it is complete. If the service cannot be reached, the member tries again
-//! and again.
+//! The members that came first found the cluster, as many as the size says. A member reads the directory, registers,
+//! and then reads it again after each change, until it is complete. If the service cannot be reached, the member tries
+//! again and again.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2discovery/discovery.go`.
 
@@ -34,8 +34,8 @@ const CONFIG: &str = "_config";
 /// The pause after a wait that ended without a new member.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Registers `founder` at `url`, waits until all founders have come, and returns them. `proxy` is the HTTP proxy for all
-/// requests; it may be empty.
+/// Registers `founder` at `url`, waits until all founders have come, and returns them. `proxy` is the HTTP proxy for
+/// all requests; it may be empty.
 ///
 /// # Errors
 /// The member cannot become a founder. A service that cannot be reached is no error: the member waits for it.

@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(proxy("https://p"), Ok(("https://p:443".into(), None)));
         let (endpoint, login) = proxy("http://ann:secret@p:1").unwrap();
         assert_eq!((endpoint.as_str(), login.unwrap().to_str().unwrap()), ("http://p:1", "Basic YW5uOnNlY3JldA=="));
-        assert!(proxy("http://a b").is_err());
+        assert_eq!(proxy("http://a b").unwrap_err(), "invalid uri character");
     }
 
     #[test]

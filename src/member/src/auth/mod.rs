@@ -2,11 +2,11 @@
 //!
 //! Users, roles and rights are replicated state, which the store has. This module has what belongs to one member:
 //!
-//! 1. A client logs in with its name and password ([`Logins::log_in`]). The member compares the password with the hash in
-//!    its state (`passwords`), and puts the login into the log, without the password.
+//! 1. A client logs in with its name and password ([`Logins::log_in`]). The member compares the password with the hash
+//!    in its state (`passwords`), and puts the login into the log, without the password.
 //! 2. Every member that applies this entry knows the client's simple token from then on (`tokens`). The index of the
-//!    entry is a part of the token. So a member that gets a token which it does not know yet can tell that it is behind,
-//!    and applies the rest of the log first.
+//!    entry is a part of the token. So a member that gets a token which it does not know yet can tell that it is
+//!    behind, and applies the rest of the log first.
 //! 3. With each request the client sends its token, and the member finds out the user ([`Logins::info`]).
 //!
 //! Signed tokens (`--auth-token=jwt`) are known to no member. Each one verifies the signature ([`TokenSigner`]).
@@ -253,8 +253,8 @@ impl Logins {
         self.passwords.hash(password).await
     }
 
-    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id` is
-    /// `None`.
+    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id`
+    /// is `None`.
     ///
     /// # Errors
     /// `PermissionDenied`, `AuthOldRevision`, `UserEmpty`, `Stopped`.

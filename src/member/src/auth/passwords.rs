@@ -1,7 +1,7 @@
 //! Passwords: hashing new ones, and comparing those of clients that log in.
 //!
-//! bcrypt is slow on purpose, so it runs on workers of its own. Only as many calls run at once as there are workers. The
-//! others wait, and a client that gives up meanwhile costs nothing.
+//! bcrypt is slow on purpose, so it runs on workers of its own. Only as many calls run at once as there are workers.
+//! The others wait, and a client that gives up meanwhile costs nothing.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

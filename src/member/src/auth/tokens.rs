@@ -20,8 +20,8 @@ const PREFIX_LETTERS: usize = 16;
 /// Expired tokens are forgotten at most this often.
 const FORGET_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The token that a login gets: a random prefix, and the index before the one of the login's entry. That is how etcd counts
-/// it, and in a cluster with members of etcd all members must make the same token.
+/// The token that a login gets: a random prefix, and the index before the one of the login's entry. That is how etcd
+/// counts it, and in a cluster with members of etcd all members must make the same token.
 pub fn token(prefix: &str, login: LogIndex) -> String {
     format!("{prefix}.{}", login.0.saturating_sub(1))
 }

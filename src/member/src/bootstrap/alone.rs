@@ -41,8 +41,8 @@ use crate::start_error::StartError;
 /// The peer URL of a member whose own log does not have it (etcd `server/storage/util.go`).
 pub const UNKNOWN_PEER_URL: &str = "http://localhost:2380";
 
-/// The file in `member` that is there while a start with the flag is not finished. A tool that changes the log of one member
-/// only creates it, too, so that the member never meets the others again.
+/// The file in `member` that is there while a start with the flag is not finished. A tool that changes the log of one
+/// member only creates it, too, so that the member never meets the others again.
 pub const FORCING_NEW_CLUSTER: &str = "forcing-new-cluster";
 
 fn marker(config: &MemberConfig) -> PathBuf {

@@ -196,8 +196,8 @@ pub struct StoppedMember {
 }
 
 impl StoppedMember {
-    /// Opens the data. Finishes what a crash has interrupted: a snapshot that was received takes effect, and the torn end
-    /// of the log is cut off. The caller holds the directory's lock.
+    /// Opens the data. Finishes what a crash has interrupted: a snapshot that was received takes effect, and the torn
+    /// end of the log is cut off. The caller holds the directory's lock.
     pub fn open(rt: &Rt, config: &MemberConfig) -> Result<Self, StartError> {
         incoming::settle(rt, config)?;
         let store = Store::open(rt, &config.database_path(), config.store_options())?;

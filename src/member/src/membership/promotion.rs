@@ -1,7 +1,7 @@
 //! Asks the leader to promote a learner, because only the leader knows how much of the log a learner has.
 //!
-//! The request is `POST /members/promote/<id>` at one of the leader's peer URLs. If clients must log in, it has the token of
-//! the client. Refusals arrive as texts.
+//! The request is `POST /members/promote/<id>` at one of the leader's peer URLs. If clients must log in, it has the
+//! token of the client. Refusals arrive as texts.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`PromoteMember`), `cluster_util.go` (`promoteMemberHTTP`).
 

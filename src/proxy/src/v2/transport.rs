@@ -101,16 +101,17 @@ impl Transport {
         mut sender: Sender,
         url: &Url,
         request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, Failure> {
+    ) -> Result<Response<Body>, SendFailure> {
         let sending = sender.send_request(request);
         let sent = match self.limits.read {
             None => sending.await,
             Some(limit) => match timeout(&*self.rt, limit, sending).await {
                 Ok(sent) => sent,
-                Err(_) => return Err(Failure { text: "no answer in time".into(), was_not_sent: false }),
+                Err(_) => return Err(SendFailure { text: "no answer in time".into(), was_not_sent: false }),
             },
         };
-        let response = sent.map_err(|error| Failure { text: error.to_string(), was_not_sent: error.is_canceled() })?;
+        let response =
+            sent.map_err(|error| SendFailure { text: error.to_string(), was_not_sent: error.is_canceled() })?;
         let (transport, name) = (Arc::clone(self), url.to_string());
         self.rt.spawn(Box::pin(async move {
             // The connection is free again when the client has read the whole response.
@@ -139,7 +140,7 @@ impl Transport {
     }
 }
 
-struct Failure {
+struct SendFailure {
     text: String,
     /// True if the server has certainly not seen the request.
     was_not_sent: bool,

@@ -1,8 +1,8 @@
 //! Reads settings from `ETCD_*` variables, by etcd's rules.
 //!
 //! The variable of `--some-flag` is `ETCD_SOME_FLAG`. An empty variable counts as unset. If a flag and its variable
-//! have different values, the program ends with an error, as etcd does since 3.4. Equal values get a warning, as in etcd
-//! 3.3, because the services of many guides pass each variable on as a flag.
+//! have different values, the program ends with an error, as etcd does since 3.4. Equal values get a warning, as in
+//! etcd 3.3, because the services of many guides pass each variable on as a flag.
 
 use std::collections::BTreeMap;
 

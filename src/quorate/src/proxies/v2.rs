@@ -1,5 +1,5 @@
-//! The proxy for plain HTTP: `--proxy on` and `--proxy readonly`. With `--discovery-fallback proxy` it also runs in place
-//! of a member that came too late to found its cluster.
+//! The proxy for plain HTTP: `--proxy on` and `--proxy readonly`. With `--discovery-fallback proxy` it also runs in
+//! place of a member that came too late to found its cluster.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -78,8 +78,8 @@ pub struct ReadyWork {
     pub hard_state: Option<raftpb::HardState>,
     /// Entries to write.
     pub entries: Vec<raftpb::Entry>,
-    /// If true, the writes must be synced before [`Node::on_persisted`](super::Node::on_persisted). If false, only the commit index has changed,
-    /// and needs no sync.
+    /// If true, the writes must be synced before [`Node::on_persisted`](super::Node::on_persisted). If false, only the
+    /// commit index has changed, and needs no sync.
     pub must_sync: bool,
     /// True if the new commit index is the first to cover some configuration change. Until it is durable, no member may
     /// be told of it, and nothing here may be applied.
@@ -90,7 +90,8 @@ pub struct ReadyWork {
     pub commits_change: bool,
     /// Committed entries to apply, in order.
     pub committed: Vec<Committed>,
-    /// Confirmed read indexes, each after the `context` that was passed to [`Node::read_index`](super::Node::read_index).
+    /// Confirmed read indexes, each after the `context` that was passed to
+    /// [`Node::read_index`](super::Node::read_index).
     pub reads: Vec<(u64, LogIndex)>,
 }
 

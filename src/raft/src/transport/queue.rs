@@ -1,5 +1,6 @@
 //! Queues of messages that wait for a peer. Each queue has a limit on its number of messages, and all queues of a peer
-//! share a limit on bytes. `outbox` fills a queue for each stream to the peer, and `peer` one for messages that it posts.
+//! share a limit on bytes. `outbox` fills a queue for each stream to the peer, and `peer` one for messages that it
+//! posts.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

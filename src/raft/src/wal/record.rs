@@ -1,7 +1,8 @@
 //! The bytes of a record and its frame, and the checksum chain.
 //!
 //! ```text
-//! 8 bytes   length field, little-endian: low 56 bits = bytes of the record; top byte = 0x80 | padding, or 0 without padding
+//! 8 bytes   length field, little-endian: low 56 bits = bytes of the record; top byte = 0x80 | padding,
+//!           or 0 without padding
 //! n bytes   walpb.Record: 08 type, 10 crc, 1a length data   (no third field without data)
 //! 0–7 zeros padding, so that each frame begins at a multiple of 8 and its length field lies in one sector
 //! ```

@@ -173,8 +173,8 @@ fn only_etcds_words_about_a_removed_member_mean_removal() {
             if is_removed {
                 one.until("that it was removed", |told| told.removed_by.pop()).await;
             } else {
-                // A stream is dialed again only after its last answer was read. So of seven answers, some from each of the
-                // two streams were read.
+                // A stream is dialed again only after its last answer was read. So of seven answers, some from each of
+                // the two streams were read.
                 answers_count.wait_for(|count| *count >= 7).await.unwrap();
                 assert_eq!(one.told(|told| told.removed_by.clone()), [], "{status}: {text}");
             }

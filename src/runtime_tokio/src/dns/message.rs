@@ -1,7 +1,7 @@
 //! DNS messages (RFC 1035): a query for service records, and its answer.
 //!
-//! An answer may come from anybody who can send a packet to this machine. So [`read_answer`] checks all lengths, and a
-//! damaged answer is no answer.
+//! An answer may come from any host that can send a packet to this machine. So [`read_answer`] checks all lengths, and
+//! a damaged answer is no answer.
 
 use quorate_runtime::net::SrvRecord;
 
@@ -58,7 +58,7 @@ pub fn write_query(id: u16, name: &str) -> Option<Vec<u8>> {
 
 /// Reads the answer to `query`. `None` if `message` is damaged, or answers something else.
 pub fn read_answer(query: &[u8], message: &[u8]) -> Option<DnsAnswer> {
-    let mut reader = Reader { message, at: 0 };
+    let mut reader = MessageCursor { message, at: 0 };
     let (id, flags) = (reader.u16()?, reader.u16()?);
     let (questions, answers) = (reader.u16()?, reader.u16()?);
     let _authorities_and_additional = (reader.u16()?, reader.u16()?);
@@ -98,12 +98,12 @@ pub fn read_answer(query: &[u8], message: &[u8]) -> Option<DnsAnswer> {
 }
 
 /// Reads a message from its beginning. Each method returns `None` if the message is too short.
-struct Reader<'a> {
+struct MessageCursor<'a> {
     message: &'a [u8],
     at: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> MessageCursor<'a> {
     fn bytes(&mut self, count: usize) -> Option<&'a [u8]> {
         let bytes = self.message.get(self.at..self.at.checked_add(count)?)?;
         self.at += count;

@@ -1,8 +1,8 @@
 //! Looks up DNS service records. The system's own functions (`getaddrinfo`) only find addresses.
 //!
-//! The rules are those of Go's resolver, which etcd uses. The servers of `/etc/resolv.conf` are asked in turn, over UDP,
-//! and over TCP if the answer is too long for a packet. The variable `QUORATE_RESOLV_CONF` can name another file in the
-//! same format; there a server may have a port, as in `nameserver [127.0.0.1]:5353`.
+//! The rules are those of Go's resolver, which etcd uses. The servers of `/etc/resolv.conf` are asked in turn, over
+//! UDP, and over TCP if the answer is too long for a packet. The variable `QUORATE_RESOLV_CONF` can name another file
+//! in the same format; there a server may have a port, as in `nameserver [127.0.0.1]:5353`.
 
 #[doc(hidden)]
 pub mod message;

@@ -1,7 +1,7 @@
 //! How log entries change users and roles, and what they answer.
 //!
-//! Questions about users and roles go through the log, too, as in etcd. Most requests need the role `root`. Everyone may
-//! ask about themselves and about their own roles.
+//! Questions about users and roles go through the log, too, as in etcd. Most requests need the role `root`. Everyone
+//! may ask about themselves and about their own roles.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -9,10 +9,11 @@ pub(super) const OPEN_END: &[u8] = &[0];
 
 /// A set of keys, made of ranges.
 ///
-/// Clients may send a range that ends before it begins. It has no keys, so a set could well say that it covers it, or that
-/// it does not. But all members must say the same, because a transaction can have other operations beside that range. etcd
-/// searches a red-black tree, and for such a range the result depends on the tree's shape. So this is the same tree
-/// (Cormen et al., *Introduction to Algorithms*, chapters 13.3 and 14.3), and the ranges must be added in etcd's order.
+/// Clients may send a range that ends before it begins. It has no keys, so a set could well say that it covers it, or
+/// that it does not. But all members must say the same, because a transaction can have other operations beside that
+/// range. etcd searches a red-black tree, and for such a range the result depends on the tree's shape. So this is the
+/// same tree (Cormen et al., *Introduction to Algorithms*, chapters 13.3 and 14.3), and the ranges must be added in
+/// etcd's order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct KeySet {
     nodes: Vec<Node>,

@@ -2,8 +2,8 @@
 //!
 //! The state changes only through log entries (`changes`), so all members have the same one. Each change raises the
 //! *auth revision*, which has nothing to do with the revision of keys. A request carries the user and the auth revision
-//! of the moment at which a member let it in. If users or roles have changed until the request is applied, it is refused,
-//! and it is refused by all members alike.
+//! of the moment at which a member let it in. If users or roles have changed until the request is applied, it is
+//! refused, and it is refused by all members alike.
 //!
 //! - `changes` applies the entries about users and roles.
 //! - `rights` decides who may do what. Members ask it when they apply an entry, and before they answer a read.
@@ -142,7 +142,7 @@ impl Auth {
         if has_no_password(user) { Err(Error::NoPasswordUser) } else { Ok(&user.password) }
     }
 
-    /// Counts a change of users or roles, and derives everybody's rights anew.
+    /// Counts a change of users or roles, and derives the rights of all users anew.
     fn changed(&mut self) {
         self.revision += 1;
         self.derive_rights();

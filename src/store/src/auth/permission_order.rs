@@ -1,12 +1,12 @@
 //! Puts a new permission where etcd puts it in the list of a role.
 //!
-//! The list is ordered by key. etcd appends the new permission and calls Go's `sort.Sort`, which is not stable: in lists
-//! of 13 to 49 permissions, those with equal keys can change places. This matters, because a later grant looks only at the
-//! first permission with its key. So such lists are sorted here by the same steps: Go's form of pattern-defeating
-//! quicksort, which it has since version 1.19.
+//! The list is ordered by key. etcd appends the new permission and calls Go's `sort.Sort`, which is not stable: in
+//! lists of 13 to 49 permissions, those with equal keys can change places. This matters, because a later grant looks
+//! only at the first permission with its key. So such lists are sorted here by the same steps: Go's form of
+//! pattern-defeating quicksort, which it has since version 1.19.
 //!
-//! Go changes to heap sort after several unbalanced partitions. A list of this length, which was in order before its last
-//! permission came, never has that many.
+//! Go changes to heap sort after several unbalanced partitions. A list of this length, which was in order before its
+//! last permission came, never has that many.
 
 use std::ops::RangeInclusive;
 
@@ -113,7 +113,8 @@ fn after_equal(list: &mut [Permission], from: usize, to: usize, pivot: usize) ->
     }
 }
 
-/// Exchanges the three permissions in the middle with others. Go chooses these by xorshift, with the length as its seed.
+/// Exchanges the three permissions in the middle with others. Go chooses these by xorshift, with the length as its
+/// seed.
 fn scatter(list: &mut [Permission]) {
     let (length, middle) = (list.len(), list.len() / 4 * 2);
     let mask = (length + 1).next_power_of_two() - 1;

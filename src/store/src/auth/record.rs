@@ -5,7 +5,7 @@
 //! | 1 | whether clients must log in: 1 yes, 0 not any more, 2 never |
 //! | 8 | the auth revision, big-endian |
 //! | 4 | the number of users, big-endian |
-//! | rest | each user as `authpb.User`, then each role as `authpb.Role`, all with their length before them as a varint |
+//! | rest | each user as `authpb.User`, then each role as `authpb.Role`, each after its length as a varint |
 
 use std::collections::BTreeMap;
 

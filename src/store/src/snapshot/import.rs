@@ -14,8 +14,8 @@
 //!   value of it.
 //! - Buckets and keys that etcd 3.7 does not have. Each one is logged as a warning.
 //!
-//! Files of etcd before 3.5 have neither the term nor Raft's configuration. The term then comes from the message or from
-//! the log.
+//! Files of etcd before 3.5 have neither the term nor Raft's configuration. The term then comes from the message or
+//! from the log.
 //!
 //! The tools also import files for members that do not run: an operator's snapshot as the start of a new cluster
 //! ([`import_restored`]), and the live database of a stopped member of etcd ([`import_stopped`]). An etcd 2 has no
@@ -110,8 +110,8 @@ pub struct Restoration {
     pub revision_bump: u64,
 }
 
-/// Builds the database of a new cluster's member from a snapshot file, as `etcdutl snapshot restore` does. Keys, leases,
-/// users, alarms and the cluster's version are kept. Otherwise it works like [`import_snapshot`].
+/// Builds the database of a new cluster's member from a snapshot file, as `etcdutl snapshot restore` does. Keys,
+/// leases, users, alarms and the cluster's version are kept. Otherwise it works like [`import_snapshot`].
 pub fn import_restored(
     rt: &Rt,
     bolt_file: &Path,
@@ -140,9 +140,9 @@ pub fn position_of_stopped(rt: &Rt, bolt_file: &Path) -> Result<StoppedPosition,
     Ok(StoppedPosition { index: index.unwrap_or_default(), term, may_have_v2: !has_storage_version })
 }
 
-/// Builds a database from the live database of a stopped member of etcd, as [`import_snapshot`] does. `term` is the term
-/// of the entry that [`position_of_stopped`] returns. `v2` are the keys of the v2 API after that entry, which are not in
-/// etcd's database.
+/// Builds a database from the live database of a stopped member of etcd, as [`import_snapshot`] does. `term` is the
+/// term of the entry that [`position_of_stopped`] returns. `v2` are the keys of the v2 API after that entry, which are
+/// not in etcd's database.
 pub fn import_stopped(
     rt: &Rt,
     bolt_file: &Path,
@@ -154,8 +154,8 @@ pub fn import_stopped(
     import_for(&**rt, bolt_file, new_database, &Purpose::Stopped { term, v2 }, options)
 }
 
-/// Builds the database of a stopped etcd 2: with its members, and with the keys of the v2 API if there are any. `last` is
-/// the last entry that they contain.
+/// Builds the database of a stopped etcd 2: with its members, and with the keys of the v2 API if there are any. `last`
+/// is the last entry that they contain.
 pub fn create_stopped(
     rt: &Rt,
     new_database: &Path,

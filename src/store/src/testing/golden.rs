@@ -10,7 +10,8 @@
 //! | `compact REV`, `grant ID TTL`, `revoke ID`, `checkpoint ID TTL`, `alarm ACTION MEMBER KIND` | applies an entry |
 //! | `as USER REVISION` | the following entries are made by this user at this auth revision |
 //! | `auth on\|off\|status`, `login USER` | applies an entry |
-//! | `user add\|del\|passwd\|grant\|revoke\|get\|list ..`, `role add\|del\|grant\|revoke\|get\|list ..` | applies an entry |
+//! | `user add\|del\|passwd\|grant\|revoke\|get\|list ..` | applies an entry |
+//! | `role add\|del\|grant\|revoke\|get\|list ..` | applies an entry |
 //! | `conf TYPE NODE CONTEXT`, `attributes ID NAME URL..`, `version V` | applies an entry |
 //! | `jobs`, `reopen` | runs all jobs; closes and opens the store |
 //! | `rows`, `narrow`, `meta`, `status` | print the tables of the database, and the state |

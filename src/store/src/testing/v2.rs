@@ -276,7 +276,8 @@ fn a_restart_and_a_snapshot_keep_everything() {
     let mut copy = bench_of(file, StoreOptions::default(), bench.now);
     assert_eq!(copy.store.replicated(), expected, "in a snapshot");
     sync(&mut copy, 31);
-    assert!(get(&copy, "/session/two").is_err() && get(&copy, "/session/one").is_ok());
+    assert_eq!(get(&copy, "/session/two").unwrap_err().code, ErrorCode::KeyNotFound);
+    assert!(get(&copy, "/session/one").is_ok());
 }
 
 #[test]
@@ -327,7 +328,7 @@ fn a_member_whose_time_is_behind_lets_no_key_expire_early() {
     sync(&mut bench, 129);
     assert!(get(&bench, "/b").is_ok());
     sync(&mut bench, 130);
-    assert!(get(&bench, "/b").is_err());
+    assert_eq!(get(&bench, "/b").unwrap_err().code, ErrorCode::KeyNotFound);
 }
 
 #[test]
@@ -394,18 +395,21 @@ fn a_refused_request_changes_nothing_but_the_applied_index() {
     let before = bench.store.replicated();
     let long = format!("/{}", "n/".repeat(v2::LEVELS_MAX));
     let refused = [
-        request("PUT", "/a/b/c/d", "5"),
-        request("PUT", "/a", "5"),
-        request("PUT", "", "5"),
-        request("PUT", &long, "5"),
-        request("PUT", &"x".repeat(40_000), "5"),
-        request("DELETE", "/a", ""),
-        Request { dir: true, ..request("DELETE", "/a", "") },
-        Request { prev_index: 1, expiration: START, since: 5, ..request("PUT", "/a/b/c", "5") },
-        Request { prev_exist: Some(true), ..request("PUT", "/new/key", "5") },
+        (ErrorCode::NotDir, request("PUT", "/a/b/c/d", "5")),
+        (ErrorCode::NotFile, request("PUT", "/a", "5")),
+        (ErrorCode::RootReadOnly, request("PUT", "", "5")),
+        (ErrorCode::InvalidField, request("PUT", &long, "5")),
+        (ErrorCode::InvalidField, request("PUT", &"x".repeat(40_000), "5")),
+        (ErrorCode::NotFile, request("DELETE", "/a", "")),
+        (ErrorCode::DirNotEmpty, Request { dir: true, ..request("DELETE", "/a", "") }),
+        (
+            ErrorCode::TestFailed,
+            Request { prev_index: 1, expiration: START, since: 5, ..request("PUT", "/a/b/c", "5") },
+        ),
+        (ErrorCode::KeyNotFound, Request { prev_exist: Some(true), ..request("PUT", "/new/key", "5") }),
     ];
-    for request in refused {
-        assert!(apply(&mut bench, request.clone()).is_err(), "{request:?}");
+    for (code, request) in refused {
+        assert_eq!(apply(&mut bench, request.clone()).unwrap_err().code, code, "{request:?}");
         assert_eq!(bench.store.replicated(), before, "{request:?}");
     }
 }

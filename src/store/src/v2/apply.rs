@@ -13,7 +13,7 @@ use super::event::{Action, Event, Node};
 use super::path;
 use super::record::NodeRecord;
 use super::removal::Removal;
-use super::state::{Failure, V2State, find};
+use super::state::{RequestFailure, V2State, find};
 use super::statistics::count;
 use crate::error::StoreError;
 use crate::membership::Membership;
@@ -63,7 +63,7 @@ pub(crate) fn cost_bytes(request: &Request) -> u64 {
 }
 
 /// A request whose path is clean, with what it needs to know of the store.
-struct Change<'a> {
+struct WriteRequest<'a> {
     request: &'a Request,
     path: String,
     /// The index before the request.
@@ -74,8 +74,8 @@ struct Change<'a> {
     behind: i64,
 }
 
-impl Change<'_> {
-    fn refuse(&self, code: ErrorCode, cause: impl Into<String>) -> Failure {
+impl WriteRequest<'_> {
+    fn refuse(&self, code: ErrorCode, cause: impl Into<String>) -> RequestFailure {
         Error::new(code, cause, self.index).into()
     }
 
@@ -92,7 +92,7 @@ impl Change<'_> {
     }
 
     /// Returns an error unless the node has the value and the index that the request names.
-    fn compare(&self, record: &NodeRecord) -> Result<(), Failure> {
+    fn compare(&self, record: &NodeRecord) -> Result<(), RequestFailure> {
         let Request { prev_value, prev_index, .. } = self.request;
         let value = record.value.as_deref().unwrap_or_default();
         let index_matches = *prev_index == 0 || *prev_index == record.modified_index;
@@ -129,7 +129,8 @@ impl V2State {
             }
             _ => {}
         }
-        let change = Change { request, path: path::clean(&request.path), index: self.index(membership), now, behind };
+        let change =
+            WriteRequest { request, path: path::clean(&request.path), index: self.index(membership), now, behind };
         let applied = match request.method.as_str() {
             "DELETE" => match self.delete(&change) {
                 Ok(removal) => return self.remove(removal),
@@ -143,11 +144,11 @@ impl V2State {
                 self.complete(&event, Vec::new());
                 V2Answer::Event(Box::new(event))
             }
-            Err(Failure::Refused(error)) => {
+            Err(RequestFailure::Refused(error)) => {
                 mark!("v2_request_refused");
                 V2Answer::Refused(error)
             }
-            Err(Failure::Store(error)) => return Err(error),
+            Err(RequestFailure::Store(error)) => return Err(error),
         };
         self.count(request, &answer);
         Ok(V2Progress::Done(answer))
@@ -199,7 +200,7 @@ impl V2State {
         self.remove(Box::new(Removal::of_expired(now)))
     }
 
-    fn put(&mut self, change: &Change<'_>) -> Result<Event, Failure> {
+    fn put(&mut self, change: &WriteRequest<'_>) -> Result<Event, RequestFailure> {
         match (change.request.prev_exist, change.compares()) {
             (Some(false), _) => self.create(change, Action::Create),
             (_, true) => self.change(change, Action::CompareAndSwap),
@@ -209,8 +210,8 @@ impl V2State {
     }
 
     /// Creates a node, and the directories above it. `Set` also replaces a file.
-    fn create(&mut self, change: &Change<'_>, action: Action) -> Result<Event, Failure> {
-        let Change { request, index, now, .. } = *change;
+    fn create(&mut self, change: &WriteRequest<'_>, action: Action) -> Result<Event, RequestFailure> {
+        let WriteRequest { request, index, now, .. } = *change;
         let next = index + 1;
         let path = match request.method.as_str() {
             "POST" => format!("{}{next:020}", path::as_prefix(&change.path)),
@@ -252,14 +253,14 @@ impl V2State {
     }
 
     /// Notes the date at which the request was made, if it lets the first key expire. Later the leader's date counts.
-    fn note_date(&mut self, change: &Change<'_>) {
+    fn note_date(&mut self, change: &WriteRequest<'_>) {
         if change.expiration().is_some() && self.expirations.is_empty() {
             self.time.dated(change.request.since, change.now, true);
         }
     }
 
     /// The directories above `path` that do not exist.
-    fn missing_parents(&mut self, path: &str, change: &Change<'_>) -> Result<Vec<String>, Failure> {
+    fn missing_parents(&mut self, path: &str, change: &WriteRequest<'_>) -> Result<Vec<String>, RequestFailure> {
         let parent = path::parent(path);
         if let Some(dir) = self.nodes.get(parent)?.filter(|parent| parent.is_dir()) {
             self.nodes.keep(parent, &dir);
@@ -277,8 +278,8 @@ impl V2State {
     }
 
     /// Changes the value and the expiration of an existing node.
-    fn change(&mut self, change: &Change<'_>, action: Action) -> Result<Event, Failure> {
-        let Change { request, path, index, now, .. } = change;
+    fn change(&mut self, change: &WriteRequest<'_>, action: Action) -> Result<Event, RequestFailure> {
+        let WriteRequest { request, path, index, now, .. } = change;
         if path::is_fixed(path) {
             return Err(change.refuse(ErrorCode::RootReadOnly, "/"));
         }
@@ -306,8 +307,8 @@ impl V2State {
     }
 
     /// Checks a deletion, and prepares it.
-    fn delete(&self, change: &Change<'_>) -> Result<Box<Removal>, Failure> {
-        let Change { request, path, index, now, .. } = change;
+    fn delete(&self, change: &WriteRequest<'_>) -> Result<Box<Removal>, RequestFailure> {
+        let WriteRequest { request, path, index, now, .. } = change;
         let compares = change.compares();
         if path::is_fixed(path) && !compares {
             return Err(change.refuse(ErrorCode::RootReadOnly, "/"));

@@ -1,12 +1,12 @@
 //! The v2 store of an etcd that does not run.
 //!
-//! etcd up to 3.5 keeps these keys in memory. It writes them whole into each Raft snapshot, as JSON, and replays the later
-//! entries of its log when it starts. [`V2Replay`] does the same, and the entries change the state by the code that also
-//! applies them in a member.
+//! etcd up to 3.5 keeps these keys in memory. It writes them whole into each Raft snapshot, as JSON, and replays the
+//! later entries of its log when it starts. [`V2Replay`] does the same, and the entries change the state by the code
+//! that also applies them in a member.
 //!
-//! **Time.** etcd compares the dates in its log with the date of the leader. So the cluster's time (`clock`) is a date at
-//! first, and later runs on from there. The snapshot does not tell the time. It comes from the entries with the method
-//! `SYNC`, which etcd's leader writes every 500 ms as long as there are keys that expire.
+//! **Time.** etcd compares the dates in its log with the date of the leader. So the cluster's time (`clock`) is a date
+//! at first, and later runs on from there. The snapshot does not tell the time. It comes from the entries with the
+//! method `SYNC`, which etcd's leader writes every 500 ms as long as there are keys that expire.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store`, `store.go` (`Save`), `node.go` and `event_history.go`.
 
@@ -373,8 +373,8 @@ impl ClusterNodes {
 /// Visits all nodes of the tree, directories before their content. Returns the text behind the tree.
 ///
 /// The tree can be deeper than a recursive parser allows. So this follows the text, which Go always writes in the same
-/// way: a node's own fields, and then its content. Inside a string there is no quotation mark without a backslash, so the
-/// names of the fields cannot be mistaken.
+/// way: a node's own fields, and then its content. Inside a string there is no quotation mark without a backslash, so
+/// the names of the fields cannot be mistaken.
 fn visit_nodes(json: &str, mut visit: impl FnMut(NodeJson, bool) -> Result<(), String>) -> Result<&str, String> {
     const CONTENT: &str = ",\"Children\":";
     const INCOMPLETE: &str = "the tree of keys is incomplete";

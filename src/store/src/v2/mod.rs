@@ -6,8 +6,8 @@
 //! keys. Paths are complete: clients' keys are below `/1`, and the users of the v2 API below `/2`.
 //!
 //! **Nodes** are rows of the database, ordered by level and path (`path`), so each directory lists its content with one
-//! scan. Only changes that are not in the database yet are in memory (`nodes`, `overlay`), and the rows that were written
-//! last (`recent`).
+//! scan. Only changes that are not in the database yet are in memory (`nodes`, `overlay`), and the rows that were
+//! written last (`recent`).
 //!
 //! **Watchers** (`watch`) get events when the state that they belong to is published. The last 1,000 events are kept
 //! for watches that begin in the past (`history`).

@@ -239,8 +239,8 @@ impl V2View {
         let path = path::clean(path);
         let record = match find(&self.nodes, &path, self.index) {
             Ok(record) => record,
-            Err(Failure::Refused(error)) => return Err(V2ReadError::Refused(error)),
-            Err(Failure::Store(error)) => return Err(V2ReadError::Store(error)),
+            Err(RequestFailure::Refused(error)) => return Err(V2ReadError::Refused(error)),
+            Err(RequestFailure::Store(error)) => return Err(V2ReadError::Store(error)),
         };
         let mut node = record.to_node(&path, self.time, now);
         if record.is_dir() {
@@ -346,20 +346,20 @@ impl V2View {
 }
 
 /// Why a request does not change anything.
-pub(super) enum Failure {
+pub(super) enum RequestFailure {
     /// The client gets this error.
     Refused(Error),
     /// The store cannot be read.
     Store(StoreError),
 }
 
-impl From<StoreError> for Failure {
+impl From<StoreError> for RequestFailure {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for RequestFailure {
     fn from(error: Error) -> Self {
         Self::Refused(error)
     }
@@ -367,7 +367,7 @@ impl From<Error> for Failure {
 
 /// Returns the node at `path`. If there is none, the error names the first part of the path that is missing, or that is
 /// a file.
-pub(super) fn find(nodes: &Nodes, path: &str, index: u64) -> Result<Arc<NodeRecord>, Failure> {
+pub(super) fn find(nodes: &Nodes, path: &str, index: u64) -> Result<Arc<NodeRecord>, RequestFailure> {
     if let Some(record) = nodes.get(path)? {
         return Ok(record);
     }

@@ -1,7 +1,7 @@
 //! Name constraints: an authority may issue certificates only for some names.
 //!
-//! Host names, IP addresses, mail addresses and URIs are compared as in Go (`crypto/x509/constraints.go`). A constraint on
-//! another kind of name is not understood; if it is critical, the certificate is refused.
+//! Host names, IP addresses, mail addresses and URIs are compared as in Go (`crypto/x509/constraints.go`). A constraint
+//! on another kind of name is not understood; if it is critical, the certificate is refused.
 
 use std::net::IpAddr;
 
@@ -53,8 +53,8 @@ impl<'a> NameConstraints<'a> {
         !self.permitted.has_others && !self.excluded.has_others
     }
 
-    /// Checks all alternative names of a certificate. The errors have Go's texts. If several names are refused, the error is
-    /// for the same one as in Go.
+    /// Checks all alternative names of a certificate. The errors have Go's texts. If several names are refused, the
+    /// error is for the same one as in Go.
     pub fn check(&self, certificate: &Certificate<'_>) -> Result<(), String> {
         let mut names: Vec<_> = certificate.alternative_names().collect();
         names.sort_by_key(|name| match name {

@@ -35,8 +35,8 @@ impl<'a> Common<'a> {
     }
 }
 
-/// True if the certificates have a common policy, or if none is demanded. The first certificate is the peer's, the last one
-/// is trusted and sets no rules.
+/// True if the certificates have a common policy, or if none is demanded. The first certificate is the peer's, the last
+/// one is trusted and sets no rules.
 pub fn have_common_policy(chain: &[&Certificate<'_>]) -> bool {
     let Some((_trusted, others)) = chain.split_last() else { return true };
     // After how many certificates a common policy is needed, and `ANY_POLICY` no longer counts.

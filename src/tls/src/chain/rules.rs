@@ -10,8 +10,8 @@ use crate::certificate::{Certificate, SUBJECT_ALTERNATIVE_NAME, number_of};
 const NAME_CONSTRAINTS: u8 = 30;
 
 /// The extensions that a chain depends on: key usage, alternative names, basic constraints, policy mappings and
-/// constraints, extended key usage, and `inhibitAnyPolicy`. If one cannot be read, the certificate is refused, critical or
-/// not.
+/// constraints, extended key usage, and `inhibitAnyPolicy`. If one cannot be read, the certificate is refused, critical
+/// or not.
 const NECESSARY: [u8; 7] = [15, SUBJECT_ALTERNATIVE_NAME, 19, 33, 36, 37, 54];
 
 /// Checks that this program knows an extension, or may ignore it.
@@ -69,7 +69,8 @@ pub fn allows(certificate: &Certificate<'_>, purpose: Purpose) -> bool {
     })
 }
 
-/// Checks the names of each certificate by the constraints of all that are above it. The first certificate is the peer's.
+/// Checks the names of each certificate by the constraints of all that are above it. The first certificate is the
+/// peer's.
 pub fn check_names(chain: &[&Certificate<'_>]) -> Result<(), String> {
     for (place, certificate) in chain.iter().enumerate() {
         for extension in chain[place + 1..].iter().filter_map(|issuer| issuer.extension(NAME_CONSTRAINTS)) {
@@ -80,8 +81,8 @@ pub fn check_names(chain: &[&Certificate<'_>]) -> Result<(), String> {
     Ok(())
 }
 
-/// Orders certificates that may have signed `child`: first those whose key has the identifier that `child` names, and last
-/// those with another one. As in Go.
+/// Orders certificates that may have signed `child`: first those whose key has the identifier that `child` names, and
+/// last those with another one. As in Go.
 pub fn plausibility(candidate: &Certificate<'_>, child: &Certificate<'_>) -> u8 {
     let (mut own, mut wanted) = (None, None);
     for extension in candidate.fields.extensions() {

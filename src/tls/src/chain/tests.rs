@@ -107,7 +107,7 @@ DSZM1Yvneih0+03YJIHrfqMiJN1Z+LWPLINxGl3C/X+4eLw3oQKpZDCqbFWCxdlt
 -----END CERTIFICATE-----",
     );
     assert_eq!(judge(vec![authority.clone()], &leaf, &[], Purpose::Client), Ok(()));
-    assert!(judge(vec![leaf.clone()], &authority, &[], Purpose::Client).is_err());
+    assert!(matches!(judge(vec![leaf.clone()], &authority, &[], Purpose::Client), Err(Distrust::UnknownAuthority(_))));
     let as_intermediate = judge(Vec::new(), &leaf, &[authority], Purpose::Client);
     assert_eq!(
         as_intermediate,
@@ -257,7 +257,8 @@ fn an_authority_signs_only_for_the_names_that_those_above_it_permit() {
     assert_eq!(named("192.168.0.1"), refused(r#"IP address "192.168.0.1" is not permitted by any constraint"#));
     let excluded = r#"DNS name "a.secret.allowed.example" is excluded by constraint "secret.allowed.example""#;
     assert_eq!(named("a.secret.allowed.example"), refused(excluded));
-    assert!(named("*.allowed.example").is_err(), "it also stands for the excluded name");
+    let excluded = r#"DNS name "*.allowed.example" is excluded by constraint "secret.allowed.example""#;
+    assert_eq!(named("*.allowed.example"), refused(excluded), "it also stands for the excluded name");
     assert_eq!(server(&root, &middle.issue(Subject::named("m1.other.example")), &[&middle]), Ok(()), "no host name");
     let mailbox = SanType::Rfc822Name("Ann@Mail.Example".to_owned().try_into().unwrap());
     let with_mailbox = middle.issue(Subject::named("x").with(|leaf| leaf.subject_alt_names = vec![mailbox]));
@@ -265,7 +266,9 @@ fn an_authority_signs_only_for_the_names_that_those_above_it_permit() {
     assert_eq!(server(&root, &with_mailbox, &[&middle]), refused(excluded));
     let uri = |text: &str| SanType::URI(text.to_owned().try_into().unwrap());
     let with_uri = middle.issue(Subject::named("x").with(|leaf| leaf.subject_alt_names = vec![uri("urn:x:y")]));
-    assert!(server(&root, &with_uri, &[&middle]).is_err(), "its host cannot be compared");
+    assert!(
+        server(&root, &with_uri, &[&middle]).unwrap_err().to_string().contains("cannot be matched against constraints")
+    );
 
     let free = Authority::new("free");
     let crossed = free.cross_sign(&middle);

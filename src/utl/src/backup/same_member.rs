@@ -1,7 +1,7 @@
 //! Copies the files of a stopped member, for `quorateutl backup`.
 //!
-//! The copy is the same member, with its id and its vote. So it must replace the member that it was made from, and never
-//! run beside it. For a cluster of several members, a snapshot is the better backup.
+//! The copy is the same member, with its id and its vote. So it must replace the member that it was made from, and
+//! never run beside it. For a cluster of several members, a snapshot is the better backup.
 
 use std::fs;
 

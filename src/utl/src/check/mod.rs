@@ -1,8 +1,8 @@
 //! `check`: examines the files of a stopped member, and changes none of them.
 //!
-//! Everything is read that the member would ever read, and what a start would repair is repaired in memory. So only real
-//! damage is reported, and not the traces of a crash. Then log and database are compared: they must belong to the same
-//! member, and agree about the last entry that both have.
+//! Everything is read that the member would ever read, and what a start would repair is repaired in memory. So only
+//! real damage is reported, and not the traces of a crash. Then log and database are compared: they must belong to the
+//! same member, and agree about the last entry that both have.
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! The log in a copy that `etcdctl backup` made.
 //!
-//! It begins with the entry after the snapshot, and the record of that snapshot stands at its end. In the log of a member,
-//! a record without the entry before it means that a leader has sent the snapshot, and then the entries up to there do not
-//! count.
+//! It begins with the entry after the snapshot, and the record of that snapshot stands at its end. In the log of a
+//! member, a record without the entry before it means that a leader has sent the snapshot, and then the entries up to
+//! there do not count.
 
 use std::path::Path;
 

@@ -1,14 +1,14 @@
 //! Reads the data directory of a stopped etcd, and writes the files of Quorate.
 //!
-//! etcd's database is rarely up to date with the log, and after a `kill -9` it is behind by up to some thousand entries.
-//! It says which entry is the last one that it contains. The later ones go into the new log, and the member applies them
-//! when it starts.
+//! etcd's database is rarely up to date with the log, and after a `kill -9` it is behind by up to some thousand
+//! entries. It says which entry is the last one that it contains. The later ones go into the new log, and the member
+//! applies them when it starts.
 //!
 //! An etcd that has received a snapshot writes it beside its database, then a snapshot record into the log, and then
 //! renames the file. After a crash in between, the received file is the database.
 //!
-//! The keys of the v2 API are not in the database. They are rebuilt from the last Raft snapshot and the log, up to the same
-//! entry (`v2_keys`). An etcd 2 has no database, so for it that entry is the last one that was committed.
+//! The keys of the v2 API are not in the database. They are rebuilt from the last Raft snapshot and the log, up to the
+//! same entry (`v2_keys`). An etcd 2 has no database, so for it that entry is the last one that was committed.
 
 use std::path::{Path, PathBuf};
 
@@ -169,8 +169,8 @@ impl EtcdMember {
 }
 
 impl ToV3 {
-    /// Applies all entries that stay in the log, and takes the requests of the v2 API out of them. Entries that may not be
-    /// committed are dropped, unless this member alone decides on that.
+    /// Applies all entries that stay in the log, and takes the requests of the v2 API out of them. Entries that may not
+    /// be committed are dropped, unless this member alone decides on that.
     fn take(
         data_dir: &Path,
         replay: Option<&mut V2Replay>,

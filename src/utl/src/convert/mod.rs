@@ -81,8 +81,8 @@ pub enum Conversion {
     },
 }
 
-/// Converts the data directory of a member that is about to start, if the directory belongs to etcd. The text of an error
-/// says what to do. Nothing is printed; the log has the steps.
+/// Converts the data directory of a member that is about to start, if the directory belongs to etcd. The text of an
+/// error says what to do. Nothing is printed; the log has the steps.
 pub async fn convert_for_start(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> Result<Conversion, String> {
     let text = |failure: Failure| match failure.advice {
         Some(advice) => format!("{}. {advice}", failure.what),

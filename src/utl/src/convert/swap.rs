@@ -10,11 +10,11 @@
 //! new files, which the next conversion removes. A crash after it leaves the new member, and the old files under the
 //! wrong name, which the next conversion changes. Whose files a directory has tells the two cases apart.
 //!
-//! Some members need more steps after the exchange: those whose log has a [directory of its own](super::log_dir). Then the
-//! new directory has a marker with the path of that directory, and no member starts until the last step is done.
+//! Some members need more steps after the exchange: those whose log has a [directory of its own](super::log_dir). Then
+//! the new directory has a marker with the path of that directory, and no member starts until the last step is done.
 //!
-//! A file system that cannot exchange two names needs two steps. Between them there is no `member`. A marker in the data
-//! directory then keeps a member from starting there, and from founding a new cluster.
+//! A file system that cannot exchange two names needs two steps. Between them there is no `member`. A marker in the
+//! data directory then keeps a member from starting there, and from founding a new cluster.
 
 use std::ffi::OsStr;
 use std::fmt;

@@ -1,10 +1,10 @@
 //! `--to-v3`: turns the keys of the v2 API into keys of the v3 API.
 //!
-//! The new log gets entries that put these keys, as if a client had done so after the last entry. The member applies them
-//! when it starts. Before that they are applied here, above the files, to see whether all of them succeed.
+//! The new log gets entries that put these keys, as if a client had done so after the last entry. The member applies
+//! them when it starts. Before that they are applied here, above the files, to see whether all of them succeed.
 //!
-//! Other members would not have these entries. So a member of a larger cluster must then start with `--force-new-cluster`,
-//! and becomes the first one of a new cluster.
+//! Other members would not have these entries. So a member of a larger cluster must then start with
+//! `--force-new-cluster`, and becomes the first one of a new cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;

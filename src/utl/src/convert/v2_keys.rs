@@ -1,4 +1,5 @@
-//! The keys of the v2 API, which are not in etcd's database: they are in its last Raft snapshot and in the log after it.
+//! The keys of the v2 API, which are not in etcd's database: they are in its last Raft snapshot and in the log after
+//! it.
 
 use std::path::Path;
 
@@ -22,7 +23,8 @@ pub struct Base {
     pub bytes: u64,
 }
 
-/// Returns the keys in the newest snapshot up to the entry `at_most`. Without a snapshot, the log begins with the first entry.
+/// Returns the keys in the newest snapshot up to the entry `at_most`. Without a snapshot, the log begins with the first
+/// entry.
 pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) -> Outcome<Base> {
     let warn = |what: &str| tracing::warn!("{what}");
     let Some(snapshot) = SnapFile::newest(rt, snap_dir, wal_dir, at_most, &warn)? else {
@@ -78,8 +80,8 @@ pub fn is_write(entry: &raftpb::Entry) -> bool {
     matches!(command(entry), Ok(Command::V2(request)) if is_put(&request))
 }
 
-/// The date that the log tells for the entry `at`, in nanoseconds since 1970: from the last entry before it that has a date,
-/// or from the first one after it.
+/// The date that the log tells for the entry `at`, in nanoseconds since 1970: from the last entry before it that has a
+/// date, or from the first one after it.
 pub fn date_at(rt: &Rt, wal_dir: &Path, at: LogIndex) -> Outcome<Option<i64>> {
     let (mut before, mut after) = (None, None);
     visit_records(rt, wal_dir, |record| {

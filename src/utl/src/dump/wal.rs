@@ -1,5 +1,5 @@
-//! `dump wal`: prints the entries of a log in the order in which they were written. An entry that was replaced by a later
-//! leader is printed too, before the one that replaced it.
+//! `dump wal`: prints the entries of a log in the order in which they were written. An entry that was replaced by a
+//! later leader is printed too, before the one that replaced it.
 
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,8 @@
 //! `snapshot restore`: makes the data directory of a new cluster's member from a snapshot.
 //!
-//! The member gets the ids that etcdutl would compute from the same flags. Its log begins with one entry for each member
-//! of the new cluster, and with a snapshot record after them. So a member that is added later gets the restored data as a
-//! snapshot, because the log does not contain them.
+//! The member gets the ids that etcdutl would compute from the same flags. Its log begins with one entry for each
+//! member of the new cluster, and with a snapshot record after them. So a member that is added later gets the restored
+//! data as a snapshot, because the log does not contain them.
 
 use std::path::{Path, PathBuf};
 

@@ -43,8 +43,8 @@ impl Directory<'_> {
         self.0.member.v2_needs_login()
     }
 
-    /// Has clients log in from now on. There must be a user `root`. Clients without a login have the role `guest`, which
-    /// gets all rights if it does not exist.
+    /// Has clients log in from now on. There must be a user `root`. Clients without a login have the role `guest`,
+    /// which gets all rights if it does not exist.
     pub async fn enable(&self) -> Result<(), ApiError> {
         if self.is_enabled() {
             return Err(ApiError::about_users(StatusCode::CONFLICT, "already enabled"));
@@ -252,7 +252,7 @@ impl Directory<'_> {
         self.0.member.v2_do(request).await.map(drop)
     }
 
-    /// Creates what every other write needs. Once is enough, because nobody can delete it.
+    /// Creates what every other write needs. Once is enough, because no client can delete it.
     async fn make_directories(&self) -> Result<(), V2Error> {
         let is_done = &self.0.v2_directories_made;
         if is_done.load(Ordering::Acquire) {

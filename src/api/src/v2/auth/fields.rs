@@ -75,7 +75,7 @@ mod tests {
         assert_eq!(fields.text("other"), Err(WrongForm));
         assert!(Fields::read(b"null").unwrap().fields("grant").unwrap().is_none());
         for wrong in [&b""[..], b"{", b"[]", b"\"a\"", b"x"] {
-            assert!(Fields::read(wrong).is_err());
+            assert_eq!(Fields::read(wrong).err(), Some(WrongForm));
         }
     }
 }

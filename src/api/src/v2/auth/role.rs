@@ -39,7 +39,7 @@ pub struct KeyUse<'a> {
 }
 
 impl Role {
-    /// A role with all keys. `root` and, until somebody changes it, `guest` have them.
+    /// A role with all keys. `root` and, until an operator changes it, `guest` have them.
     pub fn with_all_keys(name: &str) -> Self {
         let all = || Some(vec!["/*".to_owned()]);
         Self { name: name.to_owned(), permissions: Permissions { read: all(), write: all() }, ..Self::default() }

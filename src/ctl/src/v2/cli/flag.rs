@@ -1,8 +1,8 @@
 //! Flags by the rules of the Go packages `flag` and `urfave/cli`, which etcdctl uses for the v2 API.
 //!
-//! They differ from those of the v3 commands: `-ttl 5` is the same as `--ttl 5`, letters cannot be joined, and the words
-//! after the first argument are no flags. A command moves its flags to the front first, so that they may follow its
-//! arguments.
+//! They differ from those of the v3 commands: `-ttl 5` is the same as `--ttl 5`, letters cannot be joined, and the
+//! words after the first argument are no flags. A command moves its flags to the front first, so that they may follow
+//! its arguments.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
 use super::Client;
-use super::error::CallError;
+use super::error::V2CallError;
 use super::exchange::Answer;
 use super::json::read;
 use super::request::{PASSWORD, Request};
@@ -104,7 +104,7 @@ struct Roles {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Refusal {
+struct AuthErrorBody {
     message: String,
 }
 
@@ -116,36 +116,36 @@ fn list(texts: Option<&[String]>) -> String {
 }
 
 impl Client {
-    async fn auth(&mut self, request: Request) -> Result<Answer, CallError> {
+    async fn auth(&mut self, request: Request) -> Result<Answer, V2CallError> {
         let answer = self.send(&request).await?;
         match answer.status {
             200 | 201 => Ok(answer),
-            _ => Err(CallError::Answer(read::<Refusal>(&answer.body)?.message)),
+            _ => Err(V2CallError::Answer(read::<AuthErrorBody>(&answer.body)?.message)),
         }
     }
 
-    async fn read_auth<T: DeserializeOwned>(&mut self, request: Request) -> Result<T, CallError> {
+    async fn read_auth<T: DeserializeOwned>(&mut self, request: Request) -> Result<T, V2CallError> {
         read(&self.auth(request).await?.body)
     }
 
     /// Turns authentication on (`PUT`) or off (`DELETE`).
-    pub async fn switch_auth(&mut self, method: &'static str) -> Result<(), CallError> {
+    pub async fn switch_auth(&mut self, method: &'static str) -> Result<(), V2CallError> {
         self.auth(Request::new(method, format!("{AUTH}/enable"))).await.map(drop)
     }
 
     /// The names of all users.
-    pub async fn users(&mut self) -> Result<Vec<String>, CallError> {
+    pub async fn users(&mut self) -> Result<Vec<String>, V2CallError> {
         let users: Users = self.read_auth(Request::new("GET", format!("{AUTH}/users"))).await?;
         Ok(users.users.into_iter().flatten().map(|user| user.user).collect())
     }
 
     /// A user.
-    pub async fn user(&mut self, name: &str) -> Result<User, CallError> {
+    pub async fn user(&mut self, name: &str) -> Result<User, V2CallError> {
         self.read_auth(Request::new("GET", user_path(name))).await
     }
 
     /// Changes the password of a user, who is created if necessary. Returns whether the user is new.
-    pub async fn set_user(&mut self, name: &str, password: &str) -> Result<bool, CallError> {
+    pub async fn set_user(&mut self, name: &str, password: &str) -> Result<bool, V2CallError> {
         let mut fields = vec![("user", quoted(name))];
         if !password.is_empty() {
             fields.push((PASSWORD, quoted(password)));
@@ -156,41 +156,41 @@ impl Client {
     }
 
     /// Deletes a user.
-    pub async fn remove_user(&mut self, name: &str) -> Result<(), CallError> {
+    pub async fn remove_user(&mut self, name: &str) -> Result<(), V2CallError> {
         self.auth(Request::new("DELETE", user_path(name))).await.map(drop)
     }
 
     /// Gives roles to a user, or takes them away.
-    pub async fn change_user(&mut self, name: &str, change: Change, roles: &[String]) -> Result<(), CallError> {
+    pub async fn change_user(&mut self, name: &str, change: Change, roles: &[String]) -> Result<(), V2CallError> {
         let fields = vec![("user", quoted(name)), ("roles", "null".into()), (change.name(), list(Some(roles)))];
         self.auth(Request::new("PUT", user_path(name)).with_json(fields)).await.map(drop)
     }
 
     /// The names of all roles.
-    pub async fn roles(&mut self) -> Result<Vec<String>, CallError> {
+    pub async fn roles(&mut self) -> Result<Vec<String>, V2CallError> {
         let answer = self.send(&Request::new("GET", format!("{AUTH}/roles"))).await?;
         let roles: Roles = read(&super::members::expect(answer, &[200])?.body)?;
         Ok(roles.roles.into_iter().flatten().map(|role| role.role).collect())
     }
 
     /// A role.
-    pub async fn role(&mut self, name: &str) -> Result<Role, CallError> {
+    pub async fn role(&mut self, name: &str) -> Result<Role, V2CallError> {
         self.read_auth(Request::new("GET", role_path(name))).await
     }
 
     /// Creates a role that permits nothing.
-    pub async fn add_role(&mut self, name: &str) -> Result<(), CallError> {
+    pub async fn add_role(&mut self, name: &str) -> Result<(), V2CallError> {
         let fields = vec![("role", quoted(name)), ("permissions", Paths::default().json())];
         self.auth(Request::new("PUT", role_path(name)).with_json(fields)).await.map(drop)
     }
 
     /// Deletes a role.
-    pub async fn remove_role(&mut self, name: &str) -> Result<(), CallError> {
+    pub async fn remove_role(&mut self, name: &str) -> Result<(), V2CallError> {
         self.auth(Request::new("DELETE", role_path(name))).await.map(drop)
     }
 
     /// Adds permissions to a role, or removes them. Returns the role afterwards.
-    pub async fn change_role(&mut self, name: &str, change: Change, paths: &Paths) -> Result<Role, CallError> {
+    pub async fn change_role(&mut self, name: &str, change: Change, paths: &Paths) -> Result<Role, V2CallError> {
         let none = Paths::default().json();
         let fields = vec![("role", quoted(name)), ("permissions", none), (change.name(), paths.json())];
         self.read_auth(Request::new("PUT", role_path(name)).with_json(fields)).await

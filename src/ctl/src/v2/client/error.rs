@@ -62,7 +62,7 @@ impl From<HttpError> for Attempt {
 
 /// Why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CallError {
+pub enum V2CallError {
     /// No server has answered as expected.
     Cluster(Vec<Attempt>),
     /// One server has failed, and the request must not be repeated at another one.
@@ -75,36 +75,36 @@ pub enum CallError {
     Answer(String),
 }
 
-impl CallError {
+impl V2CallError {
     /// True if no server could be reached. Then another request makes no sense.
     pub fn is_connection(&self) -> bool {
         match self {
-            CallError::Cluster(attempts) => attempts.iter().all(|attempt| attempt.is_connection),
-            CallError::Attempt(attempt) => attempt.is_connection,
-            CallError::TimedOut => true,
-            CallError::NoEndpoints | CallError::Answer(_) => false,
+            V2CallError::Cluster(attempts) => attempts.iter().all(|attempt| attempt.is_connection),
+            V2CallError::Attempt(attempt) => attempt.is_connection,
+            V2CallError::TimedOut => true,
+            V2CallError::NoEndpoints | V2CallError::Answer(_) => false,
         }
     }
 
     /// A line for each server that has failed.
     pub fn detail(&self) -> Option<String> {
-        let CallError::Cluster(attempts) = self else { return None };
+        let V2CallError::Cluster(attempts) = self else { return None };
         let lines = attempts.iter().enumerate().map(|(at, attempt)| format!("error #{at}: {}\n", attempt.text));
         Some(lines.collect())
     }
 }
 
-impl fmt::Display for CallError {
+impl fmt::Display for V2CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CallError::Cluster(attempts) => {
+            V2CallError::Cluster(attempts) => {
                 f.write_str("client: etcd cluster is unavailable or misconfigured")?;
                 attempts.iter().enumerate().try_for_each(|(at, attempt)| writeln!(f, "; error #{at}: {}", attempt.text))
             }
-            CallError::Attempt(attempt) => f.write_str(&attempt.text),
-            CallError::TimedOut => f.write_str("context deadline exceeded"),
-            CallError::NoEndpoints => f.write_str("client: no endpoints available"),
-            CallError::Answer(text) => f.write_str(text),
+            V2CallError::Attempt(attempt) => f.write_str(&attempt.text),
+            V2CallError::TimedOut => f.write_str("context deadline exceeded"),
+            V2CallError::NoEndpoints => f.write_str("client: no endpoints available"),
+            V2CallError::Answer(text) => f.write_str(text),
         }
     }
 }

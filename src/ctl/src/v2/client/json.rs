@@ -2,11 +2,12 @@
 
 use serde::de::DeserializeOwned;
 
-use super::error::CallError;
+use super::error::V2CallError;
 
-/// Reads a value. The error has the text of Go's `encoding/json`, as far as that matters for servers without the v2 API.
-pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, CallError> {
-    serde_json::from_slice(body).map_err(|error| CallError::Answer(error_text(body, &error)))
+/// Reads a value. The error has the text of Go's `encoding/json`, as far as that matters for servers without the v2
+/// API.
+pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, V2CallError> {
+    serde_json::from_slice(body).map_err(|error| V2CallError::Answer(error_text(body, &error)))
 }
 
 fn error_text(body: &[u8], error: &serde_json::Error) -> String {
@@ -34,7 +35,7 @@ mod tests {
             ("<html>", "invalid character '<' looking for beginning of value"),
             ("404 page not found\n", "invalid character 'p' after top-level value"),
         ] {
-            assert_eq!(read::<Vec<u8>>(body.as_bytes()), Err(CallError::Answer(text.into())), "{body}");
+            assert_eq!(read::<Vec<u8>>(body.as_bytes()), Err(V2CallError::Answer(text.into())), "{body}");
         }
         assert_eq!(read::<Vec<u8>>(b"[1]\n"), Ok(vec![1]));
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer};
 
 use super::Client;
-use super::error::CallError;
+use super::error::V2CallError;
 use super::exchange::Answer;
 use super::request::{Body, Request};
 
@@ -53,7 +53,7 @@ pub struct Event {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Refusal {
+struct KeyErrorBody {
     error_code: i64,
     message: String,
     cause: String,
@@ -108,12 +108,12 @@ impl Request {
 
 impl Client {
     /// Sends a request for a key.
-    pub async fn event(&mut self, request: &Request) -> Result<Event, CallError> {
+    pub async fn event(&mut self, request: &Request) -> Result<Event, V2CallError> {
         read(&self.send(request).await?)
     }
 
     /// Waits for the next change of a key, from the index `from` on (0: from now on).
-    pub async fn next_event(&mut self, key: &Bytes, recursive: bool, from: u64) -> Result<Event, CallError> {
+    pub async fn next_event(&mut self, key: &Bytes, recursive: bool, from: u64) -> Result<Event, V2CallError> {
         let request = request("GET", key).with("recursive", recursive).with("wait", true).with("waitIndex", from);
         let request = Request { waits: true, ..request };
         loop {
@@ -126,17 +126,17 @@ impl Client {
     }
 }
 
-fn read(answer: &Answer) -> Result<Event, CallError> {
-    let not_json = |_| CallError::Answer(NOT_JSON.into());
+fn read(answer: &Answer) -> Result<Event, V2CallError> {
+    let not_json = |_| V2CallError::Answer(NOT_JSON.into());
     if matches!(answer.status, 200 | 201) {
         if answer.body.is_empty() {
-            return Err(CallError::Answer("client: response body is empty".into()));
+            return Err(V2CallError::Answer("client: response body is empty".into()));
         }
         let event: Event = serde_json::from_slice(&answer.body).map_err(not_json)?;
         return Ok(Event { index: answer.index, ..event });
     }
-    let Refusal { error_code, message, cause, index } = serde_json::from_slice(&answer.body).map_err(not_json)?;
-    Err(CallError::Answer(format!("{error_code}: {message} ({cause}) [{index}]")))
+    let KeyErrorBody { error_code, message, cause, index } = serde_json::from_slice(&answer.body).map_err(not_json)?;
+    Err(V2CallError::Answer(format!("{error_code}: {message} ({cause}) [{index}]")))
 }
 
 #[cfg(test)]

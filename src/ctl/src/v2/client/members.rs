@@ -5,7 +5,7 @@ use quorate_types::Quoted;
 use serde::Deserialize;
 
 use super::Client;
-use super::error::CallError;
+use super::error::V2CallError;
 use super::exchange::Answer;
 use super::json::read;
 use super::request::Request;
@@ -38,13 +38,13 @@ struct Members {
 
 impl Client {
     /// All members, sorted by id.
-    pub async fn members(&mut self) -> Result<Vec<Member>, CallError> {
+    pub async fn members(&mut self) -> Result<Vec<Member>, V2CallError> {
         let answer = self.send(&Request::new("GET", MEMBERS)).await?;
         Ok(read::<Members>(&expect(answer, &[200])?.body)?.members)
     }
 
     /// The member that leads the cluster.
-    pub async fn leader(&mut self) -> Result<Member, CallError> {
+    pub async fn leader(&mut self) -> Result<Member, V2CallError> {
         let answer = self.send(&Request::new("GET", format!("{MEMBERS}/leader"))).await?;
         read(&expect(answer, &[200])?.body)
     }
@@ -96,10 +96,10 @@ impl Health {
 }
 
 /// Refuses an answer with another status.
-pub fn expect(answer: Answer, statuses: &[u16]) -> Result<Answer, CallError> {
+pub fn expect(answer: Answer, statuses: &[u16]) -> Result<Answer, V2CallError> {
     match statuses.contains(&answer.status) {
         true => Ok(answer),
-        false => Err(CallError::Answer(format!("unexpected status code {}", answer.status))),
+        false => Err(V2CallError::Answer(format!("unexpected status code {}", answer.status))),
     }
 }
 

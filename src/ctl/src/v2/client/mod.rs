@@ -1,8 +1,9 @@
 //! A client for the v2 API of one cluster, with the rules of etcd's Go client:
 //!
-//! 1. [`Client::connect`] asks a server for all members, and uses the URLs that they advertise (`--no-sync` prevents it).
-//! 2. [`Client::send`] tries the servers in turn, until one answers. A request that creates or deletes something is sent
-//!    once, because it may have been executed although its answer was lost.
+//! 1. [`Client::connect`] asks a server for all members, and uses the URLs that they advertise (`--no-sync` prevents
+//!    it).
+//! 2. [`Client::send`] tries the servers in turn, until one answers. A request that creates or deletes something is
+//!    sent once, because it may have been executed although its answer was lost.
 //! 3. Each server must begin to answer within `--timeout`, and all together within `--total-timeout`.
 //!
 //! [`request`] describes a request, [`exchange`] sends it, [`url`] writes its path, and [`json`] reads the answer.
@@ -26,7 +27,7 @@ use super::failure::{Exit, plain, reported};
 use super::options::Options;
 use crate::client::dialer::load;
 use crate::failure::Failure;
-use error::{Attempt, CallError};
+use error::{Attempt, V2CallError};
 use exchange::{Answer, Answering, Connection, Login, connect};
 use request::Request;
 use url::Endpoint;
@@ -71,7 +72,7 @@ impl Client {
         if client.options.syncs {
             client.debug(|client| format!("start to sync cluster using endpoints({})", client.names(",")));
             match client.sync().await {
-                Err(error @ CallError::NoEndpoints) => {
+                Err(error @ V2CallError::NoEndpoints) => {
                     eprintln!("etcd cluster has no published client endpoints.");
                     let names = client.names(",");
                     eprintln!("Try '--no-sync' if you want to access non-published client endpoints({names}).");
@@ -114,14 +115,14 @@ impl Client {
     }
 
     /// Replaces the endpoints by those that the members advertise.
-    async fn sync(&mut self) -> Result<(), CallError> {
+    async fn sync(&mut self) -> Result<(), V2CallError> {
         let members = self.members().await?;
         let urls: Vec<&String> = members.iter().flat_map(|member| &member.client_urls).collect();
         if urls.is_empty() {
-            return Err(CallError::NoEndpoints);
+            return Err(V2CallError::NoEndpoints);
         }
         let mut found =
-            urls.iter().map(|url| Endpoint::parse(url)).collect::<Result<Vec<_>, _>>().map_err(CallError::Answer)?;
+            urls.iter().map(|url| Endpoint::parse(url)).collect::<Result<Vec<_>, _>>().map_err(V2CallError::Answer)?;
         let mut known = self.endpoints.clone();
         found.sort();
         known.sort();
@@ -132,17 +133,17 @@ impl Client {
     }
 
     /// Sends a request to the first server that answers it.
-    pub async fn send(&mut self, request: &Request) -> Result<Answer, CallError> {
+    pub async fn send(&mut self, request: &Request) -> Result<Answer, V2CallError> {
         let Some(deadline) = self.deadline else { return self.send_patiently(request).await };
         let now = self.rt.mono_now();
         if deadline <= now {
-            return Err(CallError::TimedOut);
+            return Err(V2CallError::TimedOut);
         }
         let rt = self.rt.clone();
-        timeout(&*rt, deadline.since(now), self.send_patiently(request)).await.unwrap_or(Err(CallError::TimedOut))
+        timeout(&*rt, deadline.since(now), self.send_patiently(request)).await.unwrap_or(Err(V2CallError::TimedOut))
     }
 
-    async fn send_patiently(&mut self, request: &Request) -> Result<Answer, CallError> {
+    async fn send_patiently(&mut self, request: &Request) -> Result<Answer, V2CallError> {
         let (first, count) = (self.current, self.endpoints.len());
         let mut failed = Vec::new();
         for at in (0..count).map(|step| (first + step) % count) {
@@ -161,11 +162,11 @@ impl Client {
                     self.current = at;
                     return Ok(answer);
                 }
-                Err(attempt) if request.only_once => return Err(CallError::Attempt(attempt)),
+                Err(attempt) if request.only_once => return Err(V2CallError::Attempt(attempt)),
                 Err(attempt) => failed.push(attempt),
             }
         }
-        Err(CallError::Cluster(failed))
+        Err(V2CallError::Cluster(failed))
     }
 
     /// Sends a request to one server, and follows its redirections.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_runtime_tokio::TokioRuntime;
 
-use super::error::CallError;
+use super::error::V2CallError;
 use super::exchange::Login;
 use super::keys::{Before, request};
 use super::url::Endpoint;
@@ -109,7 +109,7 @@ fn a_server_that_hangs_is_left_in_time() {
         assert_eq!(failed.detail(), Some(text));
         client.options.total_limit = Duration::from_millis(50);
         client.start_clock();
-        assert_eq!(client.event(&request("GET", &"a".into())).await, Err(CallError::TimedOut));
+        assert_eq!(client.event(&request("GET", &"a".into())).await, Err(V2CallError::TimedOut));
     });
 }
 

@@ -1,7 +1,7 @@
 //! `import`
 //!
-//! etcd 0.4 had snapshots of its whole tree. Such a file has a checksum in its first line, and then an object whose field
-//! `state` is the tree in base64. A file with the tree alone works too.
+//! etcd 0.4 had snapshots of its whole tree. Such a file has a checksum in its first line, and then an object whose
+//! field `state` is the tree in base64. A file with the tree alone works too.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -168,6 +168,7 @@ mod tests {
             assert_eq!(keys[3..], [key("/_etcd/x", "4", 0)]);
             assert!(find(&root, "/_etcd/y").is_none());
         }
-        assert!(tree(b"").is_err() && tree(b"{}").is_err());
+        assert_eq!(tree(b"").err().unwrap(), "it has no JSON object");
+        assert!(tree(b"{}").err().unwrap().contains("missing field `Root`"));
     }
 }

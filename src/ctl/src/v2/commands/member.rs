@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::output::json::quoted;
 use crate::screen::{print, say};
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::error::CallError;
+use crate::v2::client::error::V2CallError;
 use crate::v2::client::json::read;
 use crate::v2::client::members::{MEMBERS, Member, expect};
 use crate::v2::client::request::Request;
@@ -74,8 +74,8 @@ fn line(member: &Member, leader: &Member) -> String {
 }
 
 /// The request's body for a member with these URLs.
-fn with_urls(request: Request, urls: &[String]) -> Result<Request, CallError> {
-    let urls = Url::parse_all(urls).map_err(CallError::Answer)?;
+fn with_urls(request: Request, urls: &[String]) -> Result<Request, V2CallError> {
+    let urls = Url::parse_all(urls).map_err(V2CallError::Answer)?;
     let urls: Vec<String> = urls.iter().map(|url| quoted(url.as_str())).collect();
     Ok(request.with_json(vec![("peerURLs", format!("[{}]", urls.join(",")))]))
 }
@@ -113,12 +113,12 @@ fn settings(name: &str, id: &str, members: &[Member]) -> String {
     )
 }
 
-fn refusal(body: &[u8]) -> CallError {
+fn refusal(body: &[u8]) -> V2CallError {
     #[derive(serde::Deserialize)]
-    struct Refusal {
+    struct MemberErrorBody {
         message: String,
     }
-    read::<Refusal>(body).map_or_else(|error| error, |refusal| CallError::Answer(refusal.message))
+    read::<MemberErrorBody>(body).map_or_else(|error| error, |refusal| V2CallError::Answer(refusal.message))
 }
 
 fn remove(call: &Call) -> Result<(), Failure> {

@@ -20,7 +20,7 @@ use quorate_runtime::Rt;
 use super::cli::flag::Flag;
 use super::cli::{Call, Program};
 use super::client::Client;
-use super::client::error::CallError;
+use super::client::error::V2CallError;
 use super::client::keys::Event;
 use super::failure::{Exit, failed, plain, reported};
 use super::options::{GLOBAL, Options};
@@ -66,7 +66,7 @@ fn with_client(call: &Call, work: impl AsyncFnOnce(Client) -> Result<(), Failure
 }
 
 /// Runs `work` with a client for members, users or roles. An error of a call is printed as it is.
-fn with_admin(call: &Call, work: impl AsyncFnOnce(Client) -> Result<(), CallError>) -> Result<(), Failure> {
+fn with_admin(call: &Call, work: impl AsyncFnOnce(Client) -> Result<(), V2CallError>) -> Result<(), Failure> {
     with_client(call, async |client| work(client).await.map_err(|error| plain(&error)))
 }
 
@@ -76,7 +76,7 @@ fn key(call: &Call) -> Result<Bytes, Failure> {
 }
 
 /// The event, or the error of a command for keys.
-fn answered(event: Result<Event, CallError>) -> Result<Event, Failure> {
+fn answered(event: Result<Event, V2CallError>) -> Result<Event, Failure> {
     event.map_err(|error| reported(Exit::Server, &error))
 }
 

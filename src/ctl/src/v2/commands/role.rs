@@ -7,7 +7,7 @@ use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
 use crate::v2::client::Client;
 use crate::v2::client::auth::{Change, Paths, Role};
-use crate::v2::client::error::CallError;
+use crate::v2::client::error::V2CallError;
 use crate::v2::client::url::clean;
 use crate::v2::failure::plain;
 
@@ -35,7 +35,7 @@ static ADD: Command = Command {
     body: Body::Run(|call| {
         with_role(call, async |mut client, name| {
             if client.role(&name).await.is_ok() {
-                return Err(CallError::Answer(format!("Role {name} already exists")));
+                return Err(V2CallError::Answer(format!("Role {name} already exists")));
             }
             client.add_role(&name).await?;
             say!("Role {name} created");
@@ -106,7 +106,7 @@ static REVOKE: Command = Command {
 };
 
 /// Runs `work` with a client and the name of a role.
-fn with_role(call: &Call, work: impl AsyncFnOnce(Client, String) -> Result<(), CallError>) -> Result<(), Failure> {
+fn with_role(call: &Call, work: impl AsyncFnOnce(Client, String) -> Result<(), V2CallError>) -> Result<(), Failure> {
     let name = only_argument(call, "Please provide a role name")?;
     with_admin(call, async |client| {
         client.print_endpoints();

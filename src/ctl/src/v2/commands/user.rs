@@ -8,7 +8,7 @@ use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
 use crate::v2::client::Client;
 use crate::v2::client::auth::Change;
-use crate::v2::client::error::CallError;
+use crate::v2::client::error::V2CallError;
 use crate::v2::failure::plain;
 use crate::v2::options::with_password;
 
@@ -115,7 +115,7 @@ fn name(call: &Call) -> Result<String, Failure> {
 }
 
 /// Runs `work` with a client and the name of a user.
-fn with_user(call: &Call, work: impl AsyncFnOnce(Client, String) -> Result<(), CallError>) -> Result<(), Failure> {
+fn with_user(call: &Call, work: impl AsyncFnOnce(Client, String) -> Result<(), V2CallError>) -> Result<(), Failure> {
     let name = name(call)?;
     with_admin(call, async |client| {
         client.print_endpoints();

@@ -2,11 +2,11 @@
 //!
 //! It is the protocol of etcd's package `clientv3/leasing`, so both kinds of proxies can be used together:
 //!
-//! - The owner of the key `k` has a *lease key*, `PREFIXk`, with a lease that it renews. A proxy acquires a key when it is
-//!   read, unless the key itself has a lease: such a key can expire unnoticed.
+//! - The owner of the key `k` has a *lease key*, `PREFIXk`, with a lease that it renews. A proxy acquires a key when it
+//!   is read, unless the key itself has a lease: such a key can expire unnoticed.
 //! - A write is a transaction that succeeds only if no other proxy owns one of its keys.
-//! - If there is another owner, the writer puts the value `REVOKE` under the lease key. The owner then forgets the key, and
-//!   deletes the lease key.
+//! - If there is another owner, the writer puts the value `REVOKE` under the lease key. The owner then forgets the key,
+//!   and deletes the lease key.
 //!
 //! This is only correct if all writers use the same prefix. Reads of clients with a login always go to the members,
 //! because rights can change at any time. A proxy gives up its keys when the members begin to ask for a login.
@@ -159,7 +159,7 @@ impl Proxy {
         let row = leasing.owned().row(key, now);
         if let Some(row) = row {
             let last = *leasing.header();
-            // Nobody else could change the key up to the newest revision.
+            // No other proxy could change the key up to the newest revision.
             let revision = last.revision.max(self.newest_revision());
             let header = Some(ResponseHeader { revision, ..last });
             let mut answer = RangeResponse { header, ..RangeResponse::default() };
@@ -295,7 +295,7 @@ impl Proxy {
         self.write_free(leasing, caller, vec![keys.clone()], request).await
     }
 
-    /// Writes `keys` once nobody owns any of them.
+    /// Writes `keys` once no proxy owns any of them.
     async fn write_free(
         self: &Arc<Self>,
         leasing: &Arc<Leasing>,
@@ -386,7 +386,7 @@ struct OwnWrite<'a> {
 impl OwnWrite<'_> {
     /// Returns `None` if the proxy does not own the key any more.
     async fn perform(mut self, caller: &Caller, request: Request) -> Result<Option<Written>, Status> {
-        // If the lease key is gone, nobody else owns the key. If there is a newer one, somebody does.
+        // If the lease key is gone, no other proxy owns the key. A newer lease key means that one does.
         let is_owner = created(single(self.leasing.name(self.key)), CompareResult::Less, self.since + 1);
         let success = vec![op(request), get(self.key.clone())];
         let txn = TxnRequest { compare: vec![is_owner], success, failure: Vec::new() };

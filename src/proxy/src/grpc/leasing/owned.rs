@@ -1,7 +1,7 @@
 //! The keys that this proxy owns, with their rows.
 //!
-//! Ownership counts only as long as the proxy's lease certainly lives, and while none of its own writes of the key is on
-//! its way.
+//! Ownership counts only as long as the proxy's lease certainly lives, and while none of its own writes of the key is
+//! on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

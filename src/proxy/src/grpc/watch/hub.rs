@@ -48,13 +48,13 @@ pub struct Hub {
 }
 
 /// A watch's place at a feed. Dropping it leaves the feed.
-pub struct Reader {
+pub struct FeedReader {
     hub: Arc<Hub>,
     feed: Arc<Feed>,
     number: u64,
 }
 
-impl Reader {
+impl FeedReader {
     /// What is next for the watch.
     pub fn take(&self) -> Taken {
         self.feed.take(self.number)
@@ -66,7 +66,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for FeedReader {
     fn drop(&mut self) {
         let mut feeds = self.hub.feeds();
         if self.feed.leave(self.number) == 0 {
@@ -100,7 +100,7 @@ impl Hub {
         revision: i64,
         watch_id: i64,
         bell: &Arc<Bell>,
-    ) -> Reader {
+    ) -> FeedReader {
         let mut feeds = self.feeds();
         let of_subject = feeds.entry(subject.clone()).or_default();
         let fitting = of_subject.iter().filter(|feed| feed.covers(revision));
@@ -117,12 +117,12 @@ impl Hub {
         reader
     }
 
-    fn place(self: &Arc<Self>, feed: &Arc<Feed>, watch_id: i64, bell: &Arc<Bell>) -> Reader {
-        Reader { hub: Arc::clone(self), feed: Arc::clone(feed), number: feed.join(watch_id, bell) }
+    fn place(self: &Arc<Self>, feed: &Arc<Feed>, watch_id: i64, bell: &Arc<Bell>) -> FeedReader {
+        FeedReader { hub: Arc::clone(self), feed: Arc::clone(feed), number: feed.join(watch_id, bell) }
     }
 
     /// Changes from a feed that has caught up to the main feed. `revision` is the next one that the watch needs.
-    pub fn change_to_main(self: &Arc<Self>, reader: &mut Reader, revision: i64, watch_id: i64, bell: &Arc<Bell>) {
+    pub fn change_to_main(self: &Arc<Self>, reader: &mut FeedReader, revision: i64, watch_id: i64, bell: &Arc<Bell>) {
         if reader.feed.is_main() {
             return;
         }
@@ -135,7 +135,7 @@ impl Hub {
         *reader = changed;
     }
 
-    /// Receives the events of a feed until nobody reads it, or a member ends its watch for good.
+    /// Receives the events of a feed until no watch reads it, or a member ends its watch for good.
     async fn run(self: Arc<Self>, feed: Arc<Feed>) {
         let mut without_leader = 0;
         while let Some((caller, revision)) = feed.position() {

@@ -40,7 +40,7 @@ use self::batch::{Batch, News, Wants};
 use self::bell::Bell;
 use self::feed::{FeedEnd, Subject, Taken};
 pub use self::hub::Hub;
-use self::hub::{Reader, refusal};
+use self::hub::{FeedReader, refusal};
 use super::call::{Caller, Repeats};
 use super::state::{Proxy, status};
 
@@ -108,7 +108,7 @@ struct CheckedWatch {
 
 struct Watch {
     subject: Subject,
-    reader: Reader,
+    reader: FeedReader,
     /// The first revision that the client has not got.
     revision: i64,
     wants: Wants,

@@ -160,6 +160,6 @@ fn dates_are_read_as_go_writes_them() {
     }
     assert_eq!(date(NEVER), Ok(None));
     for text in ["", "2026", "2026-12-22T17:36:20", "2026-12-22T17:36:20.xZ", "９９９９-12-22T17:36:20Z"] {
-        assert!(date(text).is_err(), "{text}");
+        assert_eq!(date(text), Err(format!("{text} is not a date")));
     }
 }

@@ -1,8 +1,6 @@
-use std::time::Duration;
-
+use futures_util::FutureExt as _;
 use prost::Message as _;
 use quorate_proto::mvccpb::{Event, KeyValue};
-use quorate_runtime::clock::timeout;
 use quorate_runtime_tokio::TokioRuntime;
 
 use super::super::super::namespace::Namespace;
@@ -50,14 +48,14 @@ fn each_reader_gets_each_batch_once_and_then_it_is_dropped() {
 
 #[test]
 fn a_full_feed_waits_for_its_fastest_reader_only() {
-    TokioRuntime::run(1, async |rt| {
+    TokioRuntime::run(1, async |_| {
         let (feed, bell) = (feed(1), Arc::new(Bell::default()));
         let (fast, slow) = (feed.join(1, &bell), feed.join(2, &bell));
         for revision in 1..=4 {
             feed.push(batch(revision, BYTES_MAX / 5)).await;
         }
-        let waiting = timeout(&*rt, Duration::from_millis(20), feed.push(batch(5, BYTES_MAX / 2))).await;
-        assert!(waiting.is_err(), "nobody has taken the first batch");
+        let waiting = feed.push(batch(5, BYTES_MAX / 2)).now_or_never();
+        assert!(waiting.is_none(), "no reader has taken the first batch");
         assert_eq!([(); 4].map(|()| taken(&feed, fast)), [1, 2, 3, 4].map(Some));
         feed.push(batch(5, BYTES_MAX / 2)).await;
         assert_eq!(taken(&feed, fast), Some(5));
