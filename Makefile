@@ -33,7 +33,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl etcdctl watch compare http packages lease maintenance tonic python tls ctl go concurrency bolt wal tokens durability syscalls
 CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration chaos flaws
 
-.PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop interop-clusters interop-full bench profiled soak same-trace nightly clean
+.PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -95,7 +95,7 @@ check: ## check formatting, lints and documentation
 
 unit: ## run unit, golden and property tests, and the simulator's chaos seeds
 	$(STEP) "build" $(BUILD_ALL)
-	$(STEP) "tests" $(CARGO) test $(WORKSPACE)
+	$(STEP) "tests" $(CARGO) test $(WORKSPACE) --no-fail-fast
 
 sim: ## run only the simulator's chaos seeds (SIM_SEEDS=n for more, SIM_SEED=n for a single seed)
 	$(CARGO) test $(WORKSPACE) --test chaos -- --nocapture
@@ -144,6 +144,9 @@ sim-binary: ## build the simulator, in target/debug
 server-with-bugs: ## build a server whose seeded bugs can be switched on, for tests that must find them
 	$(CARGO) build $(WORKSPACE) --bin quorate --examples
 	cp $(TARGET)/debug/quorate $(TARGET)/debug/quorate-with-bugs
+
+interop-tools: $(TOOLS)/installed ## install and build ahead what `make interop` needs beside the server
+	$(STEP) "tools for interop" python3 interop/prepare.py
 
 # `make nightly` does the same with release builds.
 interop: lint debug-server ## test with etcd's own tools and clients, and with etcd and quorate in one cluster

@@ -1,5 +1,4 @@
 //! Founders find each other at a discovery server that dies and comes back.
-#![cfg(feature = "sim")]
 
 use std::sync::Arc;
 use std::time::Duration;

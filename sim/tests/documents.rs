@@ -1,7 +1,6 @@
 //! Checks that the manual names only things that exist: the files that its pages link or mention, and the documented
 //! failures (`F-nn`) that code and scenarios cite. `scenarios/CATALOGUE.md` must have an entry for each failure, with
 //! its scenarios and seeded bugs.
-#![cfg(feature = "sim")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Plays each fault alone. It must strike, have the intended effect, and break nothing that it may not break.
-#![cfg(feature = "sim")]
 
 use quorate_sim::faults;
 use quorate_sim::run::{Options, Report, run};

@@ -1,6 +1,5 @@
 //! Clusters on disks that run full. If a disk is nearly full, the cluster refuses new data, still serves everything
 //! else, and goes on by itself when there is room. If a disk is suddenly full, its member still answers reads.
-#![cfg(feature = "sim")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Removals at bad moments. A leader that must leave waits until another member can take over, and is asked to stop
 //! meanwhile. Or a member forwards a removal to a leader that does not receive it.
-#![cfg(feature = "sim")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Two gRPC proxies that own keys (`--experimental-leasing-prefix`), while members and proxies die and links fail. All
 //! clients use the proxies, and must see linearizable answers.
-#![cfg(feature = "sim")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

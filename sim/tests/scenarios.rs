@@ -1,5 +1,4 @@
 //! Plays every scenario file on a few seeds. `make scenarios` plays more of them, and each scenario with its bugs.
-#![cfg(feature = "sim")]
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;

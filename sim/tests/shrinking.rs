@@ -1,5 +1,4 @@
 //! A failing run is cut down to a short scenario, and the saved scenario fails again.
-#![cfg(feature = "sim")]
 
 use std::sync::Arc;
 

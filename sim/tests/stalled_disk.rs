@@ -1,5 +1,4 @@
 //! A disk that does not answer for minutes. Its member's callers get an error in time.
-#![cfg(feature = "sim")]
 
 use std::time::Duration;
 

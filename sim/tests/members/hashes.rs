@@ -22,7 +22,7 @@ use quorate_sim::world::cluster::client_runtime;
 use quorate_types::{Error, Revision};
 use tower_service::Service;
 
-use crate::founders::{Founder, founders};
+use super::founders::{Founder, founders};
 
 const SOON: Duration = Duration::from_secs(20);
 

@@ -26,7 +26,7 @@ use quorate_sim::world::cluster::client_runtime;
 use quorate_types::{Error, MemberId, Revision};
 use tonic::Status;
 
-use crate::founders::{Founder, any_port, founders};
+use super::founders::{Founder, any_port, founders};
 
 const SOON: Duration = Duration::from_secs(20);
 const ELECTION: Duration = Duration::from_secs(1);

@@ -507,7 +507,7 @@ impl RaftLoop {
             match self.held.take_change() {
                 Some(ProposedChange::Ours(change, waiter)) => {
                     let taken = self.node.propose_conf_change(&change);
-                    debug_assert!(taken, "Raft said that it takes proposals");
+                    quorate_runtime::assert_in_tests!(taken, "Raft said that it takes proposals");
                     let _ = self.context.to_apply.send(RaftToApply::Proposed(vec![waiter]));
                 }
                 Some(ProposedChange::Forwarded(message)) => self.step(*message),

@@ -254,7 +254,7 @@ impl Node {
     }
 
     fn step_proposal(&mut self, entries: Vec<Entry>) -> bool {
-        debug_assert!(!entries.is_empty());
+        quorate_runtime::assert_in_tests!(!entries.is_empty());
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.set_from(self.id.0);

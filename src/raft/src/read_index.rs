@@ -118,7 +118,10 @@ impl<W> ReadQueue<W> {
         if bug!("late-reader-joins-the-round") {
             asked.waiters.append(&mut self.gathering);
         }
-        debug_assert!(self.confirmed.back().is_none_or(|(last, _)| *last <= index), "read indexes only rise");
+        quorate_runtime::assert_in_tests!(
+            self.confirmed.back().is_none_or(|(last, _)| *last <= index),
+            "read indexes only rise"
+        );
         self.confirmed.push_back((index, asked.waiters));
         self.confirmed.back_mut().map(|(_, waiters)| waiters.as_mut_slice())
     }

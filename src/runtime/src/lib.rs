@@ -18,6 +18,7 @@
 //! traits, `select!`) are re-exported here. A crate that depended on tokio itself would also see its sockets and
 //! timers, because cargo unifies features across the workspace.
 
+pub mod assertion;
 pub mod bug;
 pub mod clock;
 pub mod disk;

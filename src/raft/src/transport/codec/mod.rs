@@ -232,7 +232,7 @@ impl ReceivedBytes {
         }
         let mut taken = vec![0; len_bytes];
         let whole = self.take_into(&mut taken);
-        debug_assert!(whole);
+        quorate_runtime::assert_in_tests!(whole);
         Some(taken.into())
     }
 

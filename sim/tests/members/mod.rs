@@ -1,5 +1,4 @@
 //! Clusters whose peer ports a test can call and make lie: how members change, and how they compare their rows.
-#![cfg(feature = "sim")]
 
 mod founders;
 mod hashes;
