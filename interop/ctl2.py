@@ -44,6 +44,17 @@ DIFFERENCES = {
     "`import` exists, as in etcdctl 2.x": r"^import",
 }
 
+# Lines that fail on both servers with different errors: the reason, and the error of quorate. With those of
+# v2/differences_test.go there may be ten.
+SERVER_DIFFERENCES = {
+    "--no-sync get /{long}": ("etcd resets a connection whose first line is very long", r"Error:  100: Key not found \(/(long)+\) \[\d+\]\n"),
+    "--no-sync --endpoints {endpoint} member add m4 {free}": (
+        "etcd 3.4 adds no member while one is away; etcd 3.7 needs only a quorum",
+        r"membership: (ID|peerURL) exists\n",
+    ),
+    "--no-sync --endpoints {endpoint} member update {new} {free}": ("etcd answers 500 for a removed member", r"No such member: \*\n"),
+}
+
 # What is not compared: `import` in the list of commands, and messages of the program that etcdctl starts to hide a
 # password while it is typed.
 IGNORED = re.compile(r"^(?:   import .*|stty: .*)\n", re.M)
@@ -198,7 +209,10 @@ def check(report, options, work):
                     continue
                 for line, wanted, actual in zip(lines, expected, found, strict=True):
                     reason = next((reason for reason, pattern in DIFFERENCES.items() if re.search(pattern, line.name)), None)
-                    if reason is None:
+                    if server == "quorate" and (known := SERVER_DIFFERENCES.get(line.name.partition("  [")[0])):
+                        is_known = actual[:2] == wanted[:2] and re.fullmatch(known[1], actual[2]) is not None
+                        report.check(f"{name}, {server}: {line.name} differs: {known[0]}", is_known, difference(wanted, actual))
+                    elif reason is None:
                         equal += report.check(f"{name}, {server}: {line.name}", wanted == actual, difference(wanted, actual))
                     elif name == "quoratectl":
                         used[reason] = used.get(reason, 0) + (wanted != actual)

@@ -329,7 +329,8 @@ def check_both_ways(report: Report, options: argparse.Namespace, work: Path) -> 
     """One guide sets each option twice: in the settings file, and by a flag with the value of this variable. etcd refuses
     this since version 3.4. Quorate refuses it only if the values differ."""
     packages = build("deb.sh", options, work, NEW)
-    with Machine(work, "both") as host:
+    with Network() as network, Machine(work, "both") as host:
+        network.connect(host, "10.0.0.1/24")
         prepare(host, 1, packages, founders(1), "new")
         host.write(UNIT, GUIDE_UNIT.replace("/usr/bin/etcd", r"/usr/bin/etcd --name=\"${ETCD_NAME}\" --data-dir=\"${ETCD_DATA_DIR}\""))
         host.run("systemctl", "daemon-reload")
@@ -339,7 +340,7 @@ def check_both_ways(report: Report, options: argparse.Namespace, work: Path) -> 
         host.run("systemctl", "daemon-reload")
         host.try_run("systemctl", "restart", "etcd")
         log = journal(host, "etcd")
-        report.check("guides: a flag and its variable with different values are refused, and the log says so", "conflicting environment variable is shadowed" in log, log)
+        report.check("guides: a flag and its variable with different values are refused", "conflicting environment variable is shadowed" in log, log)
 
 
 def check_guides(report: Report, options: argparse.Namespace, work: Path) -> None:

@@ -84,6 +84,13 @@ class Node:
         done = subprocess.run(command, capture_output=True, text=True, timeout=30)
         return (done.stdout + done.stderr).strip()
 
+    def wait_for_answer(self, text: str, wanted: str) -> None:
+        deadline = time.monotonic() + START_SECS_MAX
+        while (found := self.query(text)) != wanted:
+            if time.monotonic() > deadline:
+                raise Problem(f"{self.name} answers {found!r} instead of {wanted!r}: {text}")
+            time.sleep(0.2)
+
     def kill(self):
         """Kills Patroni and its server without warning."""
         if self.process is None:
@@ -133,12 +140,12 @@ def check_nodes(report, cluster, first, second):
     stays = first.is_a("primary") and second.is_a("replica")
     report.check("patroni: the primary stays when the leader of quorate dies", stays and first.query(ids) == "1 2", first.query(ids))
     leader.start()
-    deadline = time.monotonic() + START_SECS_MAX
-    while second.query(ids) != "1 2" and time.monotonic() < deadline:
-        time.sleep(0.2)
+    second.wait_for_answer(ids, "1 2")
 
     first.kill()
     second.wait_for("primary", SUCCESSION_SECS_MAX)
+    # Patroni calls a server the primary before PostgreSQL has finished the promotion.
+    second.wait_for_answer("select pg_is_in_recovery()", "f")
     second.query("insert into orders values (3)")
     report.check("patroni: the replica takes over when the primary dies, with all rows", second.query(ids) == "1 2 3", second.query(ids))
     first.start()

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// differencesMax is how many known differences there may be.
-const differencesMax = 10
+// differencesMax is how many known differences there may be: ten, less the three of ctl2.py.
+const differencesMax = 7
 
 // difference is a known difference with its reason.
 type difference struct {
