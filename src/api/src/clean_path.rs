@@ -4,6 +4,7 @@
 //! Go's `http.ServeMux` does this on every port of etcd, with the same headers and body. Since Go 1.26 the status is
 //! 307 for all methods, so that a POST stays a POST.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
@@ -21,8 +22,8 @@ pub fn redirect(method: &Method, uri: &Uri, folders: &[&str]) -> Option<Response
         return None;
     }
     let mut path = clean(given);
-    if folders.iter().any(|folder| folder.strip_suffix('/') == Some(path.as_str())) {
-        path.push('/');
+    if folders.iter().any(|folder| folder.strip_suffix('/') == Some(&*path)) {
+        path.to_mut().push('/');
     }
     if path == given {
         return None;
@@ -57,11 +58,11 @@ pub fn send_to(method: &Method, path: &str, query: Option<&str>, status: StatusC
 }
 
 /// Removes empty segments, `.` and `..` from `path`. A slash at the end stays.
-pub fn clean(path: &str) -> String {
+pub fn clean(path: &str) -> Cow<'_, str> {
     // Most paths are clean.
     let is_plain = |name: &[u8]| !matches!(name, b"" | b"." | b"..");
     if path.strip_prefix('/').is_some_and(|names| names.as_bytes().split(|byte| *byte == b'/').all(is_plain)) {
-        return path.to_owned();
+        return path.into();
     }
     let mut segments = Vec::new();
     for segment in path.split('/') {
@@ -72,7 +73,7 @@ pub fn clean(path: &str) -> String {
         }
     }
     let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
-    format!("/{}{end}", segments.join("/"))
+    format!("/{}{end}", segments.join("/")).into()
 }
 
 /// Escapes a path for a URL as Go does. Paths outside of the v2 API are escaped already, and Go escapes each `%` once

@@ -31,6 +31,8 @@ const OPENAPI: &str = "/openapi.json";
 const VARIABLES: &str = "/debug/vars";
 
 /// Answers a request that is not gRPC. `certificate` tells whether it came over TLS, and from whom.
+///
+/// Each request copies this future, which is as large as its largest branch. So the large branches are in boxes.
 pub async fn answer<B>(
     api: Arc<Api>,
     remote: ClientAddress,
@@ -66,18 +68,18 @@ where
         if websocket::is_asked_for(&parts.headers) {
             websocket::accept(api.clone(), remote, parts)
         } else {
-            gateway::answer(api.clone(), remote, parts, body).await
+            Box::pin(gateway::answer(api.clone(), remote, parts, body)).await
         }
     } else if parts.uri.path() == debug::LOG_LEVEL {
-        debug::set_log_level(&api, &parts.method, body).await
+        Box::pin(debug::set_log_level(&api, &parts.method, body)).await
     } else if api.process.profiler.is_some() && parts.uri.path().starts_with(pprof::PREFIX) {
-        pprof::answer(&api.rt, &api.process, api.draining(), &parts, body).await
+        Box::pin(pprof::answer(&api.rt, &api.process, api.draining(), &parts, body)).await
     } else if let Some(calls) = &api.recent_calls
         && parts.uri.path() == recent_calls::PATH
     {
         calls.answer(&parts.uri)
     } else {
-        answer_page(&api, &parts.method, &parts.uri).await
+        Box::pin(answer_page(&api, &parts.method, &parts.uri)).await
     };
     // The new protocol knows no origins.
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {

@@ -16,6 +16,7 @@ mod clock;
 mod disk;
 #[doc(hidden)]
 pub mod dns;
+mod joined_writes;
 mod net;
 mod random;
 mod spawn;

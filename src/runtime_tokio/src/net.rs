@@ -24,6 +24,7 @@ use rustix::io::Errno;
 use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
+use crate::joined_writes::JoinedWrites;
 use crate::{TokioRuntime, dns};
 
 /// Number of connections that the kernel queues until they are accepted. The kernel lowers it to net.core.somaxconn.
@@ -225,7 +226,7 @@ impl Incoming for TcpIncoming {
 
     fn into_stream(self: Box<Self>) -> io::Result<BoxStream> {
         set_options(&SockRef::from(&self.socket))?;
-        Ok(Box::new(TcpStream::from_std(self.socket)?))
+        Ok(Box::new(JoinedWrites(TcpStream::from_std(self.socket)?)))
     }
 }
 

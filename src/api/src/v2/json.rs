@@ -157,11 +157,11 @@ fn node(json: &mut Json, shown: &Node, prefix: &str) {
     }
     if shown.modified_index != 0 {
         field(json, "modifiedIndex");
-        json.number(shown.modified_index);
+        json.raw(itoa::Buffer::new().format(shown.modified_index));
     }
     if shown.created_index != 0 {
         field(json, "createdIndex");
-        json.number(shown.created_index);
+        json.raw(itoa::Buffer::new().format(shown.created_index));
     }
     json.raw("}");
 }

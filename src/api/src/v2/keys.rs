@@ -66,7 +66,7 @@ where
         return Ok(response);
     }
     if !is_local {
-        let event = api.member.v2_do(through_the_log(request)).await?;
+        let event = Box::pin(api.member.v2_do(through_the_log(request))).await?;
         return Ok(show(api, &event, no_value_on_success));
     }
     // The state can only become newer until it is read.
@@ -116,7 +116,9 @@ fn show(api: &Api, event: &Event, no_value_on_success: bool) -> Response<ApiBody
 fn describe(api: &Api, index: u64, response: &mut Response<ApiBody>) {
     let raft = api.member.raft_status();
     let headers = response.headers_mut();
-    headers.insert(INDEX, index.into());
-    headers.insert(RAFT_INDEX, raft.committed.0.into());
-    headers.insert(RAFT_TERM, raft.term.0.into());
+    // `HeaderValue::from` would allocate twice.
+    let digits = |number: u64| HeaderValue::from_str(itoa::Buffer::new().format(number)).expect("digits are valid");
+    headers.insert(INDEX, digits(index));
+    headers.insert(RAFT_INDEX, digits(raft.committed.0));
+    headers.insert(RAFT_TERM, digits(raft.term.0));
 }

@@ -39,7 +39,7 @@ use crate::body::ApiBody;
 use crate::response::{self, respond};
 use crate::state::Api;
 
-/// Answers a request for `path`.
+/// Answers a request for `path`. Rare pages are in boxes, so that the future of a read stays small.
 pub async fn answer<B>(
     api: &Api,
     certificate: &ClientCertificate,
@@ -71,14 +71,14 @@ where
         };
     }
     if let Some(rest) = below("/v2/members") {
-        return members::answer(api, &head, rest, body).await;
+        return Box::pin(members::answer(api, &head, rest, body)).await;
     }
     let answer = match path.as_str() {
-        "/v2/machines" => Some(machines::answer(api, &head).await),
+        "/v2/machines" => Some(Box::pin(machines::answer(api, &head)).await),
         _ => match below("/v2/stats") {
             Some(page) => stats::answer(api, &head.parts.method, page),
             None => match below("/v2/auth") {
-                Some(rest) => auth::answer(api, &head, rest, body).await,
+                Some(rest) => Box::pin(auth::answer(api, &head, rest, body)).await,
                 None => None,
             },
         },

@@ -3,6 +3,8 @@
 //! etcd 3.4 decodes a path before it looks at it, and redirects paths that are not in their shortest form with the
 //! status 301. Newer versions, and so all other paths of this server, use 307 ([`clean_path`](crate::clean_path)).
 
+use std::borrow::Cow;
+
 use http::{Method, Response, StatusCode, Uri};
 
 use crate::body::ApiBody;
@@ -52,7 +54,7 @@ impl V2Path {
         if !is_below(given, PREFIX) && !is_below(&clean, PREFIX) {
             return None;
         }
-        Some(if clean == given { V2Path::Clean(clean) } else { V2Path::Elsewhere(clean) })
+        Some(if clean == given { V2Path::Clean(clean.into()) } else { V2Path::Elsewhere(clean.into()) })
     }
 }
 
@@ -94,7 +96,10 @@ fn hex_digit(digit: u8) -> Option<u8> {
 
 /// Joins `path` to `folder`, and removes empty segments, `.` and `..`, like Go's `path.Join`.
 pub fn join(folder: &str, path: &str) -> String {
-    let joined = clean_path::clean(&[folder, "/", path.trim_start_matches('/')].concat());
+    let mut joined = [folder, "/", path.trim_start_matches('/')].concat();
+    if let Cow::Owned(cleaned) = clean_path::clean(&joined) {
+        joined = cleaned;
+    }
     match joined.strip_suffix('/') {
         Some(shorter) if !shorter.is_empty() => shorter.to_owned(),
         _ => joined,

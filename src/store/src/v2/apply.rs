@@ -129,8 +129,13 @@ impl V2State {
             }
             _ => {}
         }
-        let change =
-            WriteRequest { request, path: path::clean(&request.path), index: self.index(membership), now, behind };
+        let change = WriteRequest {
+            request,
+            path: path::clean(&request.path).into(),
+            index: self.index(membership),
+            now,
+            behind,
+        };
         let applied = match request.method.as_str() {
             "DELETE" => match self.delete(&change) {
                 Ok(removal) => return self.remove(removal),

@@ -80,7 +80,7 @@ impl V2Replay {
     }
 
     fn add(&mut self, node: NodeJson, is_dir: bool) -> Result<(), String> {
-        let path = path::clean(&node.path);
+        let path = path::clean(&node.path).into_owned();
         if path::is_fixed(&path) {
             return Ok(());
         }

@@ -79,10 +79,11 @@ impl Nodes {
         if path::is_fixed(path) {
             return Ok(Some(Arc::default()));
         }
-        if path::levels(path) > path::LEVELS_MAX {
+        let levels = path::levels(path);
+        if levels > path::LEVELS_MAX {
             return Ok(None);
         }
-        let key = path::row_key(path);
+        let key = path::row_key_at(levels, path);
         for changes in self.pending() {
             if let Some(found) = changes.get(&key) {
                 return Ok(found.clone());

@@ -1,5 +1,7 @@
 //! Paths of the v2 store, and the keys under which the rows of the database are ordered.
 
+use std::borrow::Cow;
+
 /// The most names in a path. Answers nest as deep as paths do, and every program that reads one needs stack for that.
 pub const LEVELS_MAX: usize = 500;
 
@@ -15,11 +17,11 @@ pub(super) fn is_fixed(path: &str) -> bool {
 }
 
 /// The shortest form of an absolute path, as Go's `path.Clean` makes it: without empty names, `.` and `..`.
-pub(super) fn clean(path: &str) -> String {
+pub(super) fn clean(path: &str) -> Cow<'_, str> {
     // Most paths are clean.
     let is_plain = |name: &[u8]| !matches!(name, b"" | b"." | b"..");
     if path.strip_prefix('/').is_some_and(|names| names.as_bytes().split(|byte| *byte == b'/').all(is_plain)) {
-        return path.to_owned();
+        return path.into();
     }
     let mut names: Vec<&str> = Vec::new();
     for name in path.split('/') {
@@ -29,7 +31,7 @@ pub(super) fn clean(path: &str) -> String {
             name => names.push(name),
         }
     }
-    format!("/{}", names.join("/"))
+    format!("/{}", names.join("/")).into()
 }
 
 /// The directory that contains `path`. The root contains itself.

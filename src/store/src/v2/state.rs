@@ -142,7 +142,7 @@ impl V2State {
     ) -> Result<V2Watcher, Error> {
         let index = self.index(membership);
         let since = Some(since).filter(|since| *since > 0);
-        let interest = Interest { path: path::clean(path), is_recursive, is_stream, since };
+        let interest = Interest { path: path::clean(path).into(), is_recursive, is_stream, since };
         let published = self.published.filter(|_| self.is_used).unwrap_or(index);
         watch::begin(&self.watchers, &self.history, interest, published, index)
     }

@@ -21,10 +21,12 @@ use crate::v2::request_head::RequestHead;
 
 /// True if the client may do this with a key. `key` is the path after `/v2/keys`.
 pub async fn may_use_key(api: &Api, head: &RequestHead, key: &str, is_recursive: bool) -> bool {
+    // The box keeps the future of a request without a login small.
+    !Directory(api).is_enabled() || Box::pin(has_role_for_key(api, head, key, is_recursive)).await
+}
+
+async fn has_role_for_key(api: &Api, head: &RequestHead, key: &str, is_recursive: bool) -> bool {
     let directory = Directory(api);
-    if !directory.is_enabled() {
-        return true;
-    }
     let wanted = KeyUse { key, is_write: !is_read(&head.parts.method), is_recursive };
     let user = if head.parts.headers.contains_key(AUTHORIZATION) {
         match user_of_password(api, &head.parts.headers).await {
