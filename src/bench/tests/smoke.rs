@@ -105,9 +105,9 @@ fn servers_are_compared() {
             .output()
             .unwrap(),
     );
-    // Four workloads (put, get, serializable-get, put-one-client) on two servers, and v2-get on echo, in two rounds.
-    assert_eq!(compared["samples"].as_array().unwrap().len(), 18);
-    assert_eq!(compared["medians"]["runs"].as_array().unwrap().len(), 9);
+    // Four workloads (put, get, serializable-get, put-one-client) on two servers in two rounds.
+    assert_eq!(compared["samples"].as_array().unwrap().len(), 16);
+    assert_eq!(compared["medians"]["runs"].as_array().unwrap().len(), 8);
     assert_eq!(compared["goals"], serde_json::json!([]), "without quorate there is nothing to judge");
     let left: Vec<_> = dir.path().read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(left.iter().all(|path| path.is_file()), "the servers' data is still there: {left:?}");

@@ -140,9 +140,6 @@ fn measure(kind: ServerKind, options: &Options) -> anyhow::Result<Vec<RunResult>
             ]);
         }
         plans.push(("put-one-client", Workload::Put, (1, 1)));
-        if kind == ServerKind::Echo && options.measures_v2 {
-            plans.push(("v2-get", Workload::V2Get, usual));
-        }
     }
     let mut runs = run_all(&load, options, &plans)?;
     server.stop()?;

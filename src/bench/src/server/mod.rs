@@ -9,7 +9,6 @@
 //! Both use the same serving code and the same runtime as quorate.
 
 mod floor_log;
-mod v2;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -34,7 +33,6 @@ use quorate_runtime_tokio::TokioRuntime;
 use tonic::{Request, Response, Status};
 
 use self::floor_log::FloorLog;
-use self::v2::WithV2Gets;
 use crate::interrupt;
 
 /// Length of the value in the answer to a range.
@@ -81,7 +79,7 @@ async fn serve(rt: &Rt, listen: SocketAddr, service: ReferenceKv) -> anyhow::Res
         }
         stop.send_replace(true);
     }));
-    quorate_api::serve(rt.clone(), listener, WithV2Gets::new(KvServer::new(service), VALUE_BYTES), stopping).await;
+    quorate_api::serve(rt.clone(), listener, KvServer::new(service), stopping).await;
     Ok(())
 }
 
