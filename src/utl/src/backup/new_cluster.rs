@@ -8,6 +8,8 @@ use quorate_member::backup::{Backup, SnapshotRequest};
 use quorate_member::{MemberConfig, offline};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_gently;
+use quorate_store::Command;
+use quorate_types::{LogIndex, Term};
 
 use super::of_etcd::leave_out;
 use crate::failure::{Failure, Outcome};
@@ -47,6 +49,11 @@ pub fn copy_stopped(rt: &Rt, claimed: &Claimed, new: MemberConfig, log: &dyn Fn(
     let new = offline::fit(rt, new);
     let new_dir = NewDir::begin(rt, &new)?;
     let snapshot = new.snap_dir().join(SNAPSHOT);
+    if member.store.durable_index() == LogIndex(0) {
+        // An empty database has no valid snapshot. Entry 1 always adds an old member in term 1, so it counts as empty.
+        member.store.start(LogIndex(1), Term(1), Command::Empty)?;
+        member.store.publish();
+    }
     snapshot::write(rt, &member.store.reader().view(), &snapshot, "saving")?;
     member.entries.retain(|entry| entry.index() > member.store.durable_index().0);
     leave_out(&mut member.entries, true, log);
