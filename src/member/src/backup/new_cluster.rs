@@ -34,10 +34,8 @@ impl Backup<'_> {
         let cluster = if bug!("backup-keeps-the-cluster-id") { self.cluster_id } else { ClusterId(rt.random_u64()) };
         let peer_urls = vec![UNKNOWN_PEER_URL.to_owned()];
         let member = StoredMember { id, peer_urls, is_learner: false, name: String::new(), client_urls: Vec::new() };
-        // A database may be empty. Then the new member takes the place of entry 1, which always adds a member in term
-        // 1.
         let position = position_of_stopped(rt, self.snapshot)?;
-        let (index, term) = (position.index.max(LogIndex(1)), position.term.unwrap_or_default().max(Term(1)));
+        let (index, term) = (position.index, position.term.unwrap_or(Term(1)));
         let restoration = Restoration { members: vec![member], index, term, revision_bump: 0 };
         let imported =
             import_restored(rt, self.snapshot, &config.database_path(), &restoration, &config.store_options())?;
