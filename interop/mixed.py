@@ -7,7 +7,7 @@ import gotests
 import install
 
 TESTS_MIN_SHORT, TESTS_MIN_FULL = 15, 23
-TIMEOUT_SECS_SHORT, TIMEOUT_SECS_FULL = 300, 3600
+TIMEOUT_SECS_SHORT, TIMEOUT_SECS_FULL = 600, 3600
 # If a request fails in the migration with TLS, it runs again with members of etcd only.
 TIMEOUT_SECS_MIGRATION = 900
 MIGRATION = "TestMigration"

@@ -338,6 +338,9 @@ func (s *steps) tokens() {
 		answer, err := issuer.Client().Authenticate(ctx, clerk, clerk)
 		s.must(err, "login through %s", issuer)
 		for _, m := range s.c.Members {
+			// etcd refuses a token until it has applied the login. A linearizable read waits for that.
+			_, err := m.Client().Get(ctx, "public")
+			s.must(err, "get through %s", m)
 			client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.ClientURL}, Token: answer.Token, Logger: zap.NewNop()})
 			s.c.Must(err)
 			_, err = client.Put(ctx, clerk+"/"+issuer.Name, m.Name)
