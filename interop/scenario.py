@@ -15,7 +15,8 @@ from cluster import NAMES, Cluster
 from report import Problem
 from server import free_ports
 
-TIMEOUT_SECS = 120
+# Ends a scenario that hangs. The million calls of the group `tonic` take two minutes of a slow processor in a debug build.
+TIMEOUT_SECS = 480
 # How long the killed leader stays down, by the number of members. Three members have time to elect a new leader, so
 # that the client must use it. A single member is started again at once, because the client can do nothing without it.
 DOWN_SECS = {1: 0, 3: 3}
