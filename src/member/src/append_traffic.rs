@@ -1,5 +1,6 @@
 //! Counts the appends that this member sends to its followers and receives from its leader, for `/v2/stats` (etcd
-//! `etcdserver/api/v2stats`).
+//! `etcdserver/api/v2stats`). The raft loop reports each message, through `peer_outbox` and `heard`. `peer_statistics`
+//! reads the counts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +11,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 use quorate_runtime::clock::MonoTime;
 use quorate_types::MemberId;
 
-/// The rates are those of the last appends, up to this number of batches.
+/// The rates are computed from at most this many of the newest batches.
 const RECENT_MAX: usize = 200;
 /// Without an append in this time, the rates are 0.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
@@ -18,27 +19,27 @@ const QUIET_AFTER: Duration = Duration::from_secs(1);
 /// Appends in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct AppendRate {
-    /// The number since this member has started.
+    /// The number of appends since this member started.
     pub count: u64,
     /// Appends per second; 0 if there are none now.
     pub per_sec: f64,
-    /// Their bytes per second.
+    /// Bytes of appends per second.
     pub bytes_per_sec: f64,
 }
 
-/// The appends of this member.
+/// Counts the appends that this member has sent and received.
 #[derive(Debug, Default)]
 pub struct AppendTraffic {
     sent: Mutex<Flow>,
     received: Mutex<Flow>,
-    /// How many were sent to each follower.
+    /// The number of appends that were sent to each follower.
     followers: Mutex<BTreeMap<MemberId, u64>>,
 }
 
 #[derive(Debug, Default)]
 struct Flow {
     count: u64,
-    /// When the last batches came, with their appends and bytes.
+    /// The newest batches: the time of each, its number of appends, and their bytes.
     recent: VecDeque<(MonoTime, u64, usize)>,
 }
 

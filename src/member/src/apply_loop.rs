@@ -1,15 +1,15 @@
 //! The apply loop: applies committed entries to the store, answers the callers that wait for them, and writes the state
 //! to the database.
 //!
-//! The loop owns the store. The raft loop sends it committed entries; `messages` lists everything that the two
-//! exchange.
+//! The start of a member (`start`) spawns the loop. The loop owns the store. The raft loop sends it committed entries;
+//! `messages` lists everything that the two exchange.
 //!
 //! *Order.* For each batch of entries, the loop first applies them in order, then publishes one view, and then answers
 //! the callers whose entries were in the batch. So a caller that has its answer can read its own write. All answers of
 //! a batch are sent before the loop yields, so that each connection writes once.
 //!
 //! *Fairness.* Entries are applied in slices of about a millisecond. Other tasks of the reactor run between two slices.
-//! So a delete of a million keys does not stop heartbeats, and costs no leadership.
+//! So a delete of a million keys does not stop heartbeats, and causes no election.
 //!
 //! *Limits.* When too many rows wait for the database, the loop applies nothing until a flush has ended. Then the gap
 //! between committed and applied entries grows, and new proposals are refused with `too many requests`.
@@ -59,39 +59,39 @@ const SLICE: Duration = Duration::from_millis(1);
 /// The most messages of the raft loop that are taken in one turn.
 const MESSAGES_PER_TURN: usize = 64;
 
-/// What the loop uses of the member.
+/// The parts of the member that the apply loop uses.
 pub struct ApplyContext {
     pub rt: Rt,
     /// This member.
     pub own: MemberId,
     pub config: Arc<MemberConfig>,
-    /// Where jobs of the store run.
+    /// The worker that runs the store's jobs.
     pub flush_worker: Arc<dyn Worker>,
     pub to_raft: mpsc::UnboundedSender<ApplyToRaft>,
     /// The revision up to which compaction has removed rows.
     pub compacted: watch::Sender<Revision>,
-    /// For alarms.
+    /// Raises the NOSPACE alarm when an entry exceeds the quota.
     pub proposer: Arc<Proposer>,
     /// Woken whenever the store has changed.
     pub watches: WatchHubs,
-    /// Told what happened to leases.
+    /// Gets each grant and each revocation of a lease.
     pub lessor: Arc<Lessor>,
-    /// Told by which time v2 keys expire.
+    /// Gets the time that entries carry, by which v2 keys expire.
     pub v2_clock: Arc<V2Clock>,
-    /// Told which users have logged in.
+    /// Gets each login, and each change that invalidates tokens.
     pub tokens: Arc<SimpleTokens>,
     pub status: Arc<PublishedStatus>,
     pub stopping: Arc<StopSignal>,
     pub metrics: Metrics,
 }
 
-/// What other parts of the member send to the loop.
+/// The queues through which other parts of the member reach the apply loop.
 pub struct ApplyInbox {
     pub messages: mpsc::UnboundedReceiver<RaftToApply>,
     pub commands: mpsc::UnboundedReceiver<ApplyCommand>,
 }
 
-/// The loop's state.
+/// The state of the apply loop.
 pub struct ApplyLoop {
     context: ApplyContext,
     inbox: ApplyInbox,
@@ -100,11 +100,11 @@ pub struct ApplyLoop {
     replaced: ReplacedDatabases,
     defragment_queue: DefragmentQueue,
     alarm_metrics: AlarmMetrics,
-    /// What entries since the last view may have done to leases.
+    /// The grants and revocations that entries may have made since the last view.
     lease_changes: Vec<LeaseChange>,
-    /// An entry since the last view was about members, or about the version that they speak.
+    /// True if an entry since the last view was about members or about the cluster's version.
     membership_changed: bool,
-    /// An entry since the last view was about v2 keys.
+    /// True if an entry since the last view was about v2 keys.
     v2_changed: bool,
 }
 
@@ -133,7 +133,7 @@ impl FinishedJob {
 }
 
 impl ApplyLoop {
-    /// A loop over `store`.
+    /// Makes the loop that applies entries to `store`.
     pub fn new(
         context: ApplyContext,
         inbox: ApplyInbox,
@@ -208,8 +208,8 @@ impl ApplyLoop {
                             RaftToApply::Committed(entries) => backlog.extend(entries),
                             RaftToApply::Tick => {
                                 self.tick(waiters);
-                                // Entries behind this member's own removal never arrive here. Their callers are
-                                // answered now, while this member still runs.
+                                // Entries after this member's own removal never arrive here. Their callers are answered
+                                // now, while this member still runs.
                                 if backlog.is_empty() && self.context.status.is_removed() {
                                     waiters.fail_all();
                                 }
@@ -269,7 +269,7 @@ impl ApplyLoop {
         tracing::info!("applySnapshot: opened snapshot backend");
         let auth_changed = successor.reader().auth().revision() != self.store.reader().auth().revision();
         if auth_changed && !bug!("token-outlives-a-snapshot") {
-            // An entry that this member skips may have ended a token.
+            // The snapshot skips entries, and one of them may have invalidated a token.
             self.context.tokens.revoke_all();
         }
         self.replaced.push(self.store.succeed_with(successor), old_file);
@@ -298,7 +298,7 @@ impl ApplyLoop {
             let Some(at) = self.store.next_job_at() else { return Ok(()) };
             // The time of the next flush is taken as reached, because waiting for it would only delay the stop.
             let now = at.max(self.context.rt.mono_now());
-            // A compaction that finds nothing to delete is no job, but the flush may still be due.
+            // A compaction that finds nothing to delete yields no job, but the flush may still be due.
             let Some(job) = self.store.take_job(now) else { continue };
             let rt = Arc::clone(&self.context.rt);
             let Ok(done) = spawn::run_on(&*self.context.flush_worker, move || FinishedJob::of(job, &rt)).await else {
@@ -427,7 +427,7 @@ impl ApplyLoop {
     /// Applies entries for about [`SLICE`], publishes them, and answers their callers.
     ///
     /// An entry that this version does not support ends the loop: the error is returned after the entries before it
-    /// were published and answered, and no entry behind it is applied.
+    /// were published and answered, and no entry after it is applied.
     async fn apply_slice(
         &mut self,
         backlog: &mut VecDeque<Committed>,
@@ -476,8 +476,8 @@ impl ApplyLoop {
         end
     }
 
-    /// Applies an entry. Begins at `start`, and returns when it was done. Returns `None`, without having applied the
-    /// entry, if the member stops first.
+    /// Applies an entry. `start` is the current time, and the result is the time after the entry was applied. Returns
+    /// `None`, without having applied the entry, if the member stops first.
     async fn apply(
         &mut self,
         entry: Committed,
@@ -582,7 +582,7 @@ impl ApplyLoop {
         self.context.lessor.follow(&mut self.lease_changes, leads_in, extension, leases::now(&self.context.rt), view);
     }
 
-    /// Tells the clock of v2 keys what the entries have said.
+    /// Passes the time that the applied entries carry to the clock of v2 keys.
     fn follow_v2_time(&self) {
         let leads = self.context.status.leads_in().is_some();
         self.context.v2_clock.follow(self.store.reader().v2_time(), self.context.rt.mono_now(), leads);
@@ -659,8 +659,7 @@ fn compacts(command: &Command) -> bool {
     matches!(command, Command::Request(request) if request.compaction.is_some())
 }
 
-/// True if a request changes what members know of each other: a member's name and client URLs, or the cluster's
-/// version.
+/// True if a request changes a member's name and client URLs, or the cluster's version.
 fn concerns_members(command: &Command) -> bool {
     match command {
         Command::Request(request) => request.cluster_member_attr_set.is_some() || request.cluster_version_set.is_some(),

@@ -1,4 +1,5 @@
-//! Automatic compaction: the leader removes old history, so that it does not grow for ever.
+//! Automatic compaction: the leader removes old history, so that it does not grow for ever. `background` spawns the
+//! task.
 //!
 //! *By age* (`periodic`). Let the interval be the period, or an hour if the period is longer. Every member, the leader
 //! or not, notes its revision ten times in an interval, and keeps the notes of one period. The leader compacts at the
@@ -40,7 +41,7 @@ const NOTE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The task that compacts while this member leads.
 pub struct AutoCompactor {
     pub rt: Rt,
-    /// `None` if nothing is compacted without being asked.
+    /// The history to keep; `None` if automatic compaction is off.
     pub kept: Option<AutoCompaction>,
     pub status: Arc<PublishedStatus>,
     pub reader: StoreReader,

@@ -1,4 +1,5 @@
-//! The tasks that run beside the two loops until the member stops.
+//! Spawns the tasks that run beside the raft loop and the apply loop until the member stops. The start of a member
+//! (`start`) calls it once.
 //!
 //! | task | what it does |
 //! |---|---|

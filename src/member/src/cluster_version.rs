@@ -1,4 +1,4 @@
-//! Decides on the cluster's version: the version whose log entries every member can read.
+//! Decides on the cluster's version: the version whose log entries every member can read. `background` spawns the task.
 //!
 //! The cluster's version is the lowest version of all members' servers, without the patch number. It is an entry of the
 //! log. The leader asks every member for its server's version (`GET /version` at the peer port) when it begins to lead,
@@ -100,7 +100,7 @@ impl VersionMonitor {
         {
             tracing::info!(cluster_version = %target, "the cluster has been downgraded");
             if let Err(error) = self.downgrades.cancel().await {
-                // The next look comes to the same result.
+                // The next round comes to the same result.
                 tracing::warn!(%error, "failed to cancel downgrade");
             }
             return;
@@ -117,12 +117,12 @@ impl VersionMonitor {
         match self.proposer.propose(request).await {
             Ok(_) => tracing::info!(cluster_version = %version, "cluster version is updated"),
             Err(Error::Stopped) => tracing::warn!("aborting cluster version update; server is stopped"),
-            // The next look comes to the same result.
+            // The next round comes to the same result.
             Err(error) => tracing::warn!(%error, "failed to update cluster version"),
         }
     }
 
-    /// The versions of all members' servers; `None` if one does not tell.
+    /// The versions of all members' servers; `None` if a member does not answer.
     async fn versions(&self, members: &[StoredMember]) -> Option<Vec<Version>> {
         let asking = members.iter().map(async |member| match member.id == self.own {
             true => Some(Version::of_release(self.server_version)),

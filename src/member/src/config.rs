@@ -1,4 +1,5 @@
-//! The settings with which a member starts.
+//! The settings with which a member starts. The program (`quorate`) makes them from its flags; the offline tools and
+//! the simulator make their own.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,12 +18,12 @@ use crate::version::SERVER_VERSION;
 /// [`MemberConfig::revocations_go_first`].
 const APPLY_GAP_MAX: u64 = 5000;
 
-/// What a member without data does.
+/// Whether a member without data founds a cluster or joins one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
     /// Found a cluster.
     New,
-    /// Join one that runs.
+    /// Join a running cluster.
     Existing,
 }
 
@@ -36,12 +37,12 @@ impl ClusterState {
     }
 }
 
-/// What the leader keeps of the history when it compacts by itself (`auto_compaction`).
+/// The history that the leader keeps when it compacts automatically (`auto_compaction`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Everything that is younger than this. Not zero.
+    /// Keep all revisions that are younger than this period, which is not zero.
     Periodic(Duration),
-    /// So many of the newest revisions.
+    /// Keep a number of the newest revisions.
     Revision {
         /// The number of revisions. At least 1.
         kept: i64,
@@ -66,7 +67,7 @@ pub struct MemberConfig {
     pub initial_cluster: Vec<(String, Vec<String>)>,
     /// Whether this member founds a cluster or joins one. Used only if there is no log yet.
     pub initial_cluster_state: ClusterState,
-    /// Goes into the ids, so that two clusters with the same members have different ones.
+    /// An input of the hash that makes the ids, so that two clusters with the same members have different ids.
     pub initial_cluster_token: String,
     /// Remove all other members, drop uncommitted entries, and continue as a cluster of one. Used only if there is a
     /// log.
@@ -116,12 +117,13 @@ pub struct MemberConfig {
     pub cache_bytes: usize,
     /// The size of a log segment.
     pub wal_segment_bytes: u64,
-    /// About the most bytes that the log's files may take. It is not kept while a follower receives a snapshot.
+    /// About the most bytes that the log's files may take. The limit does not hold while a follower receives a
+    /// snapshot.
     pub wal_bytes_max: u64,
     /// The most bytes of log entries that are kept in memory.
     pub log_memory_bytes: usize,
-    /// A commit index that no other write takes to the log is written alone after so long without a write. So it
-    /// survives when the process is killed, and `force_new_cluster` keeps everything that was acknowledged.
+    /// If the log has not been written for this long, a new commit index is written alone. So the index survives when
+    /// the process is killed, and `force_new_cluster` keeps everything that was acknowledged.
     pub commit_written_after: Duration,
     /// The number of rows that compaction removes in one batch.
     pub compaction_batch_rows: usize,
@@ -256,8 +258,8 @@ impl MemberConfig {
     /// The shortest time to live of a lease, in seconds: one and a half election timeouts (etcd
     /// `server/etcdserver/server.go`).
     ///
-    /// Every member raises a shorter one to this, so all members must compute the same figure, members of etcd
-    /// included. As in etcd, half a tick is dropped first, and then the time is rounded up to whole seconds.
+    /// Every member raises a shorter time to live to this minimum, so all members must compute the same figure, members
+    /// of etcd included. As in etcd, half a tick is dropped first, and then the time is rounded up to whole seconds.
     pub fn lease_ttl_min_secs(&self) -> i64 {
         let ticks = 3 * self.election_ticks() as u64 / 2;
         i64::try_from((ticks * self.heartbeat_ms).div_ceil(1000)).unwrap_or(i64::MAX)

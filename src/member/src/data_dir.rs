@@ -1,4 +1,5 @@
-//! Claims a data directory for this process, and finds out what it holds.
+//! Claims a data directory for this process, and finds out what it holds. The start of a member (`bootstrap`) calls it,
+//! and so do the tools, through `offline`.
 //!
 //! | path in the data directory | content |
 //! |---|---|
@@ -57,7 +58,7 @@ pub enum DataDirError {
         path = path.display()
     )]
     Unfinished {
-        /// The file that says so.
+        /// The marker file.
         path: PathBuf,
     },
     /// Another process uses the directory.
@@ -78,9 +79,9 @@ pub enum DataDirError {
         missing = missing.display()
     )]
     Incomplete {
-        /// What is there.
+        /// The log or database that exists.
         present: PathBuf,
-        /// What should be beside it.
+        /// The log or database that is missing.
         missing: PathBuf,
     },
     /// The file system returned an error.
@@ -104,7 +105,8 @@ pub fn has_member(rt: &Rt, config: &MemberConfig) -> Result<bool, DataDirError> 
     has_log(rt, &config.wal_path())
 }
 
-/// Creates the directories, takes the lock, and tells what is there. Refuses a directory that belongs to etcd.
+/// Creates the directories, takes the lock, and returns whether the directory holds a member. Refuses a directory that
+/// belongs to etcd.
 pub fn claim(rt: &Rt, config: &MemberConfig) -> Result<(DirContent, Box<dyn FileLock>), DataDirError> {
     refuse_unusable(rt, config)?;
     for dir in [&config.data_dir, &config.member_dir(), &config.snap_dir()] {

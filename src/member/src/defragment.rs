@@ -1,4 +1,5 @@
-//! Defragmentations: takes operators' requests to the apply loop, and their results back.
+//! Defragmentations: takes operators' requests to the apply loop, and their results back. The API's `Maintenance`
+//! service calls it through `Member::defragment`.
 //!
 //! The store copies its database while it goes on applying entries (`quorate_store`, `defragment`). One defragmentation
 //! runs at a time. Requests that arrive meanwhile share the next one, because rows that were compacted meanwhile may
@@ -91,7 +92,7 @@ impl DatabaseSizes {
 }
 
 impl DefragmentQueue {
-    /// Takes a request.
+    /// Queues a request for the next defragmentation.
     pub fn want(&mut self, reply: DefragmentReply) {
         self.waiting.push(reply);
     }

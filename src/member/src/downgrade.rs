@@ -1,5 +1,5 @@
-//! Downgrades: an operator has the cluster speak the version before its own, so that members of that version can
-//! replace the present ones, one after the other.
+//! Downgrades: an operator lowers the cluster's version by one minor version, so that members of that version can
+//! replace the present ones, one after the other. The API's `Maintenance` service calls this module through `Member`.
 //!
 //! The request is an entry of the log. The leader then lowers the cluster's version (`cluster_version`).
 //!
@@ -26,7 +26,7 @@ pub struct Downgrades {
 }
 
 impl Downgrades {
-    /// Checks whether the cluster may go down to the version `to`.
+    /// Checks whether the cluster may be downgraded to the version `to`.
     ///
     /// # Errors
     /// `WrongDowngradeVersionFormat`, `ClusterVersionUnavailable`, `InvalidDowngradeTargetVersion`,
@@ -35,7 +35,7 @@ impl Downgrades {
         self.checked_target(to).await.map(drop)
     }
 
-    /// Has the cluster go down to the version `to`.
+    /// Begins a downgrade of the cluster to the version `to`.
     ///
     /// # Errors
     /// As [`Downgrades::check`], and those of a proposal.
@@ -44,7 +44,7 @@ impl Downgrades {
         self.set(DowngradeInfoSetRequest { enabled: true, ver: target.in_the_log() }).await
     }
 
-    /// Ends a downgrade: the cluster's version rises to what all members speak.
+    /// Ends a downgrade: the cluster's version rises to the lowest version of all members.
     ///
     /// # Errors
     /// `NoInflightDowngrade`; those of a linearizable read, and of a proposal.

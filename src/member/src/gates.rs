@@ -14,15 +14,15 @@ use quorate_types::Error;
 
 use crate::messages::{OutcomeSender, ProposalOutcome};
 
-/// An outcome, and the way to the caller that waits for it.
+/// An outcome, and the channel to the caller that waits for it.
 type Delivery = (OutcomeSender, ProposalOutcome);
 
 /// The gates of all reactors, for use on one of them.
 #[derive(Debug)]
 pub struct Gates {
-    /// By reactor. `None` for the reactor on which this is used.
+    /// The gate of each reactor. `None` for the owner's own reactor, which needs no gate.
     gates: Vec<Option<Gate>>,
-    /// Outcomes for tasks on the reactor on which this is used.
+    /// Outcomes for tasks on the owner's own reactor.
     here: Vec<Delivery>,
 }
 
@@ -72,7 +72,7 @@ impl Gates {
 
     /// Sends all outcomes that were kept.
     pub fn send_all(&mut self) {
-        // Other reactors come first, because their way is longer.
+        // Other reactors come first, because their answers take longer to arrive.
         for gate in self.gates.iter_mut().flatten().filter(|gate| !gate.next_batch.is_empty()) {
             let batch = std::mem::take(&mut gate.next_batch);
             gate.next_batch.reserve(batch.len());

@@ -1,4 +1,5 @@
-//! Hashes over the rows, by which members are compared. Each reads all rows, so a worker of low priority computes them.
+//! Computes the hashes over the rows by which members are compared. Each hash reads all rows, so it runs on a worker of
+//! low priority. The checks in `corruption` use it, and so does the API, through `Member`.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::metrics::KeyMetrics;
 #[derive(Clone)]
 pub struct Hasher {
     rt: Rt,
-    /// Also measures the disk for defragmentations.
+    /// The worker that hashes. Defragmentations and backups also use it for their calls to the disk.
     pub worker: Arc<dyn Worker>,
     reader: StoreReader,
     metrics: KeyMetrics,

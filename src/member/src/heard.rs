@@ -1,4 +1,5 @@
-//! Notes what the raft loop hears from other members: appends, and up to when this member's state is complete.
+//! Draws two statistics from the messages of other members: the number of appends (`append_traffic`), and the age of
+//! this member's state (`read_age`). The raft loop calls it for each batch of messages and on each tick.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,15 +11,15 @@ use quorate_types::{LogIndex, MemberId};
 
 use crate::status::PublishedStatus;
 
-/// When the other members were last heard.
+/// Remembers when each follower last sent a message.
 pub struct Heard {
     status: Arc<PublishedStatus>,
-    /// While this member leads: the last message of each follower in this term.
+    /// While this member leads: the time of each follower's last message in this term.
     followers: BTreeMap<MemberId, MonoTime>,
 }
 
 impl Heard {
-    /// Nothing was heard yet.
+    /// Begins without a message from any member.
     pub fn new(status: &Arc<PublishedStatus>) -> Self {
         Self { status: Arc::clone(status), followers: BTreeMap::new() }
     }
@@ -40,7 +41,7 @@ impl Heard {
         }
     }
 
-    /// Notes on a leader how long ago a quorum still followed it.
+    /// If this member leads, notes the last time at which a quorum is known to have followed it.
     pub fn tick(&self, now: MonoTime, raft: &NodeStatus, node: &Node) {
         if !raft.is_leader {
             return;
@@ -50,7 +51,7 @@ impl Heard {
         let heard = voters.map(|peer| if peer.id == own { Some(now) } else { self.followers.get(&peer.id).copied() });
         let mut heard: Vec<_> = heard.collect();
         heard.sort_unstable();
-        // The newest half and one more are a quorum. This is the oldest of them.
+        // The voters that were heard most recently form a quorum. This is the oldest time among them.
         if let Some(at) = heard.get(heard.len().saturating_sub(1) / 2).copied().flatten() {
             self.status.read_age.note(at, raft.committed);
         }

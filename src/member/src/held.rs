@@ -28,8 +28,8 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The largest request that may be proposed.
 ///
 /// A follower passes a whole batch on in one message, and no member of etcd reads a message longer than
-/// [`FRAME_BYTES_MAX`]. The room of two more batches is for the batch's other requests, and for the bytes around each
-/// request.
+/// [`FRAME_BYTES_MAX`]. The limit leaves the size of two batches free: for the batch's other requests, and for the
+/// framing of each request.
 pub const REQUEST_BYTES_MAX: usize = FRAME_BYTES_MAX - 2 * BATCH_BYTES_MAX;
 
 /// The most messages from other members that are held, and their most bytes. Further ones are dropped, as Raft allows.
@@ -37,12 +37,12 @@ pub const REQUEST_BYTES_MAX: usize = FRAME_BYTES_MAX - 2 * BATCH_BYTES_MAX;
 const FORWARDED_MESSAGES_MAX: usize = 4096;
 const FORWARDED_BYTES_MAX: usize = 16 << 20;
 
-/// The proposals that wait.
+/// The proposals that wait until Raft can take them.
 #[derive(Debug, Default)]
 pub struct HeldProposals {
     requests: VecDeque<(Bytes, ProposalWaiter)>,
     request_bytes: usize,
-    /// True if one of `requests` may be for a single term.
+    /// True if one of `requests` may be valid only in a certain term (`ProposalWaiter::only_in`).
     has_bound: bool,
     changes: VecDeque<HeldChange>,
     /// Messages from other members that propose requests, each with the time until which its callers wait.

@@ -1,5 +1,5 @@
-//! The ids of members, clusters and requests. Members and clusters get the ids that etcd derives from the same
-//! settings.
+//! Makes the ids of members, clusters and requests. Members and clusters get the ids that etcd derives from the same
+//! settings. `bootstrap` and `membership` make the ids of members and clusters, and `proposer` draws those of requests.
 //!
 //! Source: etcd `server/etcdserver/api/membership/member.go`, `cluster.go`; `pkg/idutil/id.go`.
 
@@ -47,8 +47,8 @@ fn first_eight(digest: &[u8]) -> u64 {
 /// Makes ids for requests that are unique in the cluster.
 ///
 /// From the highest bit on, an id has 16 bits of the member's id, 40 bits of the time at which the member started, in
-/// milliseconds, and an 8-bit counter, which carries into the time. The ids of two starts could meet only if the member
-/// had made 256 requests in each millisecond between them, which is far more than it can.
+/// milliseconds, and an 8-bit counter, which carries into the time. The ids of two starts could collide only if the
+/// member had made 256 requests in each millisecond between them, which is far more than it can.
 #[derive(Debug)]
 pub struct RequestIds {
     next: AtomicU64,

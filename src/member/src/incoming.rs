@@ -1,4 +1,5 @@
-//! Snapshots that this member receives: from the received file to the member's new database.
+//! Turns a snapshot that this member has received into its new database. `peer_inbox` calls step 1, the raft loop does
+//! steps 2 and 3, and the apply loop calls step 4.
 //!
 //! 1. *Build.* The transport hands over a bbolt file, complete and synced. The file is checked, and a database of our
 //!    format is built from it beside the present one, as `incoming-<index>.redb`. If the file is damaged, that is found
@@ -45,7 +46,7 @@ pub fn database_path(snap_dir: &Path, index: LogIndex) -> PathBuf {
     snap_dir.join(format!("{PREFIX}{:016x}{SUFFIX}", index.0))
 }
 
-/// Says whether a snapshot is being received. Lets in one at a time.
+/// Says whether a snapshot is being received, and admits one snapshot at a time.
 #[derive(Debug, Default)]
 pub struct SnapshotSlot {
     is_under_way: watch::Sender<bool>,

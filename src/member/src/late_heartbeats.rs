@@ -1,4 +1,5 @@
-//! Warns when this member, as the leader, sends heartbeats too late.
+//! Warns when this member, as the leader, sends heartbeats too late. `peer_outbox` shows it each message that the raft
+//! loop sends.
 //!
 //! A leader sends a heartbeat on each tick. Its raft loop may be late because the machine is short of processor time or
 //! its disk is slow. After an election timeout without a heartbeat the followers elect another leader. The warning
@@ -22,7 +23,7 @@ pub struct LateHeartbeats {
 }
 
 impl LateHeartbeats {
-    /// A heartbeat is due every `interval`.
+    /// Makes a watcher of heartbeats that are due every `interval`.
     pub fn new(interval: Duration) -> Self {
         Self { interval, sent_at: BTreeMap::new() }
     }

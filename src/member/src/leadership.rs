@@ -1,9 +1,10 @@
-//! Hands leadership to another voter, because an operator asks for it or because this member stops.
+//! Hands leadership to another voter, because an operator asks for it or because this member stops. The API's
+//! `Maintenance` service and the program (`quorate`) call it through `Member`.
 //!
 //! The leader first sends the other member all entries that it lacks. Meanwhile it takes no proposals; they are held,
 //! and go to the new leader (`held`). Then it tells the other member to begin an election at once, and the voters
 //! accept that. All of it takes a round trip or two. If there is no new leader after an election timeout, Raft gives up
-//! and the old leader goes on. This file then asks again, until its caller's time is over.
+//! and the old leader goes on. This module then asks Raft again, until its caller's deadline.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`MoveLeader`, `TryTransferLeadershipOnShutdown`), `util.go`
 //! (`longestConnected`).

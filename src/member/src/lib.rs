@@ -1,4 +1,5 @@
-//! A running member: one Raft node, one store, and the two loops between them.
+//! A running member: one Raft node, one store, and the two loops between them. The program (`quorate`) and the
+//! simulator start it. The API (`quorate_api`) serves clients through its handle, `Member`.
 //!
 //! Follow a put from the socket to disk and back:
 //!
@@ -16,7 +17,7 @@
 //! A linearizable read calls [`Member::linearize`] (`linearizer`), and then reads [`Member::view`] in the connection's
 //! own task.
 //!
-//! Watchers are served by hubs (`watches`). The apply loop rings them when a batch is visible, and they read the new
+//! Watchers are served by hubs (`watches`). The apply loop wakes them when a batch is visible, and they read the new
 //! rows themselves.
 //!
 //! `start` opens the data (`bootstrap`), connects the parts, and runs the loops. After a crash, `bootstrap` finds out
@@ -196,9 +197,9 @@ impl Member {
     /// an id.
     ///
     /// # Errors
-    /// What applying answered. With an unknown outcome: one of the three timeouts, or `Stopped`. With nothing done:
-    /// `ContextDeadlineExceeded` (there was no leader for as long as a request may take), `RequestTooLarge` or
-    /// `TooManyRequests`.
+    /// The store's error, if the entry was applied and failed. After one of the three timeouts or `Stopped`, the
+    /// outcome is unknown. Nothing has changed after `ContextDeadlineExceeded` (there was no leader for as long as a
+    /// request may take), `RequestTooLarge` or `TooManyRequests`.
     pub async fn propose(&self, request: InternalRaftRequest) -> Result<Response, Error> {
         self.parts.proposer.propose(request).await
     }
@@ -206,7 +207,8 @@ impl Member {
     /// Waits until [`Member::view`] shows every write that any member acknowledged before the call.
     ///
     /// # Errors
-    /// `LeaderChanged` if the leader that was asked has a successor, which may be asked at once; `Timeout`; `Stopped`.
+    /// `LeaderChanged` if another leader was elected meanwhile, so that the caller may try again at once; `Timeout`;
+    /// `Stopped`.
     pub async fn linearize(&self) -> Result<(), Error> {
         self.parts.linearizer.linearize().await
     }
@@ -254,7 +256,8 @@ impl Member {
         self.parts.v2.get(path, is_recursive)
     }
 
-    /// True if clients of the v2 API have to log in, by this member's own state. Costs less than to read that key.
+    /// True if clients of the v2 API have to log in, by this member's own state. It is cheaper than a read of the v2
+    /// key that holds this setting.
     pub fn v2_needs_login(&self) -> bool {
         self.parts.core.reader.v2_needs_login()
     }
@@ -309,7 +312,7 @@ impl Member {
         self.parts.logins.log_in(name, password).await
     }
 
-    /// Checks the password of a user for a client that shows it with each request, and gets no token.
+    /// Checks the password of a user for a client that sends it with each request, and gets no token.
     ///
     /// # Errors
     /// `AuthNotEnabled`, `AuthFailed`, `NoPasswordUser`, and those of [`Member::linearize`].
@@ -322,7 +325,7 @@ impl Member {
         self.parts.logins.fits_password(password, hash).await
     }
 
-    /// Hashes a new password, as requests about users contain it.
+    /// Hashes a new password into the form that requests about users contain.
     ///
     /// # Errors
     /// `PasswordTooLong`, `Stopped`.
@@ -330,8 +333,8 @@ impl Member {
         self.parts.logins.hash_password(password).await
     }
 
-    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id`
-    /// is `None`.
+    /// Returns an error unless the user has the right `access` to all keys that are attached to a lease, or to any
+    /// lease if `id` is `None`.
     ///
     /// # Errors
     /// `PermissionDenied`, `AuthOldRevision`, `UserEmpty`, `Stopped`.
@@ -362,7 +365,7 @@ impl Member {
         self.parts.leases.renew_here(id, limit).await
     }
 
-    /// Tells what a lease has left, here or at the leader.
+    /// Returns the time that a lease has left, here or at the leader.
     ///
     /// # Errors
     /// `LeaderChanged` if this member led and reached no quorum; otherwise as [`Member::renew_lease`].
@@ -370,7 +373,7 @@ impl Member {
         self.parts.leases.time_to_live(id, with_keys).await
     }
 
-    /// Tells what a lease has left, like [`Member::lease_time_to_live`], but only if this member leads.
+    /// Returns the time that a lease has left, like [`Member::lease_time_to_live`], but only if this member leads.
     ///
     /// # Errors
     /// `NotPrimary` if this member does not lead; otherwise as [`Member::lease_time_to_live`].
@@ -466,7 +469,7 @@ impl Member {
         self.view().cluster_version().and_then(Version::parse).map(|version| version.to_string())
     }
 
-    /// Checks whether the cluster may go down to the version `to`.
+    /// Checks whether the cluster may be downgraded to the version `to`.
     ///
     /// # Errors
     /// `WrongDowngradeVersionFormat`, `ClusterVersionUnavailable`, `InvalidDowngradeTargetVersion`,
@@ -475,7 +478,7 @@ impl Member {
         self.parts.downgrades.check(to).await
     }
 
-    /// Has the cluster go down to the version `to`.
+    /// Begins a downgrade of the cluster to the version `to`.
     ///
     /// # Errors
     /// As [`Member::check_downgrade`] and [`Member::propose`].
@@ -483,7 +486,7 @@ impl Member {
         self.parts.downgrades.enable(to).await
     }
 
-    /// Ends a downgrade: the cluster's version rises to what all members speak.
+    /// Ends a downgrade: the cluster's version rises to the lowest version of all members.
     ///
     /// # Errors
     /// `NoInflightDowngrade`, and those of [`Member::linearize`] and [`Member::propose`].
@@ -520,7 +523,7 @@ impl Member {
     /// returns.
     ///
     /// # Errors
-    /// `Stopped`, or what the disk says.
+    /// `Stopped`, or the error of a read from the disk.
     pub async fn save(&self) -> Result<SavedSnapshot, ReadError> {
         let parts = &self.parts;
         save::save(&parts.core.rt, self.view(), &parts.core.metrics.database, &parts.core.stopping).await
@@ -536,14 +539,14 @@ impl Member {
     }
 }
 
-/// What the member is and knows.
+/// The member's ids, status, settings and statistics.
 impl Member {
     /// This member's id.
     pub fn id(&self) -> MemberId {
         self.parts.core.own
     }
 
-    /// The id of its cluster.
+    /// The id of this member's cluster.
     pub fn cluster_id(&self) -> ClusterId {
         self.parts.core.cluster_id
     }
@@ -553,8 +556,8 @@ impl Member {
         self.parts.core.status.raft()
     }
 
-    /// How old a read of [`Member::view`] can be: about as long ago it was known to be complete. `None` if this member
-    /// has not heard from a leader yet.
+    /// How stale [`Member::view`] can be: about the time since it last was known to have all committed entries. `None`
+    /// if this member has not heard from a leader yet.
     pub fn read_age(&self) -> Option<Duration> {
         let status = &self.parts.core.status;
         if status.reads_need_no_round.load(Ordering::Acquire) {
@@ -563,27 +566,28 @@ impl Member {
         status.read_age.age(self.parts.core.rt.mono_now(), status.raft().applied)
     }
 
-    /// What this member and its peers send each other.
+    /// Statistics of the messages between this member and its peers.
     pub fn peer_statistics(&self) -> PeerStatistics {
         PeerStatistics::of(&self.parts.core, &self.parts.transport)
     }
 
-    /// The settings that it was started with, fitted to its volumes.
+    /// The member's settings. Sizes that are too large for its volumes were lowered at the start.
     pub fn config(&self) -> &MemberConfig {
         &self.parts.core.config
     }
 
-    /// The runtime that it runs on.
+    /// The runtime on which the member runs.
     pub fn runtime(&self) -> &Rt {
         &self.parts.core.rt
     }
 
-    /// Its metrics.
+    /// The member's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.parts.core.metrics
     }
 
-    /// Carries messages between this member and its peers. The peer port hands requests under `/raft` to it.
+    /// The transport, which carries messages between this member and its peers. The peer port hands requests under
+    /// `/raft` to it.
     pub fn transport(&self) -> &Arc<Transport> {
         &self.parts.transport
     }

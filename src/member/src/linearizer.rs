@@ -1,5 +1,6 @@
-//! Linearizable reads: before a caller reads this member's view, a quorum confirms the leader, and this member catches
-//! up.
+//! Linearizable reads: before a caller reads this member's view, a quorum confirms the leader, and this member applies
+//! everything that was committed by then. The API calls it through `Member::linearize`. Logins, leases and background
+//! tasks call it directly.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,8 +33,8 @@ impl Linearizer {
         self.linearize_confirming(None).await
     }
 
-    /// Waits like [`Linearizer::linearize`]. `confirmed` is sent to once a quorum has confirmed the leader, which may
-    /// be long before this member has applied everything.
+    /// Waits like [`Linearizer::linearize`]. `confirmed` gets a signal once a quorum has confirmed the leader, which
+    /// may be long before this member has applied everything.
     pub async fn linearize_confirming(&self, confirmed: Option<oneshot::Sender<()>>) -> Result<(), Error> {
         if self.status.reads_need_no_round.load(Ordering::Acquire) {
             return Ok(());

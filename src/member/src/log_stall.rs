@@ -1,4 +1,5 @@
-//! A leader whose disk hangs hands leadership over.
+//! Makes a leader hand leadership over when its disk hangs. `log_writer` reports the begin and end of each write, and
+//! the raft loop checks on each tick.
 //!
 //! While a write of the log is under way, the leader puts nothing new into the log. So a leader whose disk hangs stops
 //! the whole cluster, although the other members could go on without it. In etcd a hanging write also stops the

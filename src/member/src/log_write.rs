@@ -1,4 +1,5 @@
-//! One write of the log: what it holds, and the order in which it is written. `log_writer` decides when.
+//! One write of the log: its content, and the order of its parts, which keeps the log valid after a crash at any point.
+//! The raft loop gathers the content, and `log_writer` starts the write.
 
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::wal::{Batch, Wal, WalError};
@@ -11,7 +12,7 @@ pub struct NextWrite {
     pub hard_state: Option<raftpb::HardState>,
     pub entries: Vec<raftpb::Entry>,
     pub must_sync: bool,
-    /// The number of Raft's newest work in this write.
+    /// The number of the newest `ReadyWork` in this write.
     pub number: u64,
     /// The snapshot record to write after the entries. It says that the database durably holds everything up to its
     /// index.
@@ -100,7 +101,7 @@ mod tests {
     }
 
     /// A snapshot at entry 50 is installed over a log that ends at entry 9, and two entries follow it. A crash may
-    /// leave any part of that write, with zeros behind it. In each case the log can be opened from its newest snapshot
+    /// leave any part of that write, with zeros after it. In each case the log can be opened from its newest snapshot
     /// record.
     #[test]
     fn a_crash_within_the_write_of_a_snapshot_leaves_a_log_that_can_be_opened() {

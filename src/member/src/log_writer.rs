@@ -1,4 +1,5 @@
-//! Writes the log: one batch at a time goes to the log's worker, while the next one gathers.
+//! Writes the log: one batch at a time goes to the log's worker, while the next one gathers. The raft loop owns the
+//! writer.
 //!
 //! So a batch grows with the load: when a write comes back, everything that has gathered goes into the next one, with
 //! one sync.
@@ -17,23 +18,24 @@ use crate::log_stall::LogStall;
 use crate::log_write::{self, NextWrite};
 use crate::messages::RaftToApply;
 
-/// After a write of one entry that took no longer than this, the next write of one entry is made on the spot, without
-/// the hand-over to the log's thread and back. With a single client there is nothing else to do meanwhile.
+/// After a write of one entry that took no longer than this, the next write of one entry is made on the raft loop's own
+/// thread, without the hand-over to the log's thread and back. With a single client there is nothing else to do
+/// meanwhile.
 const SHORT_WRITE: Duration = Duration::from_micros(400);
 
-/// Owns the log.
+/// Owns the log, and runs one write of it at a time.
 pub struct LogWriter {
     rt: Rt,
     worker: Arc<dyn Worker>,
     to_apply: mpsc::UnboundedSender<RaftToApply>,
-    /// `None` only within a call.
+    /// The idle log, or the write under way. `None` only while a method replaces it.
     state: Option<LogWriteState>,
-    /// What the next write will hold.
+    /// The content of the next write.
     pub next: NextWrite,
     /// The number of the segment that the last write ended in.
     pub segment_seq: u64,
     last: LastWrite,
-    /// How long the write under way takes.
+    /// Times the write under way.
     pub stall: LogStall,
     writes_count: u64,
     /// `writes_count` when [`LogWriter::watch_for_quiet`] was last called.
@@ -111,10 +113,11 @@ impl LogWriter {
         };
         let mut next = std::mem::take(&mut self.next);
         let (number, messages) = (next.number, std::mem::take(&mut next.messages));
-        // Two in a row: under load a single entry is the beginning of the next large batch.
+        // The last write must have had one entry, too: under load, a single entry is only the beginning of a large
+        // batch.
         let is_short = next.entries.len() == 1 && self.last.entries == 1 && self.last.took < SHORT_WRITE;
         if next.is_due() {
-            // A commit index alone says nothing of the load.
+            // A write of only a commit index says nothing about the load, so it does not count.
             self.last.entries = next.entries.len();
         }
         self.writes_count += 1;

@@ -1,4 +1,5 @@
-//! What the member's handles, its raft loop and its apply loop send each other.
+//! The messages between the raft loop, the apply loop and the member's handles. A *handle* is a clone of `Member`,
+//! which any task may call.
 //!
 //! The raft loop owns the Raft node and the log, and the apply loop owns the store. No other code touches these; it
 //! sends a message to their loop.
@@ -13,7 +14,7 @@ use quorate_runtime::sync::oneshot;
 use quorate_store::{AuthInfo, KeyAccess, Response};
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Term};
 
-/// What a caller is told about its proposal.
+/// The result of a proposal, as its caller gets it.
 #[derive(Debug, PartialEq)]
 pub struct ProposalOutcome {
     pub result: Result<Response, Error>,
@@ -52,7 +53,7 @@ pub struct Proposal {
     pub waiter: ProposalWaiter,
 }
 
-/// What is proposed.
+/// The content of a proposal.
 #[derive(Debug)]
 pub enum ProposalBody {
     /// An encoded `InternalRaftRequest`.
@@ -66,25 +67,26 @@ pub enum ProposalBody {
 pub struct ReadWaiter {
     /// Signals that a quorum has confirmed the leader. Dropped without a signal if no quorum had to be asked.
     pub confirmed: Option<oneshot::Sender<()>>,
-    /// Gets the result once everything is applied; or `LeaderChanged` if the leader that was asked has a successor.
+    /// Gets the result once everything is applied; or `LeaderChanged` if another leader was elected meanwhile.
     pub applied: oneshot::Sender<Result<(), Error>>,
 }
 
-/// What else handles ask of the raft loop.
+/// A command from a handle to the raft loop, other than a proposal or a read.
 #[derive(Debug)]
 pub enum RaftCommand {
     /// Tell how much of the log each peer has. The list is empty unless this member leads.
     Progress(oneshot::Sender<Vec<PeerProgress>>),
-    /// Hand leadership to this member. Ignored unless this member leads.
+    /// Hand leadership to the member with this id. Ignored unless this member leads.
     TransferLeader(MemberId),
 }
 
-/// What handles ask of the apply loop.
+/// A command from a handle to the apply loop.
 #[derive(Debug)]
 pub enum ApplyCommand {
     /// List the keys that are attached to this lease now, in byte order.
     LeaseKeys { id: LeaseId, reply: oneshot::Sender<Vec<Bytes>> },
-    /// Check whether the user may do this with all keys that are attached to this lease, or to any if there is none.
+    /// Check whether the user has the right `access` to all keys that are attached to the lease `id`, or to any lease
+    /// if `id` is `None`.
     CheckLeaseKeys { info: AuthInfo, access: KeyAccess, id: Option<LeaseId>, reply: oneshot::Sender<Result<(), Error>> },
     /// Copy the database into a new file, and reply when that is done.
     Defragment { reply: DefragmentReply },
@@ -104,7 +106,7 @@ pub enum DefragmentError {
 /// Takes the result of a defragmentation to the caller that has asked for it.
 pub type DefragmentReply = oneshot::Sender<Result<(), DefragmentError>>;
 
-/// From the raft loop to the apply loop, in order.
+/// A message from the raft loop to the apply loop. Messages arrive in order.
 #[derive(Debug)]
 pub enum RaftToApply {
     /// These callers' requests were put into the log; the entries follow later, as `Committed`.
@@ -118,7 +120,7 @@ pub enum RaftToApply {
     Install { index: LogIndex, reply: oneshot::Sender<()> },
 }
 
-/// From the apply loop to the raft loop.
+/// A message from the apply loop to the raft loop.
 #[derive(Debug)]
 pub enum ApplyToRaft {
     /// Everything up to this entry is applied and visible.
@@ -127,6 +129,6 @@ pub enum ApplyToRaft {
     ConfChange { change: raftpb::ConfChange, reply: oneshot::Sender<raftpb::ConfState> },
     /// The database durably holds everything up to this entry, and this configuration.
     Durable { index: LogIndex, conf_state: raftpb::ConfState },
-    /// The disk has no room for the database's next rows: the log keeps only what a start needs.
+    /// The disk has no room for the database's next rows: delete all entries from the log that a restart does not need.
     DiskIsFull,
 }

@@ -20,21 +20,22 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// The last entry that the database contains.
     pub applied: LogIndex,
-    /// The term of that entry.
+    /// The term of the entry `applied`.
     pub applied_term: Term,
     /// The last entry of the log.
     pub last: LogIndex,
 }
 
-/// What the new log contains.
+/// The content of a new log.
 pub struct NewLog<'a> {
     /// The member whose log it is.
     pub identity: Identity,
-    /// Term and vote must survive. The commit index is at least the last entry of the database.
+    /// The term and the vote, which the member must not forget, and the commit index. That index is raised to the last
+    /// entry of the database if it is lower.
     pub hard_state: raftpb::HardState,
     /// Raft's configuration after the last entry of the database.
     pub conf_state: raftpb::ConfState,
-    /// All entries after that one.
+    /// All entries after the last entry of the database.
     pub entries: &'a [raftpb::Entry],
 }
 
@@ -46,7 +47,8 @@ impl NewLog<'_> {
         let mut wal = Wal::create(rt.clone(), dir, metadata, options)?;
         let newest_term = entries.last().map_or(0, raftpb::Entry::term).max(identity.applied_term.0);
         if hard_state.term() < newest_term {
-            // The log of a member that was killed can lack the last state. It has not voted in a later term.
+            // The log of a member that was killed can lack the newest hard state. Then the member has not voted in the
+            // newer term.
             (hard_state.term, hard_state.vote) = (Some(newest_term), Some(0));
         }
         hard_state.commit = Some(hard_state.commit().max(identity.applied.0));

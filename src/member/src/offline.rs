@@ -1,4 +1,4 @@
-//! What a member's start shares with the tools that work on the files of a member that does not run.
+//! Exports the parts of a member's start that `quorateutl` needs to work on the files of a stopped member.
 
 pub use crate::bootstrap::{FORCING_NEW_CLUSTER, FoundingPlan, StoppedMember, check_finished, plan_restored};
 pub use crate::data_dir::{DirContent, UNFINISHED, claim, lock, sync_names};

@@ -1,4 +1,5 @@
-//! Reads log entries in the form of etcd's v2 requests.
+//! Decodes the request in a log entry, also if it has the old form of etcd's v2 requests. The apply loop calls it for
+//! each request, and `quorateutl` through `offline`.
 //!
 //! Requests of the v2 API have this form. Members of etcd up to 3.5 also publish their name and client URLs, and the
 //! cluster's version, as such requests; these are translated. An entry has this form if it cannot be decoded as an
@@ -73,7 +74,7 @@ fn read(data: Bytes) -> Option<LoggedRequest> {
     )
 }
 
-/// Decodes a request whose texts are no UTF-8. They become what etcd shows to clients.
+/// Decodes a request whose texts are no UTF-8. Invalid bytes become U+FFFD, as etcd shows them to clients.
 fn decode_any_text(data: Bytes) -> Option<Request> {
     let Texts { path, value, prev_value } = Texts::decode(data.clone()).ok()?;
     let (mut data, mut others) = (data, Vec::new());
@@ -90,7 +91,7 @@ fn decode_any_text(data: Bytes) -> Option<Request> {
     Some(Request { path: text(path), val: text(value), prev_value: text(prev_value), ..request })
 }
 
-/// Translates a request about members into one of today. `None` if it is about something else.
+/// Translates a request about members into an `InternalRaftRequest`. `None` if it is about something else.
 fn translate(request: &Request) -> Option<InternalRaftRequest> {
     let Request { id, method, path, val, prev_exist, prev_index, prev_value, .. } = request;
     let header = Some(RequestHeader { id: *id, ..RequestHeader::default() });

@@ -1,4 +1,5 @@
-//! The parts of a running member, as its handles use them.
+//! Connects the parts that serve the calls of `Member`. The start of a member (`start`) makes them once, and all clones
+//! of `Member` share them.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ use crate::timed_out::TimeoutCauses;
 use crate::v2::{V2Clock, V2Keys, V2Readers};
 use crate::watches::WatchHubs;
 
-/// What most parts of the member use.
+/// The ids, settings and shared state that most parts of the member use.
 #[derive(Clone)]
 pub struct Core {
     pub rt: Rt,
@@ -77,7 +78,7 @@ pub struct MemberParts {
 }
 
 impl MemberParts {
-    /// Makes the parts.
+    /// Makes all parts, and connects them to the loops' `queues` and to `transport`.
     pub fn new(core: &Core, queues: HandleQueues, transport: &Arc<Transport>, hasher: Hasher) -> Self {
         let Core { rt, config, own, reader, metrics, status, stopping, .. } = core;
         let own = *own;

@@ -1,4 +1,5 @@
-//! Single HTTP requests to another member's peer port.
+//! Single HTTP requests to another member's peer port. `bootstrap`, `cluster_version`, `corruption`, `leases`,
+//! `membership` and `v2` send them.
 //!
 //! Raft's messages have streams of their own (`quorate_raft::transport`). Everything else that members ask each other
 //! is a plain HTTP request on the same port: the list of members, a member's version, the hash of its rows, a promotion
@@ -47,7 +48,7 @@ pub enum PeerHttpCause {
 }
 
 /// Sends one request to the peer URL `url`, and reads the whole answer, whatever its status. `path` may have a query.
-/// Everything together takes at most `limit`.
+/// Connecting, sending and reading together take at most `limit`.
 pub async fn call(
     rt: &Rt,
     url: &str,
@@ -91,12 +92,12 @@ impl PeerConnection {
         Ok(Self { connection: Connection::dial(rt, url, limit).await? })
     }
 
-    /// The peer URL that it leads to.
+    /// The peer URL of this connection.
     pub fn url(&self) -> &str {
         self.connection.url().as_str()
     }
 
-    /// Waits until the last request is done with. Returns true if another one can be sent.
+    /// Waits until the last request has ended. Returns true if another one can be sent.
     pub async fn ready(&mut self) -> bool {
         self.connection.ready().await
     }

@@ -1,5 +1,6 @@
 //! Takes what the transport receives, and passes it on: Raft's messages and reports about peers to the raft loop,
-//! snapshots to a worker that builds databases.
+//! snapshots to a worker that builds databases. The transport (`quorate_raft::transport`) calls it through its trait
+//! `Inbox`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,15 +41,15 @@ pub enum PeerReport {
     },
 }
 
-/// The transport calls this for everything that it receives.
+/// Receives all messages, snapshots and reports from the transport.
 pub struct PeerInbox {
     pub rt: Rt,
     /// Where received snapshots are built into databases.
     pub snap_dir: PathBuf,
     pub store_options: StoreOptions,
-    /// Raft's messages. The queue is bounded. What does not fit is dropped, and Raft sends it again.
+    /// Raft's messages. The queue is bounded. A message that does not fit is dropped, and Raft sends it again.
     pub messages: mpsc::Sender<raftpb::Message>,
-    /// Reports. The queue is unbounded, because no report may be lost.
+    /// The transport's reports. The queue is unbounded, because no report may be lost.
     pub reports: mpsc::UnboundedSender<PeerReport>,
     pub reader: StoreReader,
     /// Members that `--force-new-cluster` has removed, before the entries that say so are applied; see

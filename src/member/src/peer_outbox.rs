@@ -1,4 +1,5 @@
-//! What the raft loop sends to peers, and how long old log entries must be kept for them.
+//! Passes Raft's messages to the transport, and knows how long old log entries must be kept for the receivers of
+//! snapshots. The raft loop owns it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub struct PeerOutbox {
 }
 
 impl PeerOutbox {
-    /// A leader's heartbeats are due every `heartbeat`.
+    /// Makes the outbox. A leader's heartbeats are due every `heartbeat`.
     pub fn new(
         rt: Rt,
         transport: Arc<Transport>,
@@ -53,7 +54,7 @@ impl PeerOutbox {
         }
     }
 
-    /// Sends messages. A snapshot takes a way of its own, because its data has to be made first.
+    /// Sends messages. A snapshot goes through `snapshot_sender`, because its data has to be made first.
     pub fn send(&mut self, mut messages: Vec<raftpb::Message>) {
         for snapshot in messages.extract_if(.., |message| message.r#type() == raftpb::MessageType::MsgSnap) {
             self.snapshots_under_way += 1;
@@ -67,13 +68,13 @@ impl PeerOutbox {
         }
     }
 
-    /// A snapshot has arrived, or was lost.
+    /// Notes that a snapshot has arrived, or was lost.
     pub fn on_snapshot_sent(&mut self) {
         self.snapshots_under_way -= 1;
         self.keep_entries_until = self.rt.mono_now() + KEEP_AFTER_SNAPSHOT;
     }
 
-    /// The leader is another one: heartbeats sent before do not count.
+    /// Notes that the leader has changed, so that earlier heartbeats do not make the next one look late.
     pub fn on_new_leader(&mut self) {
         self.heartbeats.forget();
     }

@@ -1,4 +1,5 @@
-//! What this member and its peers send each other, for `/v2/stats`.
+//! Collects statistics of the messages between this member and its peers. The API reads them through
+//! `Member::peer_statistics`, for `/v2/stats`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -28,14 +29,14 @@ pub struct PeerStatistics {
 pub struct FollowerStatistics {
     /// The times that probes took.
     pub round_trips: RoundTrips,
-    /// Appends that were sent to it.
+    /// Appends that were sent to the peer.
     pub appends: u64,
-    /// Messages to it that were lost.
+    /// Messages to the peer that were lost.
     pub failures: u64,
 }
 
 impl PeerStatistics {
-    /// The statistics now.
+    /// Collects the current statistics.
     pub fn of(core: &Core, transport: &Transport) -> Self {
         let (status, now) = (&core.status, core.rt.mono_now());
         let leader_since = status.leader_since_ns.load(Ordering::Acquire);

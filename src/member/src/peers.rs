@@ -1,4 +1,5 @@
-//! Keeps the transport's peers the same as the cluster's members.
+//! Keeps the transport's peers the same as the cluster's members. `membership::follow` calls it with each new
+//! membership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub struct Peers {
     transport: Arc<Transport>,
     own: MemberId,
     known: BTreeMap<MemberId, Vec<String>>,
-    /// Peers that a joiner was told of, until its own membership has them.
+    /// The peers that the cluster has listed for a joiner. Each stays here until the joiner's own membership has it.
     told: BTreeMap<MemberId, Vec<String>>,
     /// Members that must not become peers, even if a membership that is not up to date still has them.
     dropped: Vec<MemberId>,

@@ -1,7 +1,7 @@
 //! The raft loop: puts proposals into the log, and has entries committed by a quorum.
 //!
-//! The loop owns the Raft node and the log. The member's handles send it proposals and reads, the transport sends it
-//! the peers' messages, and the apply loop reports what it has applied.
+//! The start of a member (`start`) spawns the loop. The loop owns the Raft node and the log. The member's handles send
+//! it proposals and reads, the transport sends it the peers' messages, and the apply loop reports what it has applied.
 //!
 //! *Writing.* One batch is written to the log at a time, on the log's worker (`log_writer`). New proposals gather
 //! meanwhile, so a batch grows with the load: when a write ends, everything that has gathered becomes one proposal, one
@@ -77,7 +77,7 @@ pub struct RaftLimits {
 }
 
 impl RaftLimits {
-    /// What the member's settings say.
+    /// Takes the limits from the member's settings.
     pub fn of(config: &MemberConfig) -> Self {
         Self {
             heartbeat: Duration::from_millis(config.heartbeat_ms),
@@ -92,7 +92,7 @@ impl RaftLimits {
     }
 }
 
-/// What the loop uses of the member.
+/// The parts of the member that the raft loop uses.
 pub struct RaftContext {
     pub rt: Rt,
     /// This member.
@@ -107,7 +107,7 @@ pub struct RaftContext {
     pub metrics: Metrics,
 }
 
-/// What other parts of the member send to the loop.
+/// The queues through which other parts of the member reach the raft loop.
 pub struct RaftInbox {
     pub proposals: mpsc::Receiver<Proposal>,
     pub reads: mpsc::UnboundedReceiver<ReadWaiter>,
@@ -117,7 +117,7 @@ pub struct RaftInbox {
     pub peer_reports: mpsc::UnboundedReceiver<PeerReport>,
 }
 
-/// What the start has recovered for the loop.
+/// The state that the start of the member has recovered for the raft loop.
 pub struct RecoveredRaft {
     pub node: Node,
     /// The index of the newest snapshot record in the log.
@@ -135,7 +135,7 @@ struct DelayedCommit {
     committed: Vec<Committed>,
 }
 
-/// The loop's state.
+/// The state of the raft loop.
 pub struct RaftLoop {
     context: RaftContext,
     node: Node,
@@ -146,7 +146,8 @@ pub struct RaftLoop {
     snapshot_index: LogIndex,
     /// The segment in which the newest snapshot record was due.
     snapshot_segment_seq: u64,
-    /// What the database durably holds, since the start.
+    /// The index and configuration of the last flush. `None` before the first flush, and after `shorten_log` has used
+    /// them.
     durable: Option<Box<(LogIndex, raftpb::ConfState)>>,
     applied: (LogIndex, Term),
     held: HeldProposals,
@@ -321,7 +322,7 @@ impl RaftLoop {
         }
     }
 
-    /// Proposes what another member has passed on to this one as the leader, or holds it.
+    /// Proposes or holds a message that another member has forwarded to this member as its leader.
     fn on_forwarded(&mut self, message: raftpb::Message) {
         if self.node.takes_proposals() && !held::changes_members(&message) {
             if bug!("forwarded-twice") {

@@ -1,8 +1,9 @@
-//! Knows how old a read of this member's own state can be.
+//! Estimates how stale a read of this member's own state can be. The raft loop feeds it through `heard`, and the v2 API
+//! reads it through `Member::read_age`.
 //!
-//! Each message of the leader tells what was committed when it was sent. Once this member has applied that, its state
-//! is at most as old as the message. A leader asks a quorum instead: until one of its members has another leader,
-//! nothing else can be committed.
+//! Each message of the leader has the commit index at the time of sending. Once this member has applied that index, its
+//! state is at most as old as the message. A leader uses the time at which it last heard from a quorum: no other leader
+//! can commit an entry until a member of that quorum follows it.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -26,7 +27,7 @@ pub struct ReadAge(Mutex<Moments>);
 struct Moments {
     /// The newest moment up to which everything committed is applied.
     complete_at: Option<MonoTime>,
-    /// Later moments with what was committed then, oldest first.
+    /// Later moments, each with its commit index, oldest first.
     waiting: VecDeque<(MonoTime, LogIndex)>,
 }
 

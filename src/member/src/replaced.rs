@@ -1,4 +1,4 @@
-//! Databases that a received snapshot or a defragmented copy has replaced.
+//! Databases that a received snapshot or a defragmented copy has replaced. The apply loop owns them.
 //!
 //! A replaced database stays open while views of it are read. Then it is closed, and its disk space is given back. Its
 //! file has no name any more.
@@ -29,7 +29,7 @@ struct ReplacedDatabase {
 }
 
 impl ReplacedDatabases {
-    /// Begins without a database. Databases will be closed on `worker`.
+    /// Makes an empty list. Databases will be closed on `worker`.
     pub fn new(worker: Arc<dyn Worker>) -> Self {
         Self { worker, open: Vec::new(), closing: Arc::new(()) }
     }

@@ -1,5 +1,5 @@
 //! Snapshots for operators: the whole state of one view, as a file in the format of etcd's database, followed by its
-//! SHA-256.
+//! SHA-256. The API streams them to clients (`Member::save`), and `backup` writes them for a tool.
 //!
 //! A task reads the file's pieces from the disk as the client takes them, at most [`PIECES_AHEAD`] ahead. So a slow
 //! client costs no memory. But the database cannot reuse old pages while the snapshot is read. Therefore a client that
@@ -53,7 +53,7 @@ impl SavedSnapshot {
 /// Makes a snapshot of `view`. Reads every row once before it returns; the pieces are read as the client takes them.
 ///
 /// # Errors
-/// `Stopped`, or what the disk says.
+/// `Stopped`, or the error of a read from the disk.
 pub async fn save(
     rt: &Rt,
     view: Arc<View>,

@@ -1,4 +1,5 @@
-//! How a member starts: its data is opened or created, its parts are connected, and its loops and tasks begin to run.
+//! Starts a member: opens or creates its data, connects its parts, and spawns its loops and tasks. `Member::start`
+//! calls it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,7 @@ use crate::stopping::spawn_stopping_on_panic;
 use crate::version::Version;
 use crate::{background, corruption};
 
-/// Requests that may wait for the raft loop. Further callers wait for a place.
+/// Requests that may wait for the raft loop. Further callers wait until the queue has room.
 const PROPOSAL_QUEUE: usize = 8192;
 
 /// Starts a member; see [`Member::start_with_carrier`](crate::Member::start_with_carrier).
@@ -115,14 +116,14 @@ pub async fn start(
     Ok(parts)
 }
 
-/// Returns the settings with what is too large for the member's volumes made smaller.
+/// Lowers the sizes in the settings that are too large for the member's volumes.
 async fn fit_to_volumes(rt: &Rt, config: MemberConfig, worker: &Arc<dyn Worker>) -> Arc<MemberConfig> {
     let rt = rt.clone();
     let fitted = spawn::run_on(&**worker, move || volume::fit(&rt, config)).await;
     Arc::new(fitted.unwrap_or_else(|_gone| unreachable!("the caller holds the worker")))
 }
 
-/// Makes the member's metrics, with those that never change.
+/// Makes the member's metrics, and sets those that never change.
 fn make_metrics(own: MemberId, config: &MemberConfig) -> Metrics {
     let metrics = Metrics::new();
     metrics.set_identity(&own.to_string(), config.server_version);
@@ -241,7 +242,7 @@ fn open_transport(core: &Core, inbox: PeerInbox, carrier: Option<Arc<dyn Carrier
     transport
 }
 
-/// Makes what sends Raft's messages to peers.
+/// Makes the outbox through which the raft loop sends messages to peers.
 fn make_peer_outbox(
     core: &Core,
     transport: &Arc<Transport>,
@@ -263,7 +264,7 @@ fn make_peer_outbox(
     PeerOutbox::new(rt, Arc::clone(transport), status, snapshots, heartbeat, heartbeat_failures)
 }
 
-/// Makes what follows the membership for the apply loop. The peers in `others` can be reached from now on.
+/// Makes the part that the apply loop calls with each new membership. The peers in `others` can be reached from now on.
 fn follow_membership(
     core: &Core,
     transport: &Arc<Transport>,
@@ -290,7 +291,7 @@ fn run_loops(
     lock: Box<dyn FileLock>,
 ) {
     let (rt, stopping) = (&core.rt, Arc::clone(&core.stopping));
-    // Each loop has a task of its own, so that what wakes one does not poll the other.
+    // Each loop has a task of its own, so that a wake-up of one loop does not poll the other.
     let raft_ended = spawn_stopping_on_panic(rt, "raft loop", &stopping, raft_loop);
     let apply_ended = spawn_stopping_on_panic(rt, "apply loop", &stopping, apply_loop);
     rt.spawn(Box::pin(async move {

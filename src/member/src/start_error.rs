@@ -1,4 +1,5 @@
-//! Why a member cannot start.
+//! Why a member cannot start. `Member::start` and the functions in `offline` return this error, and the program or the
+//! tool prints it.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,7 @@ use quorate_types::{HumanBytes, MemberId};
 
 use crate::data_dir::DataDirError;
 
-/// Why a member cannot start. Nothing was changed, unless a variant says so.
+/// The reason why a member cannot start. Nothing was changed, unless a variant says so.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory cannot be used.
@@ -36,7 +37,7 @@ pub enum StartError {
     /// `--initial-cluster` has the same URL twice.
     #[error("initial cluster {cluster} has duplicate url")]
     DuplicateUrl {
-        /// The list.
+        /// The value of `--initial-cluster`.
         cluster: String,
     },
     /// The data directory is empty, but the cluster knows that this member has been running before.
@@ -51,7 +52,7 @@ pub enum StartError {
     /// The cluster to be joined has other members than `--initial-cluster` says.
     #[error("error validating peerURLs {cluster}: {why}")]
     MembersDiffer {
-        /// The cluster.
+        /// The cluster's id and members, as one of its members has listed them.
         cluster: String,
         /// The difference.
         why: String,

@@ -1,4 +1,5 @@
-//! What the loops publish for every other part of the member to read at any moment.
+//! The member's status: term, leader, commit index and applied index. The raft loop and the apply loop publish it, and
+//! every other part of the member may read it at any moment.
 //!
 //! Each number is an atomic that one loop writes. Two of them read one after the other need not belong to the same
 //! moment.
@@ -26,7 +27,7 @@ pub struct RaftStatus {
     pub is_learner: bool,
 }
 
-/// The published numbers. See the module.
+/// The status that the two loops publish, as atomics that any thread may read.
 #[derive(Debug)]
 pub struct PublishedStatus {
     /// This member.
@@ -38,14 +39,15 @@ pub struct PublishedStatus {
     pub elected_at_ns: AtomicU64,
     /// Since when this member knows its leader, in nanoseconds since 1970; 0 if it never had one.
     pub leader_since_ns: AtomicU64,
-    /// The term in which this member leads; 0 if it does not lead. Unlike `term` and `leader` read together, this is
-    /// one fact.
+    /// The term in which this member leads; 0 if it does not lead. One load reads it, whereas `term` and `leader` may
+    /// come from different moments.
     pub leads_in: AtomicU64,
     pub committed: AtomicU64,
     pub applied: AtomicU64,
     pub is_learner: AtomicBool,
-    /// True while this member leads, is the only voter, and has applied everything of earlier terms: then its newest
-    /// view is linearizable, and no quorum needs to be asked.
+    /// True while this member leads, is the only voter, and has applied everything of earlier terms and everything that
+    /// was committed when the configuration last changed. Then its newest view is linearizable, and no quorum needs to
+    /// be asked.
     pub reads_need_no_round: AtomicBool,
     /// True once this member has applied its own removal: from then on no proposal made here can reach the cluster.
     pub removed: AtomicBool,
@@ -115,7 +117,7 @@ impl PublishedStatus {
         self.removed.load(Ordering::Acquire)
     }
 
-    /// All numbers that [`RaftStatus`] has.
+    /// Reads the current [`RaftStatus`].
     pub fn raft(&self) -> RaftStatus {
         RaftStatus {
             leader: self.leader(),

@@ -1,4 +1,5 @@
-//! How a member ends: any part of it may ask for the stop, and the first reason counts.
+//! The signal that stops a member. Any part of the member may ask for the stop, and the first reason counts. The loops
+//! and background tasks wait for the signal, and the program waits for their end through `Member::stopped`.
 
 use std::sync::Arc;
 
@@ -9,15 +10,15 @@ use quorate_runtime::{Rt, spawn};
 /// Why a member stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// It was asked to.
+    /// The member's owner asked it to stop.
     Asked,
-    /// It was removed from the cluster, for good.
+    /// The member was removed from the cluster, for good.
     Removed,
-    /// It could not go on; the text says why and what to do.
+    /// The member could not go on; the text says why and what to do.
     Failed(String),
 }
 
-/// Tells every loop and task of a member to stop, and its owner when they have.
+/// Tells every loop and task of a member to stop, and tells the member's owner when the loops have ended.
 #[derive(Debug)]
 pub struct StopSignal {
     /// Why the member is to stop. Set once.

@@ -1,5 +1,5 @@
-//! Tells the simulator what only the inside of a member knows, so that it can check it (see
-//! [`quorate_runtime::witness`]).
+//! Reports a member's internal state to the simulator, which checks it (see [`quorate_runtime::witness`]). The apply
+//! loop, `peer_outbox`, `snapshot_sender` and a restart call it. There are two kinds of reports:
 //!
 //! - Promises to other members, as their messages are sent: the member has voted, or has durably written entries. It
 //!   must still know them after a crash.
@@ -14,7 +14,7 @@ use quorate_runtime::witness;
 use quorate_store::{Command, Compacted, Replicated};
 use quorate_types::{LogIndex, MemberId};
 
-/// Tells what `message`, which this member sends, promises to other members.
+/// Reports the vote or the confirmation of entries in `message`, which this member sends.
 pub fn testify(message: &raftpb::Message) {
     use raftpb::MessageType;
     let (own, term) = (message.from(), message.term());
@@ -26,10 +26,10 @@ pub fn testify(message: &raftpb::Message) {
     }
 }
 
-/// All members tell their state after each entry whose index is a multiple of this.
+/// All members report their state after each entry whose index is a multiple of this.
 const STATE_TOLD_EVERY: u64 = 8;
 
-/// Tells the member's state after the entry at `index`: everything that members agree on, except rows. Outside of a
+/// Reports the member's state after the entry at `index`: everything that members agree on, except rows. Outside of a
 /// simulation `state` is not called.
 pub fn of_state(own: MemberId, index: LogIndex, state: impl FnOnce() -> Replicated) {
     let Some(state) = witness::note(state) else { return };
@@ -61,19 +61,19 @@ pub fn of_state(own: MemberId, index: LogIndex, state: impl FnOnce() -> Replicat
     }
 }
 
-/// Tells the hash that a compaction has computed, if it has one.
+/// Reports the hash that a compaction has computed, if it has one.
 pub fn of_compaction(own: MemberId, compacted: &Compacted) {
     if let Some(hash) = compacted.hash {
         witness::holds(own.0, compacted.revision.0.unsigned_abs(), "hash of the compaction at revision", &hash);
     }
 }
 
-/// Tells a request about v2 keys that is about to be applied. `v2_index` is the index of the v2 store before it.
+/// Reports a request about v2 keys that is about to be applied. `v2_index` is the index of the v2 store before it.
 pub fn of_v2(own: MemberId, index: LogIndex, v2_index: u64, request: &Request) {
     witness::applies_v2(own.0, index.0, v2_index, &request.encode_to_vec());
 }
 
-/// True if all members tell their state after this entry: after every eighth, and after each that is about more than
+/// True if all members report their state after this entry: after every eighth, and after each that is about more than
 /// keys.
 pub fn is_told(index: LogIndex, command: &Command) -> bool {
     let is_about_keys = |request: &InternalRaftRequest| {

@@ -1,4 +1,5 @@
-//! The error of a write that has timed out. Its entry may be in the log all the same, and may be applied later.
+//! Chooses the error of a write that has timed out, for `proposer`. The write's entry may be in the log all the same,
+//! and may be applied later.
 //!
 //! As in etcd, the error names the probable cause, guessed from what this member knows of the leader and of its own
 //! connections. Operators look for these texts. A write that was never proposed, because there was no leader, gets

@@ -1,4 +1,5 @@
-//! Logs where the time of a slow request went (etcd `pkg/traceutil`).
+//! Logs where the time of a slow request went (etcd `pkg/traceutil`). `proposer` traces writes, and the API traces
+//! reads.
 //!
 //! A [`Trace`] notes each step of a request as it ends, at a time that its caller has read from the clock anyway. So a
 //! fast request pays for a few memory writes, and no text is made for it. For a slow request, a log line names the
@@ -40,8 +41,8 @@ impl Trace {
         self.begun_at
     }
 
-    /// Notes that the step `what` ended at `at`. A request with too many steps keeps the first ones, and its last step
-    /// covers all the others.
+    /// Notes that the step `what` ended at `at`. If there are too many steps, the trace keeps the first ones, and its
+    /// last step covers all the others.
     pub fn step(&mut self, what: &'static str, at: MonoTime) {
         self.count = (self.count + 1).min(STEPS_MAX);
         self.steps[self.count - 1] = (what, at);

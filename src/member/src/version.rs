@@ -1,4 +1,5 @@
-//! The etcd release that this program stands for, and versions as members compare them.
+//! The etcd release that this program stands for, and versions as members compare them. `cluster_version`, `downgrade`
+//! and `membership` compare them.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ pub const SERVER_VERSION: &str = "3.7.1";
 /// The cluster version that belongs to [`SERVER_VERSION`].
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
-/// What `/version` answers.
+/// The JSON body of a member's answer to `GET /version`.
 #[derive(Debug, Deserialize)]
 pub struct VersionResponse {
     /// The server's release.

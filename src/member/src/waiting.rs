@@ -1,4 +1,4 @@
-//! Logs what a member waits for until it can serve.
+//! Logs what a member waits for until it can serve. `background` spawns the task.
 //!
 //! A cluster serves once a majority of its voters is connected. The first of three members waits for the second,
 //! however long that takes. A member that joins waits until the leader sends it the log. The log lines tell the

@@ -1,9 +1,10 @@
-//! Serves a member's watches: one hub for each reactor, and a task that drives it.
+//! Serves a member's watches: one hub for each reactor, and a task that drives it. The API opens its streams here
+//! (`Member::open_watch_stream`), and `background` spawns the tasks.
 //!
 //! A watch stream belongs to the hub of the reactor on which its connection lives. So a hub, its streams and its driver
 //! share one thread, and ten thousand watchers hear of a write without a message between threads. The apply loop only
-//! rings a bell for each batch of entries, and only on reactors that have watchers ([`WatchHubs::ring`]). The hub then
-//! reads the new rows from the store.
+//! sends one notification for each batch of entries (it *rings the hub's bell*), and only to reactors that have
+//! watchers ([`WatchHubs::ring`]). The hub then reads the new rows from the store.
 //!
 //! Each hub has a lock, because a stream may be dropped on any thread. The lock is never held across an await, and the
 //! driver releases it after each step.
@@ -76,7 +77,7 @@ impl WatchHubs {
         }
     }
 
-    /// Makes the hubs work, each on its reactor, until the member stops.
+    /// Spawns the driver of each hub on the hub's reactor. The drivers run until the member stops.
     pub fn drive(&self, rt: &Rt, reader: &StoreReader, stopping: &Arc<StopSignal>) {
         for (reactor, hub) in self.hubs.iter().enumerate() {
             let driver = HubDriver {
@@ -102,7 +103,7 @@ impl WatchHubs {
     }
 }
 
-/// The task that makes one hub work, on the hub's reactor.
+/// The task that runs the steps of one hub, on the hub's reactor.
 struct HubDriver {
     rt: Rt,
     hub: Arc<Hub>,

@@ -1,4 +1,4 @@
-//! Members on real files and sockets.
+//! Tests members on real files and sockets.
 
 #![allow(clippy::disallowed_methods, reason = "tests look at real files")]
 

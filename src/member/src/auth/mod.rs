@@ -1,6 +1,8 @@
-//! Logins: in whose name a request is made.
+//! Logs clients in, and finds the user in whose name a request is made. The API (`quorate_api`) calls it through
+//! `Member`.
 //!
-//! Users, roles and rights are replicated state, which the store has. This module has what belongs to one member:
+//! Users, roles and rights are replicated state, which the store has. This module has the part that is local to one
+//! member:
 //!
 //! 1. A client logs in with its name and password ([`Logins::log_in`]). The member compares the password with the hash
 //!    in its state (`passwords`), and puts the login into the log, without the password.
@@ -9,7 +11,7 @@
 //!    behind, and applies the rest of the log first.
 //! 3. With each request the client sends its token, and the member finds out the user ([`Logins::info`]).
 //!
-//! Signed tokens (`--auth-token=jwt`) are known to no member. Each one verifies the signature ([`TokenSigner`]).
+//! Members do not remember signed tokens (`--auth-token=jwt`). Each member verifies their signature ([`TokenSigner`]).
 //!
 //! Source: etcd `server/auth/simple_token.go`, `server/etcdserver/v3_server.go`.
 
@@ -39,7 +41,7 @@ pub use tokens::{SimpleTokens, TokenChange};
 /// The user in whose name this member revokes leases that have ended.
 const ROOT: &str = "root";
 
-/// What a client shows to prove in whose name it makes a request.
+/// The token and the certificate name by which a client proves its identity.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     /// The token that the client got when it logged in.
@@ -62,7 +64,7 @@ impl fmt::Debug for Credentials {
 pub struct TokenClaims {
     /// The user's name.
     pub username: String,
-    /// The auth revision when the client logged in. A change of users or roles makes the token worthless.
+    /// The auth revision when the client logged in. A change of users or roles makes the token stale.
     pub revision: u64,
 }
 
@@ -229,7 +231,7 @@ impl Logins {
         }
     }
 
-    /// Checks a password for a client that shows it with each request, and gets no token.
+    /// Checks the password of a client that sends it with each request, and gets no token.
     ///
     /// # Errors
     /// `AuthNotEnabled`, `AuthFailed`, `NoPasswordUser`, and those of [`Member::linearize`](crate::Member::linearize).
@@ -245,7 +247,7 @@ impl Logins {
         self.passwords.check(&password.into(), hash.as_bytes()).await.is_ok()
     }
 
-    /// Hashes a new password, as it is stored.
+    /// Hashes a new password into the form in which it is stored.
     ///
     /// # Errors
     /// `PasswordTooLong`, `Stopped`.
@@ -253,8 +255,8 @@ impl Logins {
         self.passwords.hash(password).await
     }
 
-    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id`
-    /// is `None`.
+    /// Returns an error unless the user has the right `access` to all keys that are attached to a lease, or to any
+    /// lease if `id` is `None`.
     ///
     /// # Errors
     /// `PermissionDenied`, `AuthOldRevision`, `UserEmpty`, `Stopped`.

@@ -1,4 +1,4 @@
-//! Passwords: hashing new ones, and comparing those of clients that log in.
+//! Hashes new passwords, and checks the passwords of clients that log in. `Logins` in `auth` calls it.
 //!
 //! bcrypt is slow on purpose, so it runs on workers of its own. Only as many calls run at once as there are workers.
 //! The others wait, and a client that gives up meanwhile costs nothing.
@@ -65,7 +65,7 @@ impl Passwords {
     /// `AuthFailed`, `Stopped`.
     pub async fn check(&self, password: &Arc<str>, hash: &[u8]) -> Result<(), Error> {
         let (password, hash) = (Arc::clone(password), String::from_utf8_lossy(hash).into_owned());
-        // A stored hash that bcrypt cannot read fits no password.
+        // A stored hash that bcrypt cannot read matches no password.
         let fits = self.run(move || bcrypt::verify(&*password, &hash).unwrap_or(false)).await?;
         if fits { Ok(()) } else { Err(Error::AuthFailed) }
     }

@@ -1,4 +1,5 @@
-//! Simple tokens: random texts that every member remembers for the user who got them.
+//! Simple tokens: random texts that every member remembers for the user who got them. The apply loop adds and revokes
+//! them, and `Logins` in `auth` looks them up.
 //!
 //! Members learn of tokens from the log, but they are not part of the replicated state: a restart forgets them, and a
 //! member that was restarted asks clients to log in again. Each member counts for itself how long a token was not used.
@@ -39,14 +40,14 @@ pub fn random_prefix(random: &(impl Random + ?Sized)) -> String {
         let mut bytes = [0; PREFIX_LETTERS];
         let random_bytes = if bug!("tokens-easily-guessed") { 1 } else { PREFIX_LETTERS };
         random.fill_random(&mut bytes[..random_bytes]);
-        // Six bits choose a letter. Numbers behind the last letter are drawn again, so that all are equally likely.
+        // Six bits choose a letter. Numbers beyond the last letter are drawn again, so that all are equally likely.
         let drawn = bytes.iter().filter_map(|byte| LETTERS.get(usize::from(byte & 0b11_1111)));
         letters.extend(drawn.take(PREFIX_LETTERS - letters.len()).map(|letter| char::from(*letter)));
     }
     letters
 }
 
-/// What an entry means for tokens.
+/// The effect of a log entry on simple tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenChange {
     /// A user has logged in, and the token has this prefix.
@@ -55,7 +56,7 @@ pub enum TokenChange {
     UserDeleted(String),
     /// This user has a new password, and must log in with it.
     PasswordChanged(String),
-    /// All tokens end.
+    /// Authentication was disabled, so all tokens are invalid.
     AllRevoked,
 }
 
@@ -82,7 +83,8 @@ struct KnownToken {
 
 #[derive(Default)]
 struct KnownTokens {
-    /// By their hashes. So neither the memory nor the time that a look-up takes tells anything about a token.
+    /// The tokens, by their SHA-256. So neither the memory nor the time that a look-up takes tells anything about a
+    /// token.
     by_digest: BTreeMap<[u8; 32], KnownToken>,
     forget_at: Option<MonoTime>,
 }
@@ -95,7 +97,7 @@ pub struct SimpleTokens {
 }
 
 impl SimpleTokens {
-    /// Knows no tokens yet. A token ends when it was not used for `ttl`.
+    /// Makes an empty set of tokens. A token expires when it was not used for `ttl`.
     pub fn new(rt: &Rt, ttl: Duration) -> Self {
         Self { rt: rt.clone(), ttl, known: Mutex::default() }
     }
@@ -104,7 +106,7 @@ impl SimpleTokens {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Follows an entry that was applied with this result. The apply loop calls it before the client gets its answer.
+    /// Makes `change` if its entry was applied with success. The apply loop calls it before the client gets its answer.
     pub fn follow(&self, change: TokenChange, result: &Result<Response, Error>) {
         let Ok(Response::Auth { answer, .. }) = result else { return };
         match change {
@@ -123,7 +125,7 @@ impl SimpleTokens {
         }
     }
 
-    /// Ends all tokens.
+    /// Invalidates all tokens.
     pub fn revoke_all(&self) {
         self.known().by_digest.clear();
     }
@@ -138,7 +140,7 @@ impl SimpleTokens {
         known.by_digest.insert(Sha256::digest(token).into(), KnownToken { username, ends_at: now + self.ttl });
     }
 
-    /// The user who got a token. Its time begins anew.
+    /// Returns the user of a token, and restarts the token's time to live.
     pub fn user_of(&self, token: &str) -> Option<String> {
         let now = self.rt.mono_now();
         let mut known = self.known();

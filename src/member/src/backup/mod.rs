@@ -1,4 +1,5 @@
-//! Backups that need only the data directory, as `etcdctl backup` made them. The tools call this module.
+//! Backups that need only the data directory, as `etcdctl backup` made them. `quorateutl backup` calls the tool's side
+//! of this module, and `background` spawns the member's side.
 //!
 //! A tool cannot copy the database of a running member, because each flush reuses pages of the file. So the member
 //! writes a snapshot for it:
@@ -8,7 +9,7 @@
 //! 2. The member opens the file, removes its name, and writes the snapshot into it (`responder`). The file has no name
 //!    now, so no crash of either process leaves it behind.
 //! 3. The tool makes a data directory from the snapshot (`new_cluster`). It has new ids, so its member and the members
-//!    of the old cluster refuse each other (F-05).
+//!    of the old cluster refuse each other (scenario F-05 in `scenarios/CATALOGUE.md`).
 
 mod new_cluster;
 mod request;

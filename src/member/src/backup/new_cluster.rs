@@ -1,4 +1,5 @@
-//! Makes the data directory of a backup: the only member of a new cluster, with random ids. The tools call it.
+//! Makes the data directory of a backup: the only member of a new cluster, with random ids. `quorateutl backup` calls
+//! it.
 //!
 //! As after `etcdctl backup`, the member has the peer URL `http://localhost:2380`. The operator must change it before
 //! another member is added.
@@ -15,7 +16,7 @@ use crate::config::MemberConfig;
 use crate::new_log::{Identity, NewLog};
 use crate::start_error::StartError;
 
-/// The data that were taken from a member.
+/// The snapshot and the log entries that a backup has copied from a member.
 pub struct Backup<'a> {
     /// The id of that member's cluster.
     pub cluster_id: ClusterId,

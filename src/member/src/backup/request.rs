@@ -1,4 +1,5 @@
 //! The tool's side of a backup: asks the member that runs on a data directory for a snapshot, and waits for it.
+//! `quorateutl backup` calls it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use quorate_types::ClusterId;
 use super::request_file::{self, CONTENT_OFFSET};
 use crate::data_dir;
 
-/// Time between two looks at the file.
+/// Time between two polls of the file.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the member may take to open a request.

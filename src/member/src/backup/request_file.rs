@@ -29,7 +29,7 @@ pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("member/backup-request")
 }
 
-/// Completes the file.
+/// Writes the member's answer, which completes the file.
 pub fn write_answer(file: &dyn File, answer: &SnapshotAnswer) -> io::Result<()> {
     match answer {
         Ok(cluster_id) => {

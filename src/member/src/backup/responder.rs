@@ -1,4 +1,5 @@
 //! The member's side of a backup: a background task that looks for a tool's request, and writes a snapshot into it.
+//! `background` spawns the task.
 //!
 //! The snapshot is the member's own state. No quorum confirms it, because a backup must also work when the quorum is
 //! lost.
@@ -18,12 +19,12 @@ use crate::metrics::DatabaseMetrics;
 use crate::save::{self, SnapshotPiece};
 use crate::stopping::StopSignal;
 
-/// Time between two looks for a request.
+/// Time between two polls for a request.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Answers one request after the other.
+/// The task that answers requests for a backup, one after the other.
 pub struct BackupResponder {
-    /// Measures the room for a snapshot. Its worker also writes the snapshot.
+    /// Checks that the disk has space for a snapshot. Its worker also writes the snapshot.
     pub disk_room: DiskRoom,
     pub cluster_id: ClusterId,
     pub reader: StoreReader,

@@ -1,10 +1,11 @@
-//! `--force-new-cluster`: makes a cluster of one member from its data, when all other members are lost for ever.
+//! `--force-new-cluster`: makes a cluster of one member from its data, when all other members are lost for ever. A
+//! restart (`bootstrap`) calls it before Raft starts.
 //!
 //! 1. *Find the last committed entry.* An entry counts as committed if the hard state's commit index covers it, or if
 //!    the database holds it. The commit index alone is not enough, because it is not always synced. While this member
 //!    is the only voter, every entry in its log counts as committed, because no other member had to agree. So the flag
 //!    does no harm if it stays set for later starts.
-//! 2. *Drop the entries behind it.* The other members may never have had them.
+//! 2. *Drop the entries after it.* The other members may never have had them.
 //! 3. *Remove the other members, in the log.* One entry for each other member, voter or learner, is appended and counts
 //!    as committed at once. So the next start, without the flag, finds a cluster of one, to which members can be added.
 //!
@@ -41,15 +42,15 @@ use crate::start_error::StartError;
 /// The peer URL of a member whose own log does not have it (etcd `server/storage/util.go`).
 pub const UNKNOWN_PEER_URL: &str = "http://localhost:2380";
 
-/// The file in `member` that is there while a start with the flag is not finished. A tool that changes the log of one
-/// member only creates it, too, so that the member never meets the others again.
+/// The marker file in `member` that exists while a start with `--force-new-cluster` is not finished. A tool that
+/// changes the log of one member only creates it, too, so that the member never meets the others again.
 pub const FORCING_NEW_CLUSTER: &str = "forcing-new-cluster";
 
 fn marker(config: &MemberConfig) -> PathBuf {
     config.member_dir().join(FORCING_NEW_CLUSTER)
 }
 
-/// Refuses a directory in which a start with the flag was interrupted.
+/// Refuses a directory in which a start with `--force-new-cluster` was interrupted.
 pub fn check_finished(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
     let path = marker(config);
     // A process that was killed may have removed the marker without syncing the directory. The marker must not return
@@ -168,7 +169,7 @@ fn changes(membership: &Membership, own: MemberId) -> Vec<raftpb::ConfChange> {
     own_change.into_iter().chain(removals).collect()
 }
 
-/// Writes `changes` behind the log's last entry, as committed entries.
+/// Writes `changes` after the log's last entry, as committed entries.
 fn append(
     rt: &Rt,
     config: &MemberConfig,

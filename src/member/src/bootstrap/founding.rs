@@ -1,4 +1,5 @@
-//! Founding a cluster: its members' ids, and the first entries of its log.
+//! Plans the founding of a cluster: its members' ids, and the first entries of its log. `bootstrap` calls it for a
+//! member without a log, and `quorateutl snapshot restore` through `offline`.
 //!
 //! Every founder derives the same ids from the same flags, and writes the same entries into its own log, exactly as
 //! etcd does. So the founders need not exchange anything. The entries are one `ConfChange` of the kind `AddNode` for
@@ -29,13 +30,13 @@ use crate::start_error::StartError;
 /// The time that each other member has to answer (etcd `server/config/config.go`, `BootstrapTimeoutEffective`).
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
-/// A cluster to be founded.
+/// The ids and the members of a cluster that is to be founded.
 pub struct FoundingPlan {
     /// This member's id.
     pub own: MemberId,
     /// The id of the cluster.
     pub cluster_id: ClusterId,
-    /// In ascending order of their ids.
+    /// The founders, in ascending order of their ids.
     members: Vec<Founder>,
 }
 

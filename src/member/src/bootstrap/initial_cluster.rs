@@ -1,4 +1,5 @@
-//! Reads and checks `--initial-cluster`, without asking other members. The errors have etcd's words.
+//! Reads and checks `--initial-cluster`, without asking other members. The errors have etcd's words. `founding` and
+//! `joining` call it.
 //!
 //! Source: etcd `server/config/config.go` (`VerifyBootstrap`, `VerifyJoinExisting`).
 
@@ -10,7 +11,7 @@ use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
 use crate::start_error::StartError;
 
-/// The peer URLs that the flag gives to this member.
+/// The peer URLs that `--initial-cluster` gives to this member.
 pub fn own_urls(config: &MemberConfig) -> Result<&[String], StartError> {
     let own = config.initial_cluster.iter().find(|(name, _)| *name == config.name);
     own.map(|(_, urls)| urls.as_slice()).ok_or_else(|| StartError::NameNotFound { name: config.name.clone() })

@@ -1,4 +1,5 @@
-//! Joining a running cluster (`--initial-cluster-state existing`).
+//! Plans how a member joins a running cluster (`--initial-cluster-state existing`). `bootstrap` calls it for a member
+//! without a log.
 //!
 //! 1. An operator has added this member to the cluster by its peer URLs. The cluster has made an id for it, which this
 //!    member does not know.
@@ -10,7 +11,7 @@
 //!
 //! If the cluster knows this member's name, the member has been running before. With an empty directory it would be a
 //! voter that has forgotten its votes and the entries that it acknowledged. So the start is refused, unless another
-//! member knows better: that the member with these URLs was removed, and a new one added.
+//! member's list shows that the member with these URLs was removed, and a new one added.
 //!
 //! Differences from etcd: if one member's list does not match, the others are asked as well, because a follower that
 //! lags behind may have an old list. And the oldest cluster to join is 3.6, not 3.0, because members of older versions
@@ -40,7 +41,7 @@ const ASK_LIMIT: Duration = Duration::from_secs(10);
 /// The oldest version of a cluster that this member can join.
 const OLDEST_CLUSTER: EtcdVersion = EtcdVersion::new(3, 6);
 
-/// A cluster to be joined.
+/// The ids and the other members of the cluster that this member joins.
 pub struct JoinPlan {
     pub own: MemberId,
     pub cluster_id: ClusterId,
@@ -177,7 +178,8 @@ async fn is_compatible(rt: &Rt, config: &MemberConfig, others: &[StoredMember]) 
     is_known
 }
 
-/// Whether the cluster is being downgraded, as the first member that answers says. All members know the same.
+/// Whether the cluster is being downgraded, as the first member that answers says. One answer is enough, because that
+/// state is replicated.
 async fn ask_about_downgrade(rt: &Rt, others: &[StoredMember], limit: Duration) -> bool {
     for member in others {
         if let Some(answer) = others::is_downgrading(rt, member, limit).await {

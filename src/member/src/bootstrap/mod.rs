@@ -2,10 +2,10 @@
 //!
 //! The start of a member calls [`open`]. First [`plan`] decides what to do, and creates nothing. Then [`boot`] does it.
 //!
-//! *Which of the three.* A directory with a log is a restart; the flags about founding and joining are ignored then.
-//! Without a log, `--initial-cluster-state` says whether the member founds a cluster ([`founding`]) or joins one
-//! ([`joining`]). Both ask the other members before they create anything. So a start that is refused, because of a
-//! wrong flag or because the member has been running before, leaves nothing behind.
+//! *Founding, joining or restarting.* A directory with a log is a restart; the flags about founding and joining are
+//! ignored then. Without a log, `--initial-cluster-state` says whether the member founds a cluster ([`founding`]) or
+//! joins one ([`joining`]). Both ask the other members before they create anything. So a start that is refused, because
+//! of a wrong flag or because the member has been running before, leaves nothing behind.
 //!
 //! *Founding and joining.* The database is created first, then the log. A founder's log appears together with its
 //! founding entries. A joiner's log has only the ids, and the entries come from the leader. So after a crash in between
@@ -57,7 +57,7 @@ pub struct MemberData {
     pub wal: Box<Wal>,
     /// The index of the newest snapshot record in the log.
     pub snapshot_index: LogIndex,
-    /// Members that a joiner was told of. Its own membership does not have them yet.
+    /// The other members, as the cluster has listed them for a joiner. Its own membership does not have them yet.
     pub others: Vec<StoredMember>,
     /// Members that `--force-new-cluster` has removed from the cluster. The entries that say so are in the log, and are
     /// not applied yet.
@@ -66,7 +66,7 @@ pub struct MemberData {
     pub lock: Box<dyn FileLock>,
 }
 
-/// What a start does with the directory.
+/// The way in which a member starts: it restarts, founds a cluster or joins one.
 enum StartPlan {
     /// Restart with the data that is there.
     Restart,
@@ -84,7 +84,7 @@ pub async fn open(rt: &Rt, config: &Arc<MemberConfig>, worker: &Arc<dyn Worker>)
     data.unwrap_or_else(|_gone| unreachable!("the caller holds the worker"))
 }
 
-/// Decides what to do. Creates nothing.
+/// Decides whether the member restarts, founds a cluster or joins one. Creates nothing.
 async fn plan(rt: &Rt, config: &Arc<MemberConfig>, worker: &Arc<dyn Worker>) -> Result<StartPlan, StartError> {
     let looking = {
         let (rt, config) = (rt.clone(), Arc::clone(config));

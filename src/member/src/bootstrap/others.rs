@@ -1,5 +1,5 @@
-//! Questions that a starting member asks a running cluster: its members, its version, and whether it is being
-//! downgraded.
+//! Asks a running cluster for its members, its version, and whether it is being downgraded. `founding` and `joining`
+//! call it for a member that starts without a log.
 //!
 //! The requests have none of the headers that Raft's requests have, because the starting member has no identity yet.
 //!
@@ -23,7 +23,7 @@ const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 #[derive(Debug)]
 pub struct Cluster {
     pub id: ClusterId,
-    /// In ascending order of their ids. Never empty.
+    /// The members, in ascending order of their ids. Never empty.
     pub members: Vec<StoredMember>,
 }
 

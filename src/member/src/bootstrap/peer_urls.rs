@@ -1,4 +1,4 @@
-//! Compares lists of peer URLs by the addresses that they lead to.
+//! Compares lists of peer URLs by the addresses that they lead to. `initial_cluster` and `joining` call it.
 //!
 //! A cluster knows its members' URLs as they were first written. An operator may write a host's name where another one
 //! wrote its address. So lists that differ as text are compared once more with every host name resolved. A machine that

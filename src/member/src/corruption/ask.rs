@@ -1,4 +1,5 @@
-//! Asks other members for the hash of their rows: `GET /members/hashkv` at the peer port, with a JSON body.
+//! Asks other members for the hash of their rows: `GET /members/hashkv` at the peer port, with a JSON body. The
+//! comparisons in `corruption` call it.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go` (`HashByRev`).
 
@@ -58,14 +59,14 @@ pub enum HashError {
     Failed(String),
 }
 
-/// A member to ask.
+/// A member that is asked for its hash.
 #[derive(Clone, Debug)]
 pub struct HashSource {
     pub id: MemberId,
     pub urls: Vec<String>,
 }
 
-/// A member, and what came of asking it.
+/// A member, with its hash or the reason why it gave none.
 #[derive(Clone, Debug)]
 pub struct PeerHash {
     pub id: MemberId,

@@ -1,4 +1,5 @@
-//! Decides from the members' hashes which members hold other data than the rest. No I/O, no clock.
+//! Decides from the members' hashes which members hold other data than the rest. It uses no I/O and no clock. The
+//! leader's `CorruptionMonitor` calls it.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ pub struct Finding {
 pub struct Findings {
     /// How many other members answered.
     pub peers_compared: usize,
-    /// In the order in which the members were asked; those about the leader itself come first.
+    /// The differences, in the order in which the members were asked; those about the leader itself come first.
     pub findings: Vec<Finding>,
 }
 

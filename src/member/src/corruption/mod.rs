@@ -1,5 +1,6 @@
 //! Finds members whose data differs from the rest. That should never happen; bit rot that no checksum finds, a bug, or
-//! changed files could cause it.
+//! changed files could cause it. `start` runs the comparison at the start, and `background` spawns the task for the
+//! others.
 //!
 //! Members compare hashes over their rows ([`View::hash_kv`](quorate_store::View::hash_kv)). Each member answers for
 //! any revision at `/members/hashkv` on its peer port (`ask`). There are three comparisons, as in etcd. All are off by
@@ -10,7 +11,7 @@
 //! - *Periodic* ([`CorruptionMonitor`]): the leader hashes its newest revision, asks all others for the same, waits
 //!   until it has applied what was committed meanwhile, and hashes again.
 //! - *At compactions* ([`CorruptionMonitor`]): each member keeps the hashes that its compactions have left. The leader
-//!   goes through its own, newest first, until it finds one at which all could be compared.
+//!   goes through its own hashes, newest first, until it finds a compaction at which all members can be compared.
 //!
 //! `judge` decides from the answers which members are wrong. Those get a CORRUPT alarm, by an entry of the log. From
 //! then on no member takes writes, until an operator has replaced the wrong member and disarmed the alarm.
@@ -154,7 +155,7 @@ impl CorruptionMonitor {
         ask::ask_all(&self.rt, self.cluster_id, &asked, revision, self.request_timeout).await
     }
 
-    /// One periodic comparison.
+    /// Compares all members once, at this member's newest revision.
     async fn check_newest(&self) -> Result<(), Error> {
         let first = self.hash().await?;
         let peers = self.ask_peers(first.hash_revision).await;

@@ -1,5 +1,5 @@
-//! Open connections to the leader's peer port. Many renewals come at the same time, and each would otherwise open one
-//! of its own.
+//! Keeps a pool of connections to the leader's peer port, for `forward`. Many renewals come at the same time, and each
+//! would otherwise open a connection of its own.
 //!
 //! At most [`CONNECTIONS_MAX`] connections are in use at once. Further requests wait for one, in order. A connection is
 //! kept for the next request once its last one was answered. All kept connections lead to the same address, the one
@@ -20,7 +20,7 @@ use crate::peer_http::{PeerConnection, PeerHttpCause};
 /// The most connections that are in use at once.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The connections to the leader.
+/// The pool of connections to the leader's peer port.
 pub struct LeaderConnections {
     permits: Semaphore,
     idle: Mutex<Vec<PeerConnection>>,
@@ -34,7 +34,7 @@ impl Default for LeaderConnections {
 
 impl LeaderConnections {
     /// Posts `question`, which is encoded in protobuf, to `path` at the peer URL `url`. Returns the answer's status and
-    /// body. Everything together takes at most `limit`.
+    /// body. Waiting, connecting and asking together take at most `limit`.
     pub async fn ask(
         &self,
         rt: &Rt,

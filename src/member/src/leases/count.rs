@@ -1,4 +1,5 @@
-//! Counts when each lease ends. Only the leader counts. Plain data: callers pass the time.
+//! Counts when each lease ends. Only the leader counts. The count reads no clock: its callers pass the time. `lessor`
+//! keeps it behind a lock for the apply loop, renewals and `expiry`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,16 +16,16 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(3);
 /// The result of an attempt to renew a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// The lease has its whole time again, from now on: so many seconds.
+    /// The lease has its whole time to live again, from now on. The number is that time in seconds.
     Renewed(i64),
     /// The lease has ended. Its revocation is on its way, and the lease cannot be renewed any more.
     Ended,
     /// There is no such lease.
     Unknown,
-    /// A checkpoint of the lease is being written to the log. Try again when there is news.
+    /// A checkpoint of the lease is being written to the log. Try again when `Lessor::news` changes.
     Checkpointing,
-    /// The log holds this checkpoint of the lease. It must be taken back in the log before the lease is renewed;
-    /// otherwise the next leader would give the lease too little time.
+    /// The log holds this checkpoint of the lease. Before the lease is renewed, the checkpoint must be *taken back*: an
+    /// entry must give the lease its whole time again; otherwise the next leader would give the lease too little time.
     Checkpointed(CheckpointNumber),
 }
 
@@ -58,14 +59,14 @@ struct CountedLease {
     checkpoint: Checkpoint,
 }
 
-/// What the log says, or may say, about the time that a lease has left.
+/// Whether the log has, or may have, a checkpoint of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Checkpoint {
     /// The lease has its whole time.
     None,
     /// A checkpoint is being written.
     OnItsWay,
-    /// The lease has what this checkpoint says.
+    /// The log gives the lease the time of this checkpoint.
     Written(CheckpointNumber),
 }
 
@@ -167,7 +168,7 @@ impl LeaseCount {
     }
 
     /// Notes that the log gives the lease its whole time again. Does nothing if the lease has a newer checkpoint than
-    /// `number`: that one may stand behind this change in the log.
+    /// `number`: the newer one may come after this change in the log.
     pub fn checkpoint_taken_back(&mut self, id: LeaseId, number: CheckpointNumber, now: MonoTime) {
         let is_newest = |counted: &CountedLease| counted.checkpoint == Checkpoint::Written(number);
         if bug!("any-checkpoint-is-the-one-taken-back") || self.leases.get(&id).is_some_and(is_newest) {

@@ -1,4 +1,4 @@
-//! Revokes leases that have ended, and writes checkpoints, while this member leads.
+//! Revokes leases that have ended, and writes checkpoints, while this member leads. `background` spawns the task.
 //!
 //! Each revocation is an entry of its own, which deletes the lease's keys as one revision. At most a thousand leases
 //! are revoked in a second.

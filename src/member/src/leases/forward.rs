@@ -1,4 +1,5 @@
-//! Asks the leader about leases, at its peer port. Only the leader counts their time.
+//! Asks the leader about leases, at its peer port. Only the leader counts their time. `leases` calls it for each
+//! renewal and each question about a lease's time.
 //!
 //! `POST /leases` renews a lease, and `POST /leases/internal` tells the time that it has left. During an election no
 //! leader is known. Then, and when the leader does not answer, the question is asked again until the request's time is
@@ -124,8 +125,8 @@ impl LeaderClient {
         left.transpose()
     }
 
-    /// Sends a question to the leader. Returns `None` if no answer says anything about the lease: then another try may
-    /// help.
+    /// Sends a question to the leader. Returns `None` if the leader neither answers the question nor reports that the
+    /// lease does not exist. Then another try may help.
     async fn ask_leader(&self, path: &'static str, question: Bytes, limit: Duration) -> Option<Result<Bytes, Error>> {
         let leader = self.status.leader()?;
         let view = self.reader.view();

@@ -1,5 +1,5 @@
-//! Shares the leader's count of leases between the apply loop, which tells what was applied, and the member's handles
-//! and tasks.
+//! Shares the leader's count of leases between threads. The apply loop reports grants and revocations to it. Renewals
+//! (`leases`) and the task in `expiry` read and change the count.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub fn now(rt: &Rt) -> MonoTime {
     rt.mono_now()
 }
 
-/// The count, with a signal for those that wait for a change of it.
+/// The leader's count of leases, with a signal for renewals that wait until the count changes.
 #[derive(Debug)]
 pub struct Lessor {
     count: Mutex<LeaseCount>,
@@ -61,9 +61,9 @@ impl Lessor {
 
     /// Follows the entries that were applied and are visible in `view`. The apply loop calls this after each batch.
     ///
-    /// `leads_in` is the term of the last entry, if this member leads in that term. In a new such term the lessor
-    /// begins to count all leases, each with the `extension`. Otherwise it goes on with the `changes`, and empties that
-    /// list.
+    /// `leads_in` is the term of the last entry, if this member leads in that term. If that term is new, the lessor
+    /// begins to count all leases, each with the `extension`. Otherwise it applies the `changes` to its count. The list
+    /// is empty afterwards.
     pub fn follow(
         &self,
         changes: &mut Vec<LeaseChange>,

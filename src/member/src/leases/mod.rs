@@ -1,4 +1,5 @@
-//! Leases and time: renewing leases, and revoking those that have ended.
+//! Counts the time of leases, renews them, and revokes those that have ended. The API calls it through `Member`, for
+//! clients and for other members.
 //!
 //! The store knows which leases exist. Only the leader counts their time. When it finds that a lease has ended, it puts
 //! a revocation into the log.
@@ -66,7 +67,7 @@ pub struct TimeToLive {
 }
 
 /// Renews leases and tells the time that they have left. If this member does not lead, it asks the leader.
-/// [`Member`](crate::Member) passes its calls for leases on to this.
+/// [`Member`](crate::Member) passes its calls about leases on to this type.
 pub struct Leases {
     pub rt: Rt,
     pub config: Arc<MemberConfig>,

@@ -1,7 +1,8 @@
-//! The context of a configuration change: a member in JSON, as etcd's encoder writes it.
+//! The context of a configuration change: a member in JSON, as etcd's encoder writes it. `membership` puts it into each
+//! change that it proposes.
 //!
 //! These bytes are in the log of every member, and members of etcd read them. So they are the same as etcd's: the order
-//! of the fields, the fields that are left out, `null` for a list that was never made, and Go's escapes.
+//! of the fields, the fields that are left out, `null` for Go's nil list, and Go's escapes.
 //!
 //! Source: etcd `server/etcdserver/api/membership`.
 

@@ -1,4 +1,6 @@
-//! What this member does when it has applied a change of the membership, or has taken over another state.
+//! Reacts to a new membership or cluster version: updates the transport's peers, logs the change, and stops this member
+//! if it must not go on. The apply loop calls it at the start, after each such entry, and after it has installed a
+//! snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +18,7 @@ use crate::stopping::StopSignal;
 /// A removed member serves its peers for so long after it has applied its removal.
 const REMOVED_STOPS_AFTER: Duration = Duration::from_secs(1);
 
-/// The apply loop tells it about each new membership.
+/// Reacts to each new membership that the apply loop has published.
 pub struct MembershipFollower {
     pub rt: Rt,
     pub own: MemberId,

@@ -1,4 +1,4 @@
-//! Changes the cluster's members: adds, removes, updates and promotes them.
+//! Changes the cluster's members: adds, removes, updates and promotes them. The API calls it through `Member`.
 //!
 //! Each change is a Raft entry of a kind of its own, and one change is made at a time:
 //!
@@ -6,9 +6,9 @@
 //!    that the change will not cost the cluster its quorum (`rules`), and that a learner has caught up before it is
 //!    promoted. Only the leader knows the latter, so other members pass a promotion on to the leader's peer port
 //!    (`promotion`).
-//! 2. *Propose.* It proposes a `ConfChange` whose context is the member in etcd's JSON (`context`), and waits until
-//!    that is applied. The raft loop may hold the change while another one is under way, or while a leader that is to
-//!    be removed hands leadership over.
+//! 2. *Propose.* That member proposes a `ConfChange` whose context is the member in etcd's JSON (`context`), and waits
+//!    until that is applied. The raft loop may hold the change while another one is under way, or while a leader that
+//!    is to be removed hands leadership over.
 //! 3. *Apply.* When the change is committed, each member asks its store whether the change is valid after all earlier
 //!    ones. A change that is refused never reaches Raft's configuration.
 //! 4. *Follow.* The client gets the refusal, or the new list of members. Every member connects to a new member, and
@@ -47,7 +47,7 @@ use promotion::{ask_to_promote, refusal_text};
 /// Pause before the leader is asked for a promotion again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// A learner may be promoted once it has this part of the leader's log, in percent.
+/// A learner may be promoted once it has this share of the leader's log, in percent.
 const READY_PERCENT: u64 = 90;
 
 /// How long a promotion waits until everything committed is applied (etcd `server/etcdserver/v3_server.go`,

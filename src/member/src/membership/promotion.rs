@@ -1,4 +1,5 @@
-//! Asks the leader to promote a learner, because only the leader knows how much of the log a learner has.
+//! Asks the leader to promote a learner, because only the leader knows how much of the log a learner has. `membership`
+//! calls it on a member that does not lead.
 //!
 //! The request is `POST /members/promote/<id>` at one of the leader's peer URLs. If clients must log in, it has the
 //! token of the client. Refusals arrive as texts.

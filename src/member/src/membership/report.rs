@@ -1,4 +1,5 @@
-//! Reports changes of the membership and of the cluster's version, in etcd's log lines and metrics.
+//! Reports changes of the membership and of the cluster's version, in etcd's log lines and metrics. `follow` calls it
+//! with each new membership.
 //!
 //! The reporter finds changes by comparing each membership with the last one that it has seen. So it also reports
 //! changes that came with a snapshot.
@@ -9,7 +10,7 @@ use quorate_types::{ClusterId, MemberId};
 use crate::metrics::Metrics;
 use crate::version::Version;
 
-/// Remembers the last membership that it has seen.
+/// Reports each difference from the last membership and cluster version that it has seen.
 pub struct MembershipReporter {
     own: MemberId,
     cluster_id: ClusterId,

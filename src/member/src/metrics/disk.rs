@@ -1,4 +1,5 @@
-//! How long the disk takes: for the log, for the database, and for snapshots that are sent and received.
+//! How long the disk takes: for the log, for the database, and for snapshots that are sent and received. The raft loop,
+//! the apply loop and the code that sends and receives snapshots report these times.
 //!
 //! Six metrics of etcd are missing, because there is nothing here that they could describe: three are about phases of a
 //! bbolt commit, and three about the file of Raft's snapshot.

@@ -1,4 +1,5 @@
-//! Metrics of keys and their history: operations, compactions, and the time that hashing takes.
+//! Metrics of keys and their history: operations, compactions, and the time that hashing takes. The apply loop and
+//! `hasher` update them, and the API counts its reads here.
 //!
 //! Source: etcd `server/storage/mvcc/metrics.go`.
 

@@ -2,7 +2,7 @@
 //!
 //! The transport itself counts bytes, failures and lost connections, because that is cheap for each message.
 //! [`PeerTraffic`] reads its counts when the metrics are read. Transfers of snapshots are rare, so
-//! [`SnapshotTransfers`] counts each when it begins and ends.
+//! [`SnapshotTransfers`] counts each when `peer_inbox` reports its begin and its end.
 //!
 //! Source: etcd `server/etcdserver/api/rafthttp/metrics.go`.
 
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
     use crate::Metrics;
 
-    /// A member without peers does not show these metrics. The test of the daemon covers the others.
+    /// A member without peers does not show these metrics. The tests of the program `quorate` cover the other metrics.
     #[test]
     fn metrics_of_peers_have_etcds_names_and_labels() {
         let metrics = Metrics::new();

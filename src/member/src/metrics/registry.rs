@@ -1,4 +1,4 @@
-//! Making and registering a metric in one step.
+//! Makes and registers a metric in one step, for the other files of `metrics`.
 
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, Registry};

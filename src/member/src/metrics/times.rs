@@ -1,5 +1,5 @@
 //! How long requests take, by their operation: histograms under etcd's names, and a log line for each request that
-//! takes too long.
+//! takes too long. `proposer` reports writes, the apply loop reports entries, and the API reports reads.
 //!
 //! As in etcd, a series exists once it has a first observation. Its handle is kept, so that no request has to look it
 //! up.
@@ -15,7 +15,7 @@ use quorate_types::GoDuration;
 
 use super::registry::register;
 
-/// What a request does.
+/// The kind of a request, as metrics and log lines name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// A range.
@@ -78,7 +78,7 @@ pub enum Operation {
     AuthUserList,
     /// A client asks for all roles.
     AuthRoleList,
-    /// Anything else.
+    /// A request of any other kind.
     Unknown,
 }
 

@@ -1,4 +1,5 @@
-//! How a member leaves its cluster without harm to the others.
+//! How a member leaves its cluster without harm to the others. These functions are a part of the raft loop, which calls
+//! them.
 //!
 //! - A leader that is to be removed first hands leadership over.
 //! - A member applies its own removal only when the remaining members no longer need its vote ([`Node::may_leave`]), or
@@ -60,7 +61,7 @@ impl RaftLoop {
         }
     }
 
-    /// Applies a committed membership change, which the apply loop has come to. This member's own removal may have to
+    /// Applies a committed membership change, which the apply loop has reached. This member's own removal may have to
     /// wait.
     pub(super) fn on_conf_change(&mut self, change: raftpb::ConfChange, reply: oneshot::Sender<raftpb::ConfState>) {
         if removes(&change, self.context.own) && !self.node.may_leave() {

@@ -1,4 +1,5 @@
-//! Counts the time by which v2 keys expire. `quorate_store::v2` describes that time.
+//! Counts the time by which v2 keys expire. `quorate_store::v2` describes that time. The apply loop sets it from the
+//! log. Requests (`v2`) and the task in `expiry` read it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -7,10 +8,10 @@ use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug};
 use quorate_store::v2::V2Time;
 
-/// A member whose time is ahead of the leader's goes slower by this part until the two agree.
+/// If a member's time is ahead of the leader's, it runs slower by one part in this number until the two agree.
 const SLOWER_BY: i64 = 100;
 
-/// The time, as this member counts it.
+/// The time by which v2 keys expire, as this member counts it.
 #[derive(Debug)]
 pub struct V2Clock {
     count: Mutex<Count>,
@@ -23,7 +24,7 @@ struct Count {
     /// The time at the moment `since`.
     time: i64,
     since: MonoTime,
-    /// What the log has told last.
+    /// The time in the newest applied entry.
     told: V2Time,
 }
 
@@ -38,7 +39,7 @@ impl Count {
 }
 
 impl V2Clock {
-    /// Counts on from what the log has told.
+    /// Makes a clock that continues from `told`, the time in the log.
     pub fn new(told: V2Time, now: MonoTime) -> Self {
         let is_running = watch::Sender::new(told.is_running);
         Self { count: Mutex::new(Count { time: told.last, since: now, told }), is_running }
@@ -58,7 +59,8 @@ impl V2Clock {
         let _ = self.is_running.subscribe().wait_for(|is_running| *is_running).await;
     }
 
-    /// Follows the entries that were applied. The leader's own count is the measure, so it does not follow `told`.
+    /// Adjusts the clock to `told`, the time in the newest applied entry. The leader's running clock is the reference,
+    /// so it is not adjusted.
     pub fn follow(&self, told: V2Time, now: MonoTime, leads: bool) {
         self.is_running
             .send_if_modified(|is_running| std::mem::replace(is_running, told.is_running) != told.is_running);
@@ -69,7 +71,7 @@ impl V2Clock {
             if leads {
                 count.told = told;
             } else {
-                // The entry took some time to arrive, so the real time is never below what it tells.
+                // The entry took some time to arrive, so the real time is never below the entry's.
                 let slower = count.at(now) - count.elapsed(now) / SLOWER_BY;
                 *count = Count { time: told.last.max(slower), since: now, told };
             }

@@ -1,4 +1,4 @@
-//! Lets v2 keys expire while this member leads.
+//! Lets v2 keys expire while this member leads. `background` spawns the task.
 //!
 //! The leader writes the time into the log every 500 ms, as in etcd, but only while there are keys that expire. All
 //! members remove expired keys when they apply that entry.
@@ -57,8 +57,8 @@ impl ExpiryProposer {
             since: self.rt.wall_now().unix_nanos(),
             ..Request::default()
         };
-        // Does not wait for long. If the entry is lost because this member loses its connection, it could lead again
-        // before it knows that.
+        // The wait is short. An entry may get lost while this member is cut off, and this member may lead again before
+        // the proposal times out.
         let proposed = select! {
             biased;
             proposed = self.proposer.propose_v2(Some(term), request) => proposed,
@@ -66,7 +66,7 @@ impl ExpiryProposer {
         };
         match proposed {
             Ok(_) | Err(Error::NotLeader | Error::Stopped) => {}
-            // The next look tries again.
+            // The next round tries again.
             Err(error) => tracing::debug!(%error, "could not write the time of v2 keys to the log"),
         }
     }

@@ -1,11 +1,10 @@
 //! Requests of the v2 API: writes and quorum reads go through the log, and all other reads are answered from this
-//! member's own state.
+//! member's own state. The API's v2 endpoints call this module through `Member`.
 //!
 //! The store defines what the requests do (`quorate_store::v2`). A member adds three things:
 //!
 //! - the time by which keys expire, which the leader writes to the log (`clock`, `expiry`)
-//! - the certainty that all members can read such entries. Members of etcd 3.6 and later stop when they find one
-//!   (`readers`)
+//! - a check that all members can read such entries. Members of etcd 3.6 and later stop when they find one (`readers`)
 //! - a quorum read: an entry that changes nothing. Once it is applied here, the caller reads the published state.
 
 mod clock;
@@ -27,7 +26,7 @@ pub use clock::V2Clock;
 pub use expiry::ExpiryProposer;
 pub use readers::{READS_V2, V2Readers};
 
-/// A request of the v2 API that got no event.
+/// Why a request of the v2 API has failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum V2Error {
     /// The v2 store has refused the request, or a member cannot read v2 keys. Nothing has changed.
@@ -38,7 +37,7 @@ pub enum V2Error {
     Server(#[from] Error),
 }
 
-/// Answers requests of the v2 API. [`Member`](crate::Member) passes its calls on to this.
+/// Answers requests of the v2 API. [`Member`](crate::Member) passes its calls on to this type.
 pub struct V2Keys {
     pub rt: Rt,
     pub reader: StoreReader,
@@ -69,7 +68,8 @@ impl V2Keys {
         self.readers.check().await?;
         let (now, date) = (self.clock.now(&self.rt), self.rt.wall_now().unix_nanos());
         if request.expiration != 0 {
-            // The caller's date becomes the cluster's time. No clock that can be set has an influence on what is left.
+            // Converts the caller's date into the cluster's time, so that setting a wall clock cannot change the time
+            // to live.
             let left = i128::from(request.expiration) - i128::from(date);
             let expiration = (i128::from(now) + left).clamp(1, i64::MAX.into());
             request.expiration = i64::try_from(expiration).expect("it was limited");

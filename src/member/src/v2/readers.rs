@@ -1,4 +1,5 @@
-//! Makes sure that all members can read entries about v2 keys.
+//! Makes sure that all members can read entries about v2 keys. Requests (`v2`) and the task in `expiry` ask it before
+//! each proposal.
 //!
 //! Members of etcd 3.6 and later stop when they find such an entry in the log, and so do older versions of this
 //! program. So no such entry may enter the log while there is a member that is not known to read them.
@@ -48,12 +49,12 @@ pub struct V2Readers {
     known: Mutex<BTreeSet<MemberId>>,
     /// The last error, and when it was found. Locked while members are asked, so that requests do not ask one by one.
     refusal: sync::Mutex<Option<(MonoTime, v2::Error)>>,
-    /// A request that writes the known members into the replicated state is under way.
+    /// True while a request that writes the known members into the replicated state is under way.
     is_remembering: AtomicBool,
 }
 
 impl V2Readers {
-    /// Knows nothing but the replicated state yet.
+    /// Makes the check. At first it knows only the members that the replicated state lists as readers.
     pub fn new(rt: Rt, own: MemberId, reader: StoreReader, limit: Duration) -> Self {
         let (known, refusal) = (Mutex::default(), sync::Mutex::default());
         Self { rt, own, reader, limit, known, refusal, is_remembering: AtomicBool::new(false) }
@@ -62,7 +63,7 @@ impl V2Readers {
     /// Returns an error unless all members can read entries about v2 keys. Asks those that are not known yet.
     ///
     /// # Errors
-    /// Its cause names the member.
+    /// The error's `cause` names the member.
     pub async fn check(&self) -> Result<(), v2::Error> {
         if self.unknown().is_empty() {
             return Ok(());
