@@ -1,4 +1,5 @@
-//! One HTTP/2 connection as a tower service, for tonic's generated clients.
+//! One HTTP/2 connection as a tower service, for tonic's generated clients. Every user of this crate makes its calls
+//! through it.
 //!
 //! - *Connect:* hyper makes an HTTP/2 handshake over a byte stream of the runtime. A task on the calling reactor then
 //!   drives the connection.
@@ -30,14 +31,15 @@ use tonic::Status;
 use crate::late_end::{LateEnd, LateEnds};
 use crate::login::TOKEN;
 
-/// How much a server may send in one call before the client reads it. It is large, so that large ranges and snapshots
-/// need not wait for window updates.
+/// The bytes that a server may send in one call before the client reads it. It is large, so that large ranges and
+/// snapshots need not wait for window updates.
 const STREAM_WINDOW_BYTES: u32 = 16 << 20;
 
-/// How much a server may send in all calls of a connection before the client reads it.
+/// The bytes that a server may send in all calls of a connection before the client reads it.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 
-/// The trailers of a response contain its error message, which may quote a key.
+/// The largest list of headers or trailers. The trailers of a response contain its error message, which may quote a
+/// key.
 const HEADER_LIST_BYTES_MAX: u32 = 64 << 10;
 
 /// Why no connection was made.
@@ -79,7 +81,7 @@ pub struct Connection {
     address: Address,
     /// Never receives a value. Its sender is dropped when the task that drives the connection ends.
     driven: watch::Receiver<()>,
-    /// Sent with each request, if the client has logged in. See [`Connection::log_in`].
+    /// The token that is sent with each request, if the client has logged in. See [`Connection::log_in`].
     pub(crate) token: Option<HeaderValue>,
     /// See [`Connection::with_late_ends`].
     late_ends: Option<LateEnds>,
@@ -95,8 +97,8 @@ impl Connection {
         Self::over(rt, stream, address).await
     }
 
-    /// Connects to `address` with TLS, as the runtime's TLS client does it. It must offer HTTP/2. The server's
-    /// certificate must be valid for `server_name`. A task on the calling reactor drives the connection.
+    /// Connects to `address` through the runtime's TLS client, which must offer HTTP/2. The server's certificate must
+    /// be valid for `server_name`. A task on the calling reactor drives the connection.
     pub async fn connect_secure(rt: &Rt, address: Address, server_name: String) -> Result<Connection, ConnectError> {
         let stream = rt
             .connect_secure(address.clone(), server_name)

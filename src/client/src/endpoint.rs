@@ -1,4 +1,5 @@
-//! Endpoints as users write them: `127.0.0.1:2379`, `https://host:2379`, `unix:///run/etcd.sock`.
+//! Parses and dials endpoints as users write them: `127.0.0.1:2379`, `https://host:2379`, `unix:///run/etcd.sock`.
+//! `quoratectl`, the gRPC proxy and discovery use it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,8 +36,8 @@ impl DialError {
 }
 
 impl Place {
-    /// Opens a stream to the first address of the host that accepts a connection. If there is `tls`, the stream uses
-    /// it, and the server's certificate must be valid for the name beside it.
+    /// Opens a stream to the first address of the host that accepts a connection. `tls` is a TLS client and a server
+    /// name. If it is given, the stream uses TLS, and the server's certificate must be valid for that name.
     pub async fn open(
         &self,
         rt: &Rt,
@@ -70,27 +71,27 @@ impl Place {
 /// Whether an endpoint uses TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Secure {
-    /// It does (`https://`).
+    /// The endpoint uses TLS (`https://`, `unixs://`).
     Always,
-    /// It does not (`http://`).
+    /// The endpoint does not use TLS (`http://`).
     Never,
-    /// It does if the user has given settings for TLS.
+    /// The endpoint uses TLS if the user has given settings for TLS.
     IfSet,
 }
 
-/// One endpoint.
+/// A server as a user names it: its address, and whether it uses TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// The text that the user has written.
     pub text: String,
-    /// Where it listens.
+    /// Where the server listens.
     pub place: Place,
-    /// Whether it uses TLS.
+    /// Whether the server uses TLS.
     pub secure: Secure,
 }
 
 impl Endpoint {
-    /// Reads an endpoint.
+    /// Parses an endpoint.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme, rest)) => (scheme, rest),

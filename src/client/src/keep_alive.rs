@@ -1,4 +1,5 @@
-//! Renews leases over one streaming call. The server answers each message in order.
+//! Renews leases over one streaming call. The server answers each message in order. `quoratectl` and the simulator's
+//! workloads use it.
 
 use futures_util::stream;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
@@ -8,7 +9,7 @@ use tonic::{Status, Streaming};
 
 use crate::Connection;
 
-/// A call of `LeaseKeepAlive`. Leases outlive it.
+/// A call of `LeaseKeepAlive`. Dropping it does not revoke its leases.
 #[derive(Debug)]
 pub struct KeepAliveStream {
     requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,

@@ -11,7 +11,8 @@ use quorate_runtime::{BoxFuture, Rt};
 use tonic::Status;
 use tonic::body::Body;
 
-/// When requests end: after a pause on this runtime. If the pause is zero, the reactor only sends the message first.
+/// The pause between a request's message and its end. With a pause of zero, the body only yields once, so that the
+/// reactor sends the message first.
 #[derive(Clone)]
 pub struct LateEnds {
     pub rt: Rt,

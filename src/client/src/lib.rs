@@ -1,4 +1,5 @@
-//! The client library: connections for tonic's generated clients.
+//! The client library: connections for tonic's generated clients. `quoratectl`, the proxies, discovery and the
+//! simulator's workloads use it.
 //!
 //! ```no_run
 //! # async fn example(rt: quorate_runtime::Rt) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,4 +1,5 @@
-//! Logging in with a name and a password.
+//! Logs a connection in with a name and a password, so that each of its requests has the user's token. `quoratectl`,
+//! the gRPC proxy and discovery use it.
 
 use http::{HeaderName, HeaderValue};
 use quorate_proto::etcdserverpb::AuthenticateRequest;
@@ -25,7 +26,7 @@ impl Connection {
     /// Sends `token` with each request.
     pub fn with_token(mut self, token: &str) -> Result<Self, Status> {
         let mut token = HeaderValue::from_str(token).map_err(|_| Status::invalid_argument("the token is no header"))?;
-        // It does not appear in any debug output.
+        // This keeps the token out of all debug output.
         token.set_sensitive(true);
         self.token = Some(token);
         Ok(self)

@@ -1,4 +1,5 @@
-//! Watches keys over one streaming call, which can have many watches.
+//! Watches keys over one streaming call, which can have many watches. `quoratectl`, the gRPC proxy, discovery and the
+//! simulator's workloads use it.
 //!
 //! Requests leave at once, and responses come in order. The caller has to match them: `created` responses come in the
 //! order of the requests. The stream does not repeat anything after its connection breaks. To go on, open another

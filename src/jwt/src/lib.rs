@@ -1,9 +1,12 @@
-//! Signed tokens (`--auth-token=jwt,…`).
+//! Signs and verifies JSON Web Tokens (`--auth-token=jwt,…`). The program (`quorate`) calls `token_kind` with that
+//! flag, and the member uses the result through its trait `TokenSigner`.
 //!
-//! The caller reads the files of keys. For signatures that need random numbers, `aws-lc-rs` draws them itself.
+//! This crate opens no file: the caller passes a function that reads the key files. It needs no runtime either, because
+//! `aws-lc-rs` draws the random numbers for signatures itself.
 //!
-//! A token names its user, the auth revision at the login, and the time at which it ends. Every member that has the key
-//! can verify it. Names of options, texts of errors and the form of tokens are etcd's (`server/auth/{jwt,options}.go`).
+//! A token names its user, the auth revision at the login, and the time at which it expires. Every member that has the
+//! key can verify it. Names of options, texts of errors and the form of tokens are etcd's
+//! (`server/auth/{jwt,options}.go`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +40,7 @@ pub type ReadFile<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 /// Reads `--auth-token`, and the files that it names with `read`. `simple` is returned for simple tokens.
 ///
 /// # Errors
-/// They have etcd's texts. If an option is wrong, the log says which one.
+/// The errors have etcd's texts. If an option is wrong, the log says which one.
 pub fn token_kind(flag: &str, simple: TokenKind, read: ReadFile<'_>) -> Result<TokenKind, String> {
     let mut parts = flag.split(',');
     let kind = parts.next().unwrap_or_default();
@@ -186,7 +189,7 @@ struct Header {
 /// The content of a token. Go writes the fields in this order.
 #[derive(Serialize, Deserialize)]
 struct Claims {
-    /// When the token ends. `null` is a value here, and a wrong one.
+    /// When the token expires. A `null` makes the token invalid; it does not count as a missing claim.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     exp: Option<serde_json::Value>,
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
@@ -199,8 +202,8 @@ fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<serde_json::Val
     serde_json::Value::deserialize(value).map(Some)
 }
 
-/// A time in a token, in whole seconds since the Unix epoch. As in Go's library, 0 means that there is none. The outer
-/// `None` means that the value is wrong.
+/// A time in a token, in whole seconds since the Unix epoch. The inner `None` means that the claim is missing or, as in
+/// Go's library, 0. The outer `None` means that the value is not a number.
 fn time_of(claim: Option<&serde_json::Value>) -> Option<Option<f64>> {
     let Some(value) = claim else { return Some(None) };
     let secs = value.as_f64()?;
@@ -216,7 +219,7 @@ impl JwtSigner {
         let given = |name: &str| options.get(name).copied().filter(|value| !value.is_empty());
         let ttl = match given("ttl").map(GoDuration::parse) {
             None => TTL_DEFAULT,
-            // A negative time makes tokens that have ended already, as in etcd.
+            // A negative time makes tokens that have expired already, as in etcd.
             Some(Ok(ttl)) => ttl.positive().unwrap_or_default(),
             Some(Err(error)) => return Err(unusable(error.to_string())),
         };

@@ -1,7 +1,7 @@
 //! Assertions that only test builds check. They replace `debug_assert!`, which no profile of this workspace enables for
-//! the project's own crates.
+//! the project's own crates. The Raft driver (`quorate_raft`) and the raft loop use them.
 
-/// True in builds for the simulator and for the gate's tests.
+/// True in builds with the feature `simulation`, which the simulator and the workspace's tests use.
 #[doc(hidden)]
 pub const IS_CHECKED: bool = cfg!(feature = "simulation");
 

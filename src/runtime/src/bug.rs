@@ -23,7 +23,7 @@ mod plain {
         false
     }
 
-    /// Switches on a bug for the whole process, if this build has any. The result tells whether it has.
+    /// Switches on a bug for the whole process, if this build has seeded bugs. Returns true if the bug is on now.
     #[inline(always)]
     pub const fn switch_on(_name: &str) -> bool {
         false
@@ -39,8 +39,8 @@ mod simulated {
     static EVERYWHERE: OnceLock<String> = OnceLock::new();
 
     thread_local! {
-        // Each simulation has a thread of its own. So this is the simulation's bug, and how often its place was
-        // reached.
+        // Each simulation has a thread of its own. So this is the simulation's bug, and how often the code has reached
+        // it.
         static WANTED: Cell<(Option<&'static str>, u64)> = const { Cell::new((None, 0)) };
     }
 
@@ -54,8 +54,8 @@ mod simulated {
         is_wanted
     }
 
-    /// Switches on a bug for the whole process, if this build has any. The result tells whether it has. Only the first
-    /// call counts.
+    /// Switches on a bug for the whole process, if this build has seeded bugs. Returns true if the bug is on now. Only
+    /// the first call counts.
     pub fn switch_on(name: &str) -> bool {
         EVERYWHERE.get_or_init(|| name.to_owned()) == name
     }

@@ -1,4 +1,5 @@
-//! Time, from two clocks with different types.
+//! Time, from two clocks with different types. All code that needs the time or a timer calls `Clock`.
+//! `quorate-runtime-tokio` and the simulator implement it.
 //!
 //! [`MonoTime`] never goes backward. Its rate may be slightly wrong, and it may leap forward after a suspend. Timeouts,
 //! lease expiry and measurements use it. [`WallTime`] is the date and time that people read. It can jump in both

@@ -1,13 +1,14 @@
 //! Files and directories. A member reaches its database, its log and all its other data only through [`Disk`].
+//! `quorate-runtime-tokio` and the simulator implement it.
 //!
 //! All calls are synchronous, because redb, the database library, reads and writes synchronously. They run on a
 //! [`crate::spawn::Worker`], never on a reactor. Only the start of a member may call them directly, since nothing is
 //! served yet.
 //!
 //! The code may rely on two guarantees only. After [`File::sync_data`] has returned `Ok`, the bytes written before and
-//! the file's length survive a crash. After [`Disk::sync_dir`] has returned `Ok`, the names in that directory do.
-//! Everything else can be lost, kept or torn at any 512-byte sector, in any order. A failed sync may have lost its data
-//! for good, so it must not be retried.
+//! the file's length survive a crash. After [`Disk::sync_dir`] has returned `Ok`, the names in that directory survive a
+//! crash. Everything else can be lost, kept or torn at any 512-byte sector, in any order. A failed sync may have lost
+//! its data for good, so it must not be retried.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ pub enum OpenMode {
     CreateNew,
 }
 
-/// What a path refers to.
+/// The kind and the length of a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     /// True for a directory, false for a file.
@@ -45,7 +46,7 @@ pub trait Disk {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>>;
 
-    /// Returns what `path` refers to, or `NotFound`.
+    /// Returns the kind and the length of `path`, or `NotFound`.
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
 
     /// Returns the names (not paths) in a directory, sorted.

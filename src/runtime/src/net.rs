@@ -1,4 +1,5 @@
-//! Listeners and byte streams.
+//! Listeners and byte streams. Servers, clients and the transport between peers reach the network only through `Net`.
+//! `quorate-runtime-tokio` and the simulator implement it.
 //!
 //! A stream carries bytes in order, in both directions, until one side closes it or the connection breaks. A successful
 //! write does not mean that the bytes arrived, and a dead peer may stay unnoticed. Code above this layer must not
@@ -54,7 +55,7 @@ pub struct SrvRecord {
     pub weight: u16,
 }
 
-/// The network.
+/// Listens, connects and resolves names.
 pub trait Net {
     /// Listens on `address`. Port 0 takes a free port. The socket file of a dead process is removed first.
     fn listen(&self, address: Address, options: ListenOptions) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;
@@ -99,7 +100,8 @@ pub trait Incoming: Send {
     /// The address of the client.
     fn peer_address(&self) -> Address;
 
-    /// What TLS tells about the client. It is unknown until the connection's first bytes were read.
+    /// The client's certificate, if the connection uses TLS. It is unknown until the connection's first bytes were
+    /// read.
     fn client_certificate(&self) -> ClientCertificate {
         ClientCertificate::default()
     }
@@ -129,7 +131,7 @@ impl ClientCertificate {
         Self { handshake: Some(Arc::default()) }
     }
 
-    /// Records that the TLS handshake has succeeded. `common_name` is the one of the client's certificate (empty if the
+    /// Records that the TLS handshake has succeeded. `common_name` comes from the client's certificate (empty if the
     /// certificate has none), or `None` if the client sent no certificate. Only the first call counts.
     pub fn set(&self, common_name: Option<String>) {
         if let Some(handshake) = &self.handshake {

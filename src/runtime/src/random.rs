@@ -1,4 +1,5 @@
-//! Random numbers. The operating system seeds them in production, and the run's seed in a simulation.
+//! Random numbers. The operating system seeds them in production, and the run's seed in a simulation. A member draws
+//! its ids, tokens, salts and election timeouts from `Random`.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;

@@ -1,4 +1,5 @@
-//! Tasks, and threads for blocking calls.
+//! Tasks, and threads for blocking calls. A member starts all of them through `Spawn`. `quorate-runtime-tokio` and the
+//! simulator implement it.
 //!
 //! *Tasks* run on reactors. A reactor is a thread with an event loop. Production has several of them, a simulation has
 //! one. A task stays on its reactor, so tasks of the same reactor wake each other without a system call.
@@ -36,8 +37,8 @@ pub trait Spawn {
     /// timer that it creates belongs to that reactor.
     fn spawn_on(&self, reactor: usize, start: Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>);
 
-    /// Lets other tasks of this reactor run first. For long work in many steps. In a simulation the others may take a
-    /// while.
+    /// Lets other tasks of this reactor run first. Long work calls it between two steps. In a simulation, time may pass
+    /// meanwhile.
     fn yield_now(&self) -> BoxFuture<'static, ()> {
         Box::pin(yield_once())
     }

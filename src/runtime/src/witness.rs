@@ -1,5 +1,5 @@
 //! Reports of a member's internal state to the simulator, which checks Raft's safety properties (Raft thesis, figure
-//! 3.2).
+//! 3.2). The member (`quorate_member`) makes the reports, and the simulator reads them at the end of a run.
 //!
 //! These properties must hold at every step, not only where a client can see a violation:
 //!
@@ -24,7 +24,8 @@ mod plain {
     #[inline(always)]
     pub fn applies(_member: u64, _index: u64, _term: u64, _payload: &impl Hash) {}
 
-    /// Keeps a value for a later report. Returns `None` outside the simulator, without computing the value.
+    /// Computes a value that only a later report needs. Returns `None` outside the simulator, without computing the
+    /// value.
     #[inline(always)]
     pub fn note<T>(_what: impl FnOnce() -> T) -> Option<T> {
         None
@@ -198,7 +199,7 @@ mod simulated {
         });
     }
 
-    /// Keeps a value for a later report.
+    /// Computes a value that only a later report needs. Returns `None` if reports are ignored.
     pub fn note<T>(what: impl FnOnce() -> T) -> Option<T> {
         IGNORED.get().is_none().then(what)
     }

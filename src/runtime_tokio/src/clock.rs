@@ -1,4 +1,5 @@
-//! Clocks of the operating system: `CLOCK_MONOTONIC` through [`Instant`], civil time through [`SystemTime`].
+//! Implements `Clock` of `quorate_runtime` with the clocks of the operating system: `CLOCK_MONOTONIC` through
+//! [`Instant`], civil time through [`SystemTime`].
 //!
 //! Timers have tokio's precision: they never fire early, and up to about a millisecond late.
 

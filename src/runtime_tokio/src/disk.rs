@@ -1,4 +1,5 @@
-//! Real files: reads and writes at offsets, `fdatasync`, directory syncs and `flock`.
+//! Implements `Disk` of `quorate_runtime` with real files: reads and writes at offsets, `fdatasync`, directory syncs
+//! and `flock`.
 //!
 //! Errors of the kernel (ENOSPC, EIO, …) are returned unchanged. The caller knows the file's purpose, and adds the
 //! explanation. Files get mode 0600 and directories 0700, because other users must not read the store's data.

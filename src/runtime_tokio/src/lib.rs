@@ -1,4 +1,5 @@
-//! The runtime on a real machine: tokio's event loops, kernel sockets, real files and threads.
+//! The runtime on a real machine: tokio's event loops, kernel sockets, real files and threads. The server, the tools
+//! and the tests on real files and sockets start it, and then use it only as an `Rt`.
 //!
 //! [`TokioRuntime::run`] covers the whole life of a process:
 //!
@@ -71,7 +72,8 @@ impl TokioRuntime {
         Self::try_run(options, main).unwrap_or_else(|error| panic!("cannot start the runtime: {error}"))
     }
 
-    /// Like [`TokioRuntime::run`], but returns an error if the operating system refuses something at the start.
+    /// Runs `main` like [`TokioRuntime::run`], but returns an error if the operating system refuses something at the
+    /// start.
     pub fn try_run<T, F: Future<Output = T>>(options: RuntimeOptions, main: impl FnOnce(Rt) -> F) -> io::Result<T> {
         let count = match options.reactors {
             0 => thread::available_parallelism().map_or(1, usize::from),

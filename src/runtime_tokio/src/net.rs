@@ -1,4 +1,4 @@
-//! Kernel sockets: TCP and unix.
+//! Implements `Net` of `quorate_runtime` with kernel sockets: TCP and unix.
 //!
 //! TCP connections in both directions send small writes at once (no Nagle), and probe a silent peer after 30 s. After a
 //! restart a listener can bind its old address at once. As in Go, a wildcard address (`0.0.0.0` or `[::]`) listens on

@@ -1,5 +1,5 @@
-//! Random bytes from one ChaCha8 generator per process, which the kernel seeds once. A call takes a short lock, and
-//! makes no system call.
+//! Implements `Random` of `quorate_runtime` with one ChaCha8 generator per process, which the kernel seeds once. A call
+//! takes a short lock, and makes no system call.
 
 use std::io;
 use std::sync::PoisonError;

@@ -1,4 +1,4 @@
-//! Tasks on reactors, and workers: threads for blocking jobs.
+//! Implements `Spawn` of `quorate_runtime`: tasks run on reactors, and each worker is a thread for blocking jobs.
 //!
 //! A worker's queue is ordered and unlimited, so its callers must limit their jobs. A worker's thread ends in one of
 //! three ways:

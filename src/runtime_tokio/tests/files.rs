@@ -1,4 +1,4 @@
-//! Real files.
+//! Tests the runtime's `Disk` on real files.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! Real sockets.
+//! Tests the runtime's `Net` on real sockets.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

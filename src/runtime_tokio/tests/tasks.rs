@@ -1,4 +1,4 @@
-//! Reactors, workers, clocks and random numbers of the real runtime.
+//! Tests the reactors, workers, clocks and random numbers of the real runtime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,8 @@
-//! DNS messages (RFC 1035): a query for service records, and its answer.
+//! DNS messages (RFC 1035): a query for service records, and its answer. The resolver in `dns` writes and reads them,
+//! and a fuzz target tests the reader.
 //!
 //! An answer may come from any host that can send a packet to this machine. So [`read_answer`] checks all lengths, and
-//! a damaged answer is no answer.
+//! ignores a damaged answer.
 
 use quorate_runtime::net::SrvRecord;
 
@@ -21,7 +22,7 @@ const OUTCOME: u16 = 0xf;
 const NAME_BYTES_MAX: usize = 255;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// What a server has answered.
+/// A DNS server's answer to a query for service records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsAnswer {
     /// The records, in the order of the message. There is at least one.
@@ -126,7 +127,7 @@ impl<'a> MessageCursor<'a> {
     fn name(&mut self) -> Option<Option<String>> {
         let mut name = String::new();
         let (mut is_host, mut len_bytes) = (true, 0);
-        // After a pointer, the name goes on at an earlier place. The reader itself goes on behind the first pointer.
+        // After a pointer, the name goes on at an earlier place. The reader itself goes on after the first pointer.
         let mut behind_pointer = None;
         loop {
             let start = self.at;
@@ -148,7 +149,8 @@ impl<'a> MessageCursor<'a> {
                 3 => {
                     let to = (byte & 0x3f) << 8 | usize::from(self.u8()?);
                     behind_pointer.get_or_insert(self.at);
-                    // A pointer leads back. On a circle there must be a label, so the name becomes too long.
+                    // A pointer must lead backward. So every loop of pointers contains a label, and ends at the limit
+                    // of the name's length.
                     if to >= start {
                         return None;
                     }

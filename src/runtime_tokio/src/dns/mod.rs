@@ -1,4 +1,5 @@
-//! Looks up DNS service records. The system's own functions (`getaddrinfo`) only find addresses.
+//! Looks up DNS service records. The system's own functions (`getaddrinfo`) only find addresses. `net` calls it for
+//! `Net::lookup_srv`, by which members and clients discover a cluster.
 //!
 //! The rules are those of Go's resolver, which etcd uses. The servers of `/etc/resolv.conf` are asked in turn, over
 //! UDP, and over TCP if the answer is too long for a packet. The variable `QUORATE_RESOLV_CONF` can name another file
@@ -55,7 +56,7 @@ async fn lookup(settings: &DnsSettings, name: &str, random: &impl Fn() -> u64) -
     Err(failure)
 }
 
-/// Asks the servers until one knows the answer. The error is that of the last one.
+/// Asks the servers until one knows the answer. The error is that of the last server that was asked.
 async fn ask_all(settings: &DnsSettings, query: &[u8]) -> Result<Vec<SrvRecord>, (SocketAddr, io::Error)> {
     let mut failure = None;
     for server in settings.servers.iter().cycle().take(settings.attempts * settings.servers.len()) {
@@ -91,7 +92,7 @@ async fn ask(server: SocketAddr, query: &[u8]) -> io::Result<DnsAnswer> {
     }
 }
 
-/// Over TCP, the length of a message precedes it.
+/// Sends `query` to `server` over TCP, where the length of each message precedes it.
 async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<DnsAnswer> {
     let mut stream = TcpStream::connect(server).await?;
     let len_bytes = u16::try_from(query.len()).expect("a name has at most 255 bytes");
@@ -104,7 +105,7 @@ async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<DnsAnswer>
 /// Sorts records by priority. Among equal ones the order is random, and a record with a higher weight is more often
 /// ahead (RFC 2782).
 fn sort(records: &mut [SrvRecord], random: impl Fn() -> u64) {
-    // Those without a weight come first, so that they are chosen only if the random number is 0.
+    // Records with the weight 0 come first, so that they are chosen only if the random number is 0.
     records.sort_by_key(|record| (record.priority, record.weight));
     for equal in records.chunk_by_mut(|a, b| a.priority == b.priority) {
         for at in 0..equal.len() {

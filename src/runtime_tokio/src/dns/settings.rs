@@ -1,4 +1,5 @@
-//! The system's settings for DNS: `/etc/resolv.conf`, or a file in the same format.
+//! The system's settings for DNS: `/etc/resolv.conf`, or a file in the same format. The resolver in `dns` reads them
+//! for each look-up.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -17,7 +18,7 @@ pub struct DnsSettings {
     pub servers: Vec<SocketAddr>,
     /// Domains that are appended to short names.
     search: Vec<String>,
-    /// A name with fewer dots is short.
+    /// A name with fewer dots than this is short: it is tried with the search domains first.
     dots: usize,
     /// The longest wait for an answer.
     pub patience: Duration,
@@ -26,7 +27,7 @@ pub struct DnsSettings {
 }
 
 impl DnsSettings {
-    /// Reads the file. As in the C library, unknown and invalid lines are ignored.
+    /// Parses the text of the file. As in the C library, unknown and invalid lines are ignored.
     pub fn parse(text: &str) -> Self {
         let mut settings =
             Self { servers: Vec::new(), search: Vec::new(), dots: 1, patience: Duration::from_secs(5), attempts: 2 };
