@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_has_the_form_of_etcds() {
+    fn a_token_has_the_same_header_and_claims_as_in_etcd() {
         let files = Files::from([("key".to_owned(), "secret".to_owned())]);
         let token = signer("jwt,sign-method=HS256,priv-key=key", &files).unwrap();
         let token = token.sign(&claims(), NOW).unwrap();

@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shortest_lease_is_etcds() {
+    fn the_shortest_time_to_live_of_a_lease_is_the_same_as_in_etcd() {
         // Election timeout, heartbeat interval, and what etcd 3.7 grants to a client that asks for one second.
         for (election_ms, heartbeat_ms, secs) in [
             (1000, 100, 2),

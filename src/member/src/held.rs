@@ -303,7 +303,8 @@ mod tests {
         assert_eq!(held.expire(at(2)), 2);
         assert_eq!(first_answer.try_recv(), Ok(Error::ContextDeadlineExceeded.into()));
         assert_eq!(change_answer.try_recv(), Ok(Error::Timeout.into()));
-        assert!(second_answer.try_recv().is_err() && held.requests().len() == 1);
+        assert_eq!(second_answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        assert_eq!(held.requests().len(), 1);
         assert!(held.next_change().is_none() && held.take_forwarded().is_none());
         held.fail_all(Error::Stopped);
         assert_eq!(second_answer.try_recv(), Ok(Error::Stopped.into()));

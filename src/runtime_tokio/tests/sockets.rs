@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use quorate_runtime::Rt;
+use quorate_runtime::clock::{Elapsed, timeout};
 use quorate_runtime::io::{AsyncReadExt, AsyncWriteExt};
 use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::sync::mpsc;
@@ -128,7 +129,7 @@ fn accept_can_be_cancelled_and_called_again() {
         let mut listener = listen(&rt, Address::Tcp(ANY_PORT)).await.unwrap();
         for _ in 0..10 {
             let wait = Duration::from_millis(1);
-            assert!(quorate_runtime::clock::timeout(&*rt, wait, listener.accept()).await.is_err());
+            assert_eq!(timeout(&*rt, wait, listener.accept()).await.err(), Some(Elapsed));
         }
         let address = listener.local_address();
         let (sender, mut receiver) = mpsc::channel(1);

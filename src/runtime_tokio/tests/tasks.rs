@@ -139,7 +139,7 @@ fn run_ends_only_after_queued_jobs_are_done_and_tasks_are_dropped() {
     assert_eq!((jobs.load(Ordering::SeqCst), drops.load(Ordering::SeqCst)), (5, 2));
     let (sender, receiver) = std::sync::mpsc::channel();
     kept.submit(Box::new(move || Box::new(move || sender.send(()).unwrap())));
-    assert!(receiver.recv().is_err(), "a worker outlived its runtime");
+    assert_eq!(receiver.recv(), Err(std::sync::mpsc::RecvError), "a worker outlived its runtime");
 }
 
 #[test]

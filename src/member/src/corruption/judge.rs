@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_knows_more_or_other_things_is_accused() {
+    fn a_follower_with_a_later_revision_or_another_hash_is_accused() {
         let (first, second) = (hash(10, 7, 3), hash(11, 9, 3));
         assert_eq!(accused(&first, &second, &[peer(2, 12, 7, 3)]), [2]);
         assert_eq!(accused(&first, &second, &[peer(2, 10, 7, 4)]), [2]);

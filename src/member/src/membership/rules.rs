@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_is_added_only_if_a_quorum_has_started_and_is_in_touch() {
+    fn a_voter_is_added_only_if_a_quorum_has_started_and_is_connected() {
         use Error::{MemberNotEnoughStarted, Unhealthy};
         for (line, reached, expected) in [
             // One member grows to two, and to three only once the second has started.
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_may_come_before_the_voters_have_started_but_needs_a_quorum_in_touch() {
+    fn a_learner_may_be_added_before_the_voters_have_started_but_needs_a_connected_quorum() {
         assert_eq!(may_add(&health("VVv", "99"), &new(true)), Ok(()));
         assert_eq!(may_add(&health("V", ""), &new(true)), Ok(()));
         assert_eq!(may_add(&health("Vv", "-"), &new(true)), Err(Error::Unhealthy));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stands_still_while_no_key_expires() {
+    fn the_clock_stands_still_while_no_key_expires() {
         let clock = V2Clock::new(told(1000, false), at(0));
         assert_eq!(now(&clock, 50), 1000);
         clock.follow(told(1000, true), at(50), false);
