@@ -68,29 +68,35 @@ pub fn token_kind(flag: &str, simple: TokenKind, read: ReadFile<'_>) -> Result<T
 
 /// The kind of key that a signing method uses, with its algorithms.
 #[derive(Clone, Copy)]
-enum Method {
+enum SigningMethod {
     Hmac(hmac::Algorithm),
     Rsa(&'static dyn RsaEncoding, &'static dyn VerificationAlgorithm),
     Ecdsa(&'static EcdsaSigningAlgorithm, &'static dyn VerificationAlgorithm),
     Ed25519,
 }
 
-impl Method {
-    fn named(name: &str) -> Option<Method> {
+impl SigningMethod {
+    fn named(name: &str) -> Option<SigningMethod> {
         Some(match name {
-            "HS256" => Method::Hmac(hmac::HMAC_SHA256),
-            "HS384" => Method::Hmac(hmac::HMAC_SHA384),
-            "HS512" => Method::Hmac(hmac::HMAC_SHA512),
-            "RS256" => Method::Rsa(&signature::RSA_PKCS1_SHA256, &signature::RSA_PKCS1_2048_8192_SHA256),
-            "RS384" => Method::Rsa(&signature::RSA_PKCS1_SHA384, &signature::RSA_PKCS1_2048_8192_SHA384),
-            "RS512" => Method::Rsa(&signature::RSA_PKCS1_SHA512, &signature::RSA_PKCS1_2048_8192_SHA512),
-            "PS256" => Method::Rsa(&signature::RSA_PSS_SHA256, &signature::RSA_PSS_2048_8192_SHA256),
-            "PS384" => Method::Rsa(&signature::RSA_PSS_SHA384, &signature::RSA_PSS_2048_8192_SHA384),
-            "PS512" => Method::Rsa(&signature::RSA_PSS_SHA512, &signature::RSA_PSS_2048_8192_SHA512),
-            "ES256" => Method::Ecdsa(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, &signature::ECDSA_P256_SHA256_FIXED),
-            "ES384" => Method::Ecdsa(&signature::ECDSA_P384_SHA384_FIXED_SIGNING, &signature::ECDSA_P384_SHA384_FIXED),
-            "ES512" => Method::Ecdsa(&signature::ECDSA_P521_SHA512_FIXED_SIGNING, &signature::ECDSA_P521_SHA512_FIXED),
-            "EdDSA" => Method::Ed25519,
+            "HS256" => SigningMethod::Hmac(hmac::HMAC_SHA256),
+            "HS384" => SigningMethod::Hmac(hmac::HMAC_SHA384),
+            "HS512" => SigningMethod::Hmac(hmac::HMAC_SHA512),
+            "RS256" => SigningMethod::Rsa(&signature::RSA_PKCS1_SHA256, &signature::RSA_PKCS1_2048_8192_SHA256),
+            "RS384" => SigningMethod::Rsa(&signature::RSA_PKCS1_SHA384, &signature::RSA_PKCS1_2048_8192_SHA384),
+            "RS512" => SigningMethod::Rsa(&signature::RSA_PKCS1_SHA512, &signature::RSA_PKCS1_2048_8192_SHA512),
+            "PS256" => SigningMethod::Rsa(&signature::RSA_PSS_SHA256, &signature::RSA_PSS_2048_8192_SHA256),
+            "PS384" => SigningMethod::Rsa(&signature::RSA_PSS_SHA384, &signature::RSA_PSS_2048_8192_SHA384),
+            "PS512" => SigningMethod::Rsa(&signature::RSA_PSS_SHA512, &signature::RSA_PSS_2048_8192_SHA512),
+            "ES256" => {
+                SigningMethod::Ecdsa(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, &signature::ECDSA_P256_SHA256_FIXED)
+            }
+            "ES384" => {
+                SigningMethod::Ecdsa(&signature::ECDSA_P384_SHA384_FIXED_SIGNING, &signature::ECDSA_P384_SHA384_FIXED)
+            }
+            "ES512" => {
+                SigningMethod::Ecdsa(&signature::ECDSA_P521_SHA512_FIXED_SIGNING, &signature::ECDSA_P521_SHA512_FIXED)
+            }
+            "EdDSA" => SigningMethod::Ed25519,
             _ => return None,
         })
     }
@@ -105,14 +111,14 @@ enum PrivateKey {
 
 impl PrivateKey {
     /// Reads the key of a PEM file. The error has the text of etcd's JWT library, and the reason.
-    fn read(method: Method, pem: &[u8]) -> Result<Self, String> {
+    fn read(method: SigningMethod, pem: &[u8]) -> Result<Self, String> {
         let sections = sections(pem)?;
         let found = sections.iter().find(|(kind, _)| {
             matches!(kind, SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey)
         });
         let (kind, der) = found.ok_or("invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key")?;
         match method {
-            Method::Rsa(encoding, _) => {
+            SigningMethod::Rsa(encoding, _) => {
                 let key = match kind {
                     SectionKind::RsaPrivateKey => RsaKeyPair::from_der(der),
                     _ => RsaKeyPair::from_pkcs8(der),
@@ -120,7 +126,7 @@ impl PrivateKey {
                 let key = key.map_err(|why| format!("key is not a valid RSA private key ({why})"))?;
                 Ok(PrivateKey::Rsa(Box::new(key), encoding))
             }
-            Method::Ecdsa(algorithm, _) => {
+            SigningMethod::Ecdsa(algorithm, _) => {
                 let key = match kind {
                     SectionKind::EcPrivateKey => EcdsaKeyPair::from_private_key_der(algorithm, der),
                     _ => EcdsaKeyPair::from_pkcs8(algorithm, der),
@@ -128,7 +134,7 @@ impl PrivateKey {
                 let key = key.map_err(|why| format!("key is not a valid ECDSA private key for this method ({why})"))?;
                 Ok(PrivateKey::Ecdsa(Box::new(key)))
             }
-            Method::Ed25519 | Method::Hmac(_) => {
+            SigningMethod::Ed25519 | SigningMethod::Hmac(_) => {
                 let key = Ed25519KeyPair::from_pkcs8(der);
                 let key = key.map_err(|why| format!("key is not a valid Ed25519 private key ({why})"))?;
                 Ok(PrivateKey::Ed25519(Box::new(key)))
@@ -180,7 +186,7 @@ struct JwtSigner {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Header {
+struct JwtHeader {
     alg: String,
     #[serde(default)]
     typ: String,
@@ -229,7 +235,8 @@ impl JwtSigner {
         };
         let (public, private) = (read("pub-key")?, read("priv-key")?);
         let name = given("sign-method").unwrap_or_default();
-        let method = Method::named(name).ok_or_else(|| unusable("auth: invalid auth signature method".into()))?;
+        let method =
+            SigningMethod::named(name).ok_or_else(|| unusable("auth: invalid auth signature method".into()))?;
         let unknown: Vec<&str> = options.keys().copied().filter(|name| !OPTIONS.contains(name)).collect();
         if !unknown.is_empty() {
             tracing::warn!(keys = ?unknown, "unknown JWT options");
@@ -239,12 +246,12 @@ impl JwtSigner {
 }
 
 /// Reads the keys of a method from PEM files, which are empty if they were not given.
-fn keys(method: Method, private: &[u8], public: &[u8]) -> Result<Keys, String> {
+fn keys(method: SigningMethod, private: &[u8], public: &[u8]) -> Result<Keys, String> {
     let algorithm: &'static dyn VerificationAlgorithm = match method {
-        Method::Hmac(_) if private.is_empty() => return Err(MISSING_KEY.into()),
-        Method::Hmac(algorithm) => return Ok(Keys::Shared(hmac::Key::new(algorithm, private))),
-        Method::Rsa(_, algorithm) | Method::Ecdsa(_, algorithm) => algorithm,
-        Method::Ed25519 => &signature::ED25519,
+        SigningMethod::Hmac(_) if private.is_empty() => return Err(MISSING_KEY.into()),
+        SigningMethod::Hmac(algorithm) => return Ok(Keys::Shared(hmac::Key::new(algorithm, private))),
+        SigningMethod::Rsa(_, algorithm) | SigningMethod::Ecdsa(_, algorithm) => algorithm,
+        SigningMethod::Ed25519 => &signature::ED25519,
     };
     let private = if private.is_empty() { None } else { Some(PrivateKey::read(method, private)?) };
     let public = if public.is_empty() { None } else { Some(public_key(public)?) };
@@ -280,7 +287,7 @@ fn sections(pem: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, String> {
 
 impl TokenSigner for JwtSigner {
     fn sign(&self, claims: &TokenClaims, now: WallTime) -> Result<String, Error> {
-        let header = Header { alg: self.method.clone(), typ: "JWT".into() };
+        let header = JwtHeader { alg: self.method.clone(), typ: "JWT".into() };
         let content = Claims {
             exp: Some((now.unix_secs() + self.ttl.as_secs()).into()),
             nbf: None,
@@ -305,7 +312,7 @@ impl TokenSigner for JwtSigner {
         let (message, signature) = token.rsplit_once('.')?;
         let (header, content) = message.split_once('.')?;
         let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
-        let header: Header = serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
+        let header: JwtHeader = serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
         // Without this check, a public key could be used as the key of an HMAC.
         if header.alg != self.method {
             return None;
@@ -350,22 +357,22 @@ mod tests {
 
     /// Makes a new key for `method`: the file `name`, and its public part in `name.pub`.
     fn generate(method: &str, name: &str, files: &mut Files) {
-        let (key, spki) = match Method::named(method).unwrap() {
-            Method::Hmac(_) => {
+        let (key, spki) = match SigningMethod::named(method).unwrap() {
+            SigningMethod::Hmac(_) => {
                 files.insert(name.to_owned(), "secret".to_owned());
                 return;
             }
-            Method::Rsa(..) => {
+            SigningMethod::Rsa(..) => {
                 let key = rsa::KeyPair::generate(rsa::KeySize::Rsa2048).unwrap();
                 let der: Pkcs8V1Der<'_> = key.as_der().unwrap();
                 (der.as_ref().to_vec(), key.public_key().as_der().unwrap().as_ref().to_vec())
             }
-            Method::Ecdsa(algorithm, _) => {
+            SigningMethod::Ecdsa(algorithm, _) => {
                 let key = EcdsaKeyPair::generate(algorithm).unwrap();
                 let der = key.to_pkcs8v1().unwrap().as_ref().to_vec();
                 (der, key.public_key().as_der().unwrap().as_ref().to_vec())
             }
-            Method::Ed25519 => {
+            SigningMethod::Ed25519 => {
                 let key = Ed25519KeyPair::generate().unwrap();
                 let der = key.to_pkcs8v1().unwrap().as_ref().to_vec();
                 (der, key.public_key().as_der().unwrap().as_ref().to_vec())

@@ -12,13 +12,13 @@ use quorate_types::{LogIndex, MemberId};
 use crate::status::PublishedStatus;
 
 /// Remembers when each follower last sent a message.
-pub struct Heard {
+pub struct PeerContacts {
     status: Arc<PublishedStatus>,
     /// While this member leads: the time of each follower's last message in this term.
     followers: BTreeMap<MemberId, MonoTime>,
 }
 
-impl Heard {
+impl PeerContacts {
     /// Begins without a message from any member.
     pub fn new(status: &Arc<PublishedStatus>) -> Self {
         Self { status: Arc::clone(status), followers: BTreeMap::new() }

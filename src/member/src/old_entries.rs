@@ -44,7 +44,7 @@ impl LoggedRequest {
 
 /// The texts of a request as bytes. Go's strings can have any bytes, and etcd writes them as they are.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Texts {
+struct RawTexts {
     #[prost(bytes = "bytes", tag = "3")]
     path: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
@@ -76,7 +76,7 @@ fn read(data: Bytes) -> Option<LoggedRequest> {
 
 /// Decodes a request whose texts are no UTF-8. Invalid bytes become U+FFFD, as etcd shows them to clients.
 fn decode_any_text(data: Bytes) -> Option<Request> {
-    let Texts { path, value, prev_value } = Texts::decode(data.clone()).ok()?;
+    let RawTexts { path, value, prev_value } = RawTexts::decode(data.clone()).ok()?;
     let (mut data, mut others) = (data, Vec::new());
     while !data.is_empty() {
         let field = data.clone();

@@ -17,7 +17,7 @@ use crate::downgrade::Downgrades;
 use crate::hasher::Hasher;
 use crate::ids::RequestIds;
 use crate::leadership::LeadershipTransfer;
-use crate::leases::{LeaderClient, LeaderConnections, Leases, Lessor};
+use crate::leases::{LeaderClient, LeaderConnections, LeaseHandler, Lessor};
 use crate::linearizer::Linearizer;
 use crate::membership::Reconfigurer;
 use crate::messages::{ApplyCommand, Proposal, RaftCommand, ReadWaiter};
@@ -26,7 +26,7 @@ use crate::proposer::Proposer;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 use crate::timed_out::TimeoutCauses;
-use crate::v2::{V2Clock, V2Keys, V2Readers};
+use crate::v2::{V2Clock, V2Handler, V2Readers};
 use crate::watches::WatchHubs;
 
 /// The ids, settings and shared state that most parts of the member use.
@@ -64,9 +64,9 @@ pub struct MemberParts {
     pub linearizer: Arc<Linearizer>,
     pub hasher: Hasher,
     pub watches: WatchHubs,
-    pub leases: Leases,
+    pub leases: LeaseHandler,
     pub logins: Logins,
-    pub v2: V2Keys,
+    pub v2: V2Handler,
     pub members: Reconfigurer,
     pub leadership: LeadershipTransfer,
     pub downgrades: Downgrades,
@@ -118,7 +118,7 @@ impl MemberParts {
         };
         Self {
             logins: Logins::new(rt, reader, &linearizer, &proposer, apply_commands.clone()),
-            leases: Leases {
+            leases: LeaseHandler {
                 rt: rt.clone(),
                 config: Arc::clone(config),
                 lessor: Lessor::new(config.lease_checkpoint_interval),
@@ -130,7 +130,7 @@ impl MemberParts {
                 leader,
                 renewed: metrics.leases_renewed.clone(),
             },
-            v2: V2Keys {
+            v2: V2Handler {
                 rt: rt.clone(),
                 reader: reader.clone(),
                 proposer: Arc::clone(&proposer),

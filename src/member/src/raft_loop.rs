@@ -39,7 +39,7 @@ use quorate_types::{Error, LogIndex, MemberId, Term};
 
 use self::leaving::{OwnRemoval, hand_over_first};
 use crate::config::MemberConfig;
-use crate::heard::Heard;
+use crate::heard::PeerContacts;
 use crate::held::{self, HeldProposals, ProposedChange};
 use crate::incoming::{self, SnapshotSlot};
 use crate::log_read::OldEntryReader;
@@ -141,7 +141,7 @@ pub struct RaftLoop {
     node: Node,
     log: LogWriter,
     outbox: PeerOutbox,
-    heard: Heard,
+    heard: PeerContacts,
     delayed_commit: Option<DelayedCommit>,
     snapshot_index: LogIndex,
     /// The segment in which the newest snapshot record was due.
@@ -180,7 +180,7 @@ impl RaftLoop {
             durable: None,
             log,
             outbox,
-            heard: Heard::new(&context.status),
+            heard: PeerContacts::new(&context.status),
             delayed_commit: None,
             snapshot_index,
             applied,

@@ -55,7 +55,7 @@ impl SnapshotSender {
                     };
                     let metadata = Some(kept.unwrap_or(metadata));
                     message.snapshot = Some(raftpb::Snapshot { data: Some(data.into()), metadata });
-                    transport.send_snapshot(message, Box::new(Body { export, _timer: timer }));
+                    transport.send_snapshot(message, Box::new(ExportBody { export, _timer: timer }));
                 }
                 Ok(Err(error)) => {
                     tracing::warn!(peer = %peer, error = %error, "could not make a snapshot");
@@ -68,12 +68,12 @@ impl SnapshotSender {
     }
 }
 
-struct Body {
+struct ExportBody {
     export: SnapshotExport,
     _timer: SnapshotTimer,
 }
 
-impl SnapshotBody for Body {
+impl SnapshotBody for ExportBody {
     fn len_bytes(&self) -> u64 {
         self.export.len_bytes()
     }

@@ -24,12 +24,12 @@ use crate::stopping::StopSignal;
 /// The hubs of all reactors. Cheap to clone.
 #[derive(Clone)]
 pub struct WatchHubs {
-    hubs: Arc<[Arc<Hub>]>,
+    hubs: Arc<[Arc<ReactorHub>]>,
     /// The number of hubs that have a watcher.
     watched: Arc<AtomicUsize>,
 }
 
-struct Hub {
+struct ReactorHub {
     state: Mutex<HubState>,
     /// Rung when the hub has work.
     bell: Notify,
@@ -53,7 +53,7 @@ impl WatchHubs {
         let hub = |_| {
             let state =
                 HubState { hub: WatchHub::new(limits), bells: BTreeMap::new(), counted: WatchCounts::default() };
-            Arc::new(Hub {
+            Arc::new(ReactorHub {
                 state: Mutex::new(state),
                 bell: Notify::new(),
                 is_watched: AtomicBool::new(false),
@@ -106,7 +106,7 @@ impl WatchHubs {
 /// The task that runs the steps of one hub, on the hub's reactor.
 struct HubDriver {
     rt: Rt,
-    hub: Arc<Hub>,
+    hub: Arc<ReactorHub>,
     reader: StoreReader,
     stopping: Arc<StopSignal>,
 }
@@ -138,7 +138,7 @@ impl HubDriver {
     }
 }
 
-impl Hub {
+impl ReactorHub {
     /// Does `work` on the hub. Then wakes the streams that have news, and updates the metrics.
     fn with<T>(&self, work: impl FnOnce(&mut HubState) -> T) -> T {
         let mut state = self.lock();
@@ -173,7 +173,7 @@ impl Hub {
 
 /// A stream of watches. Dropping it ends them all.
 pub struct WatchStream {
-    hub: Arc<Hub>,
+    hub: Arc<ReactorHub>,
     reader: StoreReader,
     id: StreamId,
     bell: Arc<Notify>,

@@ -15,14 +15,14 @@ const CLUSTER: &str = "2d025cca623367cb";
 
 /// The answers of another member at its peer port.
 #[derive(Clone)]
-struct Answers {
+struct PeerAnswers {
     cluster: Option<&'static str>,
     members: String,
     version: &'static str,
     downgrade: &'static str,
 }
 
-impl Answers {
+impl PeerAnswers {
     /// The answers of a member of [`CLUSTER`] with version 3.7.0, which has the list `members`.
     fn with(members: String) -> Self {
         Self {
@@ -35,17 +35,17 @@ impl Answers {
 }
 
 /// A peer port with given answers. Without any, it does not answer at all.
-struct Port {
+struct FakePeer {
     url: String,
-    answers: Arc<Mutex<Option<Answers>>>,
+    answers: Arc<Mutex<Option<PeerAnswers>>>,
     asked: Arc<AtomicUsize>,
 }
 
-impl Port {
-    async fn open(rt: &Rt) -> Port {
+impl FakePeer {
+    async fn open(rt: &Rt) -> FakePeer {
         let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
         let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
-        let port = Port {
+        let port = FakePeer {
             url: format!("http://{}", listener.local_address()),
             answers: Arc::default(),
             asked: Arc::default(),
@@ -60,12 +60,12 @@ impl Port {
         port
     }
 
-    fn answers(&self, answers: Answers) {
+    fn answers(&self, answers: PeerAnswers) {
         *self.answers.lock().unwrap() = Some(answers);
     }
 }
 
-async fn answer(mut stream: BoxStream, answers: Arc<Mutex<Option<Answers>>>, asked: Arc<AtomicUsize>) {
+async fn answer(mut stream: BoxStream, answers: Arc<Mutex<Option<PeerAnswers>>>, asked: Arc<AtomicUsize>) {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {
         let mut byte = [0; 1];
@@ -97,7 +97,7 @@ fn shown(id: u64, url: &str, more: &str) -> String {
 }
 
 /// The settings of `m1` at [`OWN`]. The members at `others` are `m2`, `m3` and so on.
-fn config(dir: &Path, others: &[&Port]) -> MemberConfig {
+fn config(dir: &Path, others: &[&FakePeer]) -> MemberConfig {
     let own = "http://127.0.0.1:22001";
     let mut config = MemberConfig::single("m1", &dir.join("m1.etcd"), own, "http://127.0.0.1:22000");
     let others = others.iter().zip(2..).map(|(port, number)| (format!("m{number}"), vec![port.url.clone()]));
@@ -105,7 +105,7 @@ fn config(dir: &Path, others: &[&Port]) -> MemberConfig {
     config
 }
 
-fn joining(dir: &Path, others: &[&Port]) -> MemberConfig {
+fn joining(dir: &Path, others: &[&FakePeer]) -> MemberConfig {
     MemberConfig { initial_cluster_state: ClusterState::Existing, ..config(dir, others) }
 }
 
@@ -120,15 +120,15 @@ async fn refusal(rt: &Rt, config: MemberConfig) -> String {
     error
 }
 
-fn with_ports(count: usize, test: impl AsyncFnOnce(Rt, &Path, &[&Port])) {
+fn with_ports(count: usize, test: impl AsyncFnOnce(Rt, &Path, &[&FakePeer])) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_path_buf();
     TokioRuntime::run(1, |rt| async move {
         let mut ports = Vec::new();
         for _ in 0..count {
-            ports.push(Port::open(&rt).await);
+            ports.push(FakePeer::open(&rt).await);
         }
-        let ports: Vec<&Port> = ports.iter().collect();
+        let ports: Vec<&FakePeer> = ports.iter().collect();
         test(rt, &path, &ports).await;
     });
 }
@@ -141,8 +141,8 @@ fn a_joiner_asks_further_members_if_the_first_has_an_old_list() {
     with_ports(2, async |rt, dir, ports| {
         let (early, late) = if ports[0].url < ports[1].url { (ports[0], ports[1]) } else { (ports[1], ports[0]) };
         let others = [shown(11, &ports[0].url, ""), shown(10, &ports[1].url, "")].join(",");
-        early.answers(Answers::with(format!("[{others},{}]", shown(8, OWN, r#","name":"m1""#))));
-        late.answers(Answers::with(format!("[{others},{}]", shown(9, OWN, ""))));
+        early.answers(PeerAnswers::with(format!("[{others},{}]", shown(8, OWN, r#","name":"m1""#))));
+        late.answers(PeerAnswers::with(format!("[{others},{}]", shown(9, OWN, ""))));
         let member = Member::start(rt.clone(), joining(dir, ports)).await.unwrap();
         assert_eq!(member.id().0, 9);
         member.stop();
@@ -159,8 +159,8 @@ fn a_joiner_gets_its_id_from_the_cluster_and_starts_with_an_empty_log() {
         };
         // One of the two does not know the joiner yet.
         let (early, late) = if ports[0].url < ports[1].url { (ports[0], ports[1]) } else { (ports[1], ports[0]) };
-        early.answers(Answers::with(format!("[{}]", shown(11, &ports[0].url, ""))));
-        late.answers(Answers::with(list([0, 1, 2])));
+        early.answers(PeerAnswers::with(format!("[{}]", shown(11, &ports[0].url, ""))));
+        late.answers(PeerAnswers::with(list([0, 1, 2])));
         let member = Member::start(rt.clone(), joining(dir, ports)).await.unwrap();
         assert_eq!((member.id().0, member.cluster_id().to_string()), (9, CLUSTER.to_owned()));
         assert_eq!((early.asked.load(Ordering::Relaxed), late.asked.load(Ordering::Relaxed)), (1, 1));
@@ -192,7 +192,7 @@ fn joining_is_refused_in_etcds_words() {
         let port = ports[0];
         let join = || joining(dir, ports);
         let fine = format!("[{},{}]", shown(11, &port.url, ""), shown(9, OWN, ""));
-        let answer = |members: &str| port.answers(Answers::with(members.to_owned()));
+        let answer = |members: &str| port.answers(PeerAnswers::with(members.to_owned()));
 
         let stranger = MemberConfig { name: "m9".to_owned(), ..join() };
         assert_eq!(
@@ -213,7 +213,7 @@ fn joining_is_refused_in_etcds_words() {
             answer(garbage);
             assert_eq!(refusal(&rt, join()).await, nobody, "{garbage}");
         }
-        port.answers(Answers { cluster: None, ..Answers::with(fine.clone()) });
+        port.answers(PeerAnswers { cluster: None, ..PeerAnswers::with(fine.clone()) });
         assert_eq!(refusal(&rt, join()).await, nobody);
         let mut alone = join();
         alone.initial_cluster.truncate(1);
@@ -249,7 +249,7 @@ fn joining_is_refused_in_etcds_words() {
             (r#"{"etcdserver":"3.6.1","etcdcluster":"3.6.0"}"#, "true"),
             ("no json", "false"),
         ] {
-            port.answers(Answers { version, downgrade, ..Answers::with(fine.clone()) });
+            port.answers(PeerAnswers { version, downgrade, ..PeerAnswers::with(fine.clone()) });
             assert_eq!(refusal(&rt, join()).await, "incompatible with current running cluster", "{version}");
         }
 
@@ -262,7 +262,7 @@ fn joining_is_refused_in_etcds_words() {
         let mut join = join();
         join.initial_cluster[1].1 = vec![spelled];
         let version = r#"{"etcdserver":"3.6.1","etcdcluster":"3.6.0"}"#;
-        port.answers(Answers { version, ..Answers::with(fine) });
+        port.answers(PeerAnswers { version, ..PeerAnswers::with(fine) });
         let error = refusal(&rt, join.clone()).await;
         // As in etcd, `localhost` is never looked up.
         assert!(error.contains("no match found"), "{error}");
@@ -279,10 +279,10 @@ fn a_member_that_has_been_running_before_does_not_found_a_cluster_again() {
         let own = quorate_member::ids::founding_member_id(&[OWN.to_owned()], "etcd-cluster");
         // One member does not answer. The other knows this member as one that has been running.
         let client_urls = r#","name":"m1","clientURLs":["http://127.0.0.1:22000"]"#;
-        ports[1].answers(Answers::with(format!("[{}]", shown(own.0, OWN, client_urls))));
+        ports[1].answers(PeerAnswers::with(format!("[{}]", shown(own.0, OWN, client_urls))));
         assert_eq!(refusal(&rt, config(dir, ports)).await, format!("member {own} has already been bootstrapped"));
         // Now the other knows it as one that has never started.
-        ports[1].answers(Answers::with(format!("[{}]", shown(own.0, OWN, ""))));
+        ports[1].answers(PeerAnswers::with(format!("[{}]", shown(own.0, OWN, ""))));
         let member = Member::start(rt.clone(), config(dir, ports)).await.unwrap();
         assert_eq!(member.id(), own);
         member.stop();

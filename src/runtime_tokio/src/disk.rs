@@ -75,7 +75,7 @@ impl Disk for TokioRuntime {
     fn lock_exclusive(&self, path: &Path) -> io::Result<Box<dyn FileLock>> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(path)?;
         match file.try_lock() {
-            Ok(()) => Ok(Box::new(HeldLock { _file: file })),
+            Ok(()) => Ok(Box::new(RealLock { _file: file })),
             Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
             Err(TryLockError::Error(error)) => Err(error),
         }
@@ -83,11 +83,11 @@ impl Disk for TokioRuntime {
 }
 
 /// A lock on a file. The kernel releases it when the file is closed, even if the process is killed.
-struct HeldLock {
+struct RealLock {
     _file: fs::File,
 }
 
-impl FileLock for HeldLock {}
+impl FileLock for RealLock {}
 
 struct RealFile {
     file: fs::File,

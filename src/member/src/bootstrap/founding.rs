@@ -37,12 +37,12 @@ pub struct FoundingPlan {
     /// The id of the cluster.
     pub cluster_id: ClusterId,
     /// The founders, in ascending order of their ids.
-    members: Vec<Founder>,
+    members: Vec<FounderContext>,
 }
 
 /// The JSON that etcd puts into a founding ConfChange (etcd `server/etcdserver/api/membership/member.go`).
 #[derive(Serialize)]
-struct Founder {
+struct FounderContext {
     id: u64,
     #[serde(rename = "peerURLs")]
     peer_urls: Vec<String>,
@@ -84,10 +84,10 @@ impl FoundingPlan {
         initial_cluster::check_no_duplicates(config)?;
         let token = &config.initial_cluster_token;
         let own = ids::founding_member_id(initial_cluster::own_urls(config)?, token);
-        let mut members: Vec<Founder> = config
+        let mut members: Vec<FounderContext> = config
             .initial_cluster
             .iter()
-            .map(|(name, peer_urls)| Founder {
+            .map(|(name, peer_urls)| FounderContext {
                 id: ids::founding_member_id(peer_urls, token).0,
                 peer_urls: peer_urls.clone(),
                 name: name.clone(),
@@ -100,7 +100,7 @@ impl FoundingPlan {
 
     /// The members as the first entries create them.
     pub fn stored_members(&self) -> Vec<StoredMember> {
-        let stored = |member: &Founder| StoredMember {
+        let stored = |member: &FounderContext| StoredMember {
             id: MemberId(member.id),
             peer_urls: member.peer_urls.clone(),
             is_learner: false,

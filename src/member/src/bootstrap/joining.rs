@@ -29,7 +29,7 @@ use quorate_store::Member as StoredMember;
 use quorate_types::{ClusterId, MemberId};
 
 use super::initial_cluster;
-use super::others::{self, Cluster};
+use super::others::{self, ClusterListing};
 use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
 use crate::ids;
@@ -65,7 +65,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<JoinPlan, StartError
 }
 
 /// Finds the first list of members that matches the flags, and this member's id in it.
-async fn find_cluster(rt: &Rt, config: &MemberConfig) -> Result<(Cluster, MemberId), StartError> {
+async fn find_cluster(rt: &Rt, config: &MemberConfig) -> Result<(ClusterListing, MemberId), StartError> {
     let deadline = rt.mono_now() + RESOLVE_LIMIT;
     let mut mismatch = None;
     for url in initial_cluster::urls_of_others(config) {
@@ -88,7 +88,7 @@ async fn find_cluster(rt: &Rt, config: &MemberConfig) -> Result<(Cluster, Member
     Err(mismatch.unwrap_or_else(|| StartError::NoClusterInfo(nobody.to_owned())))
 }
 
-fn has_been_running(cluster: &Cluster, own: MemberId) -> bool {
+fn has_been_running(cluster: &ClusterListing, own: MemberId) -> bool {
     let ran = cluster.get(own).is_some_and(|member| !member.name.is_empty() || !member.client_urls.is_empty());
     ran && !bug!("empty-directory-taken-back")
 }
@@ -97,7 +97,7 @@ fn has_been_running(cluster: &Cluster, own: MemberId) -> bool {
 async fn find_own(
     rt: &Rt,
     config: &MemberConfig,
-    cluster: &Cluster,
+    cluster: &ClusterListing,
     deadline: quorate_runtime::clock::MonoTime,
 ) -> Result<MemberId, String> {
     let mut listed: Vec<&(String, Vec<String>)> = config.initial_cluster.iter().collect();

@@ -21,13 +21,13 @@ const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// A cluster as one of its members knows it.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct ClusterListing {
     pub id: ClusterId,
     /// The members, in ascending order of their ids. Never empty.
     pub members: Vec<StoredMember>,
 }
 
-impl Cluster {
+impl ClusterListing {
     /// The member with that id.
     pub fn get(&self, id: MemberId) -> Option<&StoredMember> {
         self.members.iter().find(|member| member.id == id)
@@ -35,7 +35,7 @@ impl Cluster {
 }
 
 /// Prints the cluster as Go prints etcd's structure with field names: etcd's errors show it that way.
-impl fmt::Display for Cluster {
+impl fmt::Display for ClusterListing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members: Vec<String> = self
             .members
@@ -62,7 +62,7 @@ async fn get(rt: &Rt, url: &str, path: &str, limit: Duration) -> Result<(StatusC
 
 /// Asks the member at `url` for the list of members (`GET /members`). The error names the URL and says what was wrong
 /// with the answer.
-pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<Cluster, String> {
+pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<ClusterListing, String> {
     let (status, headers, body) = get(rt, url, "/members", limit).await?;
     let strange = |why: &str| format!("GET {url}/members: {why} (status {status})");
     let mut members: Vec<StoredMember> = serde_json::from_slice(&body)
@@ -74,7 +74,7 @@ pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<Cluster, Str
     if members.is_empty() {
         return Err(strange("it knows no member"));
     }
-    Ok(Cluster { id, members })
+    Ok(ClusterListing { id, members })
 }
 
 /// Asks `member` for the cluster's version (`GET /version`), at the first of its URLs that answers. Returns `None`, and

@@ -22,7 +22,7 @@ pub struct Finding {
 
 /// The result of a comparison at the newest revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Findings {
+pub struct HashFindings {
     /// How many other members answered.
     pub peers_compared: usize,
     /// The differences, in the order in which the members were asked; those about the leader itself come first.
@@ -34,7 +34,7 @@ pub struct Findings {
 /// Before this call the leader, `own`, has hashed its newest revision (`first`), has asked its peers for the hash at
 /// that revision, has applied everything that was committed meanwhile, and has hashed again (`second`). So no follower
 /// can be ahead of `second`.
-pub fn newest(own: MemberId, first: &HashKv, second: &HashKv, peers: &[PeerHash]) -> Findings {
+pub fn newest(own: MemberId, first: &HashKv, second: &HashKv, peers: &[PeerHash]) -> HashFindings {
     let mut findings = Vec::new();
     let mut find = |accused, what| findings.push(Finding { accused, what });
     let is_same_question =
@@ -56,12 +56,12 @@ pub fn newest(own: MemberId, first: &HashKv, second: &HashKv, peers: &[PeerHash]
             find(peer.id, "same compact revision then hashes must match");
         }
     }
-    Findings { peers_compared, findings }
+    HashFindings { peers_compared, findings }
 }
 
 /// The result of a comparison at a compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CompactionVerdict {
     /// There is no other member.
     Alone,
     /// All members have the same hash.
@@ -84,9 +84,9 @@ pub enum Verdict {
 /// Compares the members at a compaction. `own` is the hash that the leader kept from it, and `peers` are the other
 /// members' answers for that revision. Two hashes can be compared only if both were made after the same earlier
 /// compaction.
-pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) -> Verdict {
+pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) -> CompactionVerdict {
     if peers.is_empty() {
-        return Verdict::Alone;
+        return CompactionVerdict::Alone;
     }
     let mut groups = BTreeMap::from([(own.hash, vec![leader])]);
     let mut skipped = 0;
@@ -99,7 +99,7 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
         }
     }
     if groups.len() == 1 {
-        return if skipped == 0 { Verdict::Agree } else { Verdict::Incomplete { skipped } };
+        return if skipped == 0 { CompactionVerdict::Agree } else { CompactionVerdict::Incomplete { skipped } };
     }
     let members = peers.len() + 1;
     let quorum = members / 2 + 1;
@@ -112,7 +112,7 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
             .collect(),
         None => vec![EVERYBODY],
     };
-    Verdict::Differ { accused, groups }
+    CompactionVerdict::Differ { accused, groups }
 }
 
 #[cfg(test)]
@@ -150,7 +150,7 @@ mod tests {
         let (first, second) = (hash(10, 7, 3), hash(14, 9, 12));
         // One peer is behind in compacting, one is ahead of the first hash, and one does not answer.
         let peers = [peer(2, 10, 7, 3), peer(3, 14, 8, 12), silent(4), peer(5, 12, 6, -1)];
-        assert_eq!(newest(LEADER, &first, &second, &peers), Findings { peers_compared: 3, findings: Vec::new() });
+        assert_eq!(newest(LEADER, &first, &second, &peers), HashFindings { peers_compared: 3, findings: Vec::new() });
     }
 
     #[test]
@@ -174,10 +174,10 @@ mod tests {
 
     #[test]
     fn the_minority_is_accused() {
-        assert_eq!(compaction(LEADER, &own(), &[]), Verdict::Alone);
-        assert_eq!(compaction(LEADER, &own(), &[peer(2, 12, 7, 3), peer(3, 12, 7, 3)]), Verdict::Agree);
+        assert_eq!(compaction(LEADER, &own(), &[]), CompactionVerdict::Alone);
+        assert_eq!(compaction(LEADER, &own(), &[peer(2, 12, 7, 3), peer(3, 12, 7, 3)]), CompactionVerdict::Agree);
         let guilty = |peers: &[PeerHash]| match compaction(LEADER, &own(), peers) {
-            Verdict::Differ { accused, .. } => accused.iter().map(|id| id.0).collect::<Vec<_>>(),
+            CompactionVerdict::Differ { accused, .. } => accused.iter().map(|id| id.0).collect::<Vec<_>>(),
             other => panic!("they differ, yet: {other:?}"),
         };
         assert_eq!(guilty(&[peer(2, 12, 7, 3), peer(3, 12, 8, 3)]), [3]);
@@ -193,7 +193,7 @@ mod tests {
     fn a_member_that_cannot_be_compared_is_not_accused() {
         assert_eq!(
             compaction(LEADER, &own(), &[peer(2, 12, 7, 3), peer(3, 12, 8, 4), silent(4)]),
-            Verdict::Incomplete { skipped: 2 }
+            CompactionVerdict::Incomplete { skipped: 2 }
         );
     }
 }

@@ -35,7 +35,7 @@ use crate::proposer::Proposer;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 use ask::{HashError, PeerHash};
-use judge::Verdict;
+use judge::CompactionVerdict;
 
 /// Compares this member's rows with all other members', at this member's newest revision. An error means that they
 /// differ, and that this member must not start.
@@ -197,8 +197,8 @@ impl CorruptionMonitor {
             looked_at += 1;
             let peers = self.ask_peers(own.hash_revision).await;
             match judge::compaction(self.own, own, &peers) {
-                Verdict::Alone => {}
-                Verdict::Agree => {
+                CompactionVerdict::Alone => {}
+                CompactionVerdict::Agree => {
                     tracing::info!(
                         number_of_peers_checked = peers.len(),
                         revision = own.hash_revision.0,
@@ -208,13 +208,13 @@ impl CorruptionMonitor {
                     agreed = own.hash_revision;
                     break;
                 }
-                Verdict::Incomplete { skipped } => tracing::warn!(
+                CompactionVerdict::Incomplete { skipped } => tracing::warn!(
                     number_of_peers_skipped = skipped,
                     number_of_peers = peers.len(),
                     revision = own.hash_revision.0,
                     "skipped revision in compaction hash check; was not able to check all peers"
                 ),
-                Verdict::Differ { accused, groups } => {
+                CompactionVerdict::Differ { accused, groups } => {
                     tracing::error!(
                         revision = own.hash_revision.0,
                         compact_revision = own.compact_revision.0,

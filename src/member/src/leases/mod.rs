@@ -68,7 +68,7 @@ pub struct TimeToLive {
 
 /// Renews leases and tells the time that they have left. If this member does not lead, it asks the leader.
 /// [`Member`](crate::Member) passes its calls about leases on to this type.
-pub struct Leases {
+pub struct LeaseHandler {
     pub rt: Rt,
     pub config: Arc<MemberConfig>,
     pub lessor: Arc<Lessor>,
@@ -82,7 +82,7 @@ pub struct Leases {
     pub renewed: IntCounter,
 }
 
-impl Leases {
+impl LeaseHandler {
     /// Gives a lease its whole time again, and returns that time in seconds. If this member does not lead, it asks the
     /// leader to do so.
     ///
@@ -126,7 +126,7 @@ impl Leases {
     /// example because the member knows of no such lease.
     ///
     /// # Errors
-    /// `NotPrimary` if this member does not lead; otherwise as [`Leases::renew`].
+    /// `NotPrimary` if this member does not lead; otherwise as [`LeaseHandler::renew`].
     pub async fn renew_here(&self, id: LeaseId, limit: Duration) -> Result<i64, Error> {
         let count_at_once = || self.config.renewals_count_at_once && self.count_renewal(id);
         self.confirm_lead(limit, || if count_at_once() { limit } else { limit.min(LeasePeerAnswer::LIMIT) }).await?;
@@ -161,7 +161,7 @@ impl Leases {
     /// Tells the time that a lease has left, if this member leads.
     ///
     /// # Errors
-    /// `NotPrimary` if this member does not lead; otherwise as [`Leases::time_to_live`].
+    /// `NotPrimary` if this member does not lead; otherwise as [`LeaseHandler::time_to_live`].
     pub async fn time_to_live_here(&self, id: LeaseId, with_keys: bool, limit: Duration) -> Result<TimeToLive, Error> {
         self.confirm_lead(limit, || limit.min(LeasePeerAnswer::LIMIT)).await?;
         let keys = if with_keys { self.keys_on(id).await? } else { Vec::new() };

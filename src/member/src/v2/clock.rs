@@ -14,13 +14,13 @@ const SLOWER_BY: i64 = 100;
 /// The time by which v2 keys expire, as this member counts it.
 #[derive(Debug)]
 pub struct V2Clock {
-    count: Mutex<Count>,
+    count: Mutex<TimeCount>,
     /// True if there are keys that expire.
     is_running: watch::Sender<bool>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Count {
+struct TimeCount {
     /// The time at the moment `since`.
     time: i64,
     since: MonoTime,
@@ -28,7 +28,7 @@ struct Count {
     told: V2Time,
 }
 
-impl Count {
+impl TimeCount {
     fn at(&self, now: MonoTime) -> i64 {
         self.time.saturating_add(if self.told.is_running { self.elapsed(now) } else { 0 })
     }
@@ -42,7 +42,7 @@ impl V2Clock {
     /// Makes a clock that continues from `told`, the time in the log.
     pub fn new(told: V2Time, now: MonoTime) -> Self {
         let is_running = watch::Sender::new(told.is_running);
-        Self { count: Mutex::new(Count { time: told.last, since: now, told }), is_running }
+        Self { count: Mutex::new(TimeCount { time: told.last, since: now, told }), is_running }
     }
 
     /// The cluster's time now, in nanoseconds.
@@ -66,19 +66,19 @@ impl V2Clock {
             .send_if_modified(|is_running| std::mem::replace(is_running, told.is_running) != told.is_running);
         let mut count = self.lock();
         if !told.is_running || !count.told.is_running {
-            *count = Count { time: told.last, since: now, told };
+            *count = TimeCount { time: told.last, since: now, told };
         } else if told.last != count.told.last {
             if leads {
                 count.told = told;
             } else {
                 // The entry took some time to arrive, so the real time is never below the entry's.
                 let slower = count.at(now) - count.elapsed(now) / SLOWER_BY;
-                *count = Count { time: told.last.max(slower), since: now, told };
+                *count = TimeCount { time: told.last.max(slower), since: now, told };
             }
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Count> {
+    fn lock(&self) -> MutexGuard<'_, TimeCount> {
         self.count.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

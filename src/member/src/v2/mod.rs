@@ -38,7 +38,7 @@ pub enum V2Error {
 }
 
 /// Answers requests of the v2 API. [`Member`](crate::Member) passes its calls on to this type.
-pub struct V2Keys {
+pub struct V2Handler {
     pub rt: Rt,
     pub reader: StoreReader,
     pub proposer: Arc<Proposer>,
@@ -47,7 +47,7 @@ pub struct V2Keys {
     pub stopping: Arc<StopSignal>,
 }
 
-impl V2Keys {
+impl V2Handler {
     /// Puts a request into the log and waits for its answer; see [`Member::v2_do`](crate::Member::v2_do).
     pub async fn apply(&self, mut request: Request) -> Result<v2::Event, V2Error> {
         let is_read = match request.method.as_str() {
