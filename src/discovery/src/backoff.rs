@@ -1,4 +1,6 @@
 //! The growing wait between attempts to reach a discovery service.
+//!
+//! Discovery by token (`token`) and by URL (`url`) wait this long after each failed request.
 
 use std::time::Duration;
 

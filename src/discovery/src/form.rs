@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-/// Encodes a field.
+/// Encodes one field as `name=value`.
 pub fn encode(name: &str, value: &str) -> String {
     let mut text = format!("{name}=");
     for byte in value.bytes() {
@@ -23,7 +23,7 @@ pub fn value(form: &str, name: &str) -> Option<String> {
     fields.find(|(field, _)| *field == name).map(|(_, value)| decode(value))
 }
 
-/// Invalid sequences stay as they are.
+/// Decodes `%XX` and `+`. Invalid sequences stay as they are.
 fn decode(text: &str) -> String {
     let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
     while let [first, after @ ..] = rest {

@@ -1,4 +1,7 @@
-//! The founders of a cluster, and why a member cannot become one of them.
+//! The founders of a cluster, and the reasons why a member cannot become a founder.
+//!
+//! Discovery by token (`token`) and by URL (`url`) share its rules: only the members that registered first found the
+//! cluster, and their names must differ.
 
 use std::collections::BTreeSet;
 
@@ -10,29 +13,30 @@ pub type Founders = Vec<(String, Vec<String>)>;
 /// The member that wants to found a cluster together with others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founder {
-    /// Its id. It follows from the peer URLs and the token of the cluster.
+    /// The member's id, which is computed from the peer URLs and the token of the cluster.
     pub id: MemberId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// The URLs at which the others reach it.
+    /// The URLs at which other members reach this one.
     pub peer_urls: Vec<String>,
 }
 
 impl Founder {
-    /// What the member registers: `name=url,name=url`.
+    /// The text that the member registers: `name=url,name=url`.
     pub fn registration(&self) -> String {
         let pairs: Vec<String> = self.peer_urls.iter().map(|url| format!("{}={url}", self.name)).collect();
         pairs.join(",")
     }
 }
 
-/// Why a member could not join the founders. All texts in this list are etcd's, and so is the text around them.
+/// Why a member could not join the founders. The texts of the variants are etcd's, and so is the message in which the
+/// program reports them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
     /// The token does not exist, or was never given a size.
     #[error("discovery: size key not found")]
     SizeNotFound,
-    /// The size of the cluster is no positive number.
+    /// The size of the cluster is not a positive number.
     #[error("discovery: size key is bad")]
     BadSize,
     /// As many members as the size says have registered before this one.
@@ -44,18 +48,18 @@ pub enum JoinError {
     /// Two members have the same name.
     #[error("discovery: found duplicate name")]
     DuplicateName,
-    /// A member has registered something that is no list of peer URLs.
+    /// A member has registered a value that is not a list of peer URLs.
     #[error("discovery: invalid peer URL")]
     InvalidPeerUrl,
     /// The server's answer does not belong to the protocol.
     #[error("discovery: bad discovery endpoint")]
     BadEndpoint,
-    /// Anything else that does not go away by itself.
+    /// Any other error that another attempt would not cure.
     #[error("{0}")]
     Other(String),
 }
 
-/// Reads what `size` members have registered.
+/// Parses the registrations of `size` members into the list of founders. Each member must have a name of its own.
 pub fn founders(registrations: &[String], size: usize) -> Result<Founders, JoinError> {
     let names: BTreeSet<&str> =
         registrations.iter().filter_map(|text| text.split_once('=').map(|(name, _)| name)).collect();
@@ -66,8 +70,8 @@ pub fn founders(registrations: &[String], size: usize) -> Result<Founders, JoinE
     Ok(founders)
 }
 
-/// True if a member may still join. `registered` has the ids of the members in the order in which they came. Only the
-/// first `size` of them found the cluster.
+/// True if the member `own` is a founder, or can still become one. `registered` has the ids of the members in the order
+/// in which they came. Only the first `size` of them found the cluster.
 pub fn has_place<'a>(mut registered: impl ExactSizeIterator<Item = &'a str>, own: &str, size: usize) -> bool {
     let count = registered.len();
     registered.position(|id| id == own).map_or(count < size, |place| place < size)

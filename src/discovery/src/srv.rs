@@ -6,6 +6,9 @@
 //! | clients | `_etcd-client-ssl._tcp.DOMAIN` | `_etcd-client._tcp.DOMAIN` |
 //!
 //! A service name is appended to the service, as in `_etcd-server-NAME._tcp.DOMAIN`.
+//!
+//! The program calls `founders` before a new member starts (`discovery` in `quorate`). `quoratectl` and the proxies
+//! call `clients`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -15,7 +18,7 @@ use quorate_types::{Url, io_error_text};
 
 use crate::Founders;
 
-/// Where the records are.
+/// The domain and the service name under which service records are looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SrvDomain {
     /// The domain (`--discovery-srv`).
@@ -39,7 +42,7 @@ impl SrvDomain {
 /// Returns the endpoints of a cluster's servers, in the order in which a client should try them.
 ///
 /// # Errors
-/// There are neither records with TLS nor without. The text is etcd's.
+/// Both look-ups have failed, the one for TLS and the one without. The text is etcd's.
 pub async fn clients(net: &(impl Net + ?Sized), domain: &str, service_name: &str) -> Result<Vec<String>, String> {
     let place = SrvDomain { domain: domain.to_owned(), service_name: service_name.to_owned() };
     let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
@@ -57,8 +60,8 @@ pub async fn clients(net: &(impl Net + ?Sized), domain: &str, service_name: &str
 
 /// Returns the founding members of a cluster, as the records name them. `name` and `advertised` belong to this member.
 ///
-/// This member is the one whose target has an address of its peer URLs. The records do not tell the names of the
-/// others, so they are called `0`, `1` and so on, until they publish their names.
+/// A record stands for this member if its target resolves to the same address as one of this member's peer URLs. The
+/// records do not tell the names of the others, so they are called `0`, `1` and so on, until they publish their names.
 ///
 /// # Errors
 /// No member was found, or this one is not among them. The text is etcd's.
@@ -75,7 +78,8 @@ pub async fn founders(
     Ok(founders)
 }
 
-/// Returns the founding members of a cluster, as the records name them. For a proxy, which is none of them.
+/// Returns the founding members of a cluster, as the records name them. A proxy calls this, because it is not a founder
+/// itself.
 ///
 /// # Errors
 /// No member was found. The text is etcd's.
@@ -130,7 +134,7 @@ async fn search(
     Url::parse_cluster(&found.join(","))
 }
 
-/// Gives names to the targets of records.
+/// Gives a member name to the target of each service record.
 struct Search<'a, N: ?Sized> {
     net: &'a N,
     /// This member's name.
@@ -143,7 +147,8 @@ struct Search<'a, N: ?Sized> {
 }
 
 impl<N: Net + ?Sized> Search<'_, N> {
-    /// Returns `name=url` for each record of a service. A target that cannot be used is an error only if no other can.
+    /// Returns `name=url` for each record of a service. A target that cannot be used is an error only if no target can
+    /// be used.
     async fn members(&mut self, place: &SrvDomain, scheme: &str, service: &str) -> Result<Vec<String>, String> {
         let (mut members, mut failure) = (Vec::new(), None);
         for record in place.look_up(self.net, service).await? {

@@ -86,7 +86,7 @@ fn unknown_tokens_and_foreign_pages_are_named() {
         let member = founder(1);
         let join = async |url: String| url::join(&rt, &url, "", &member).await;
         assert_eq!(join(format!("{server}/0123")).await, Err(JoinError::SizeNotFound));
-        // This page is no JSON.
+        // The member asks for `/health/_config/size`, so the server takes `health` for an unknown token.
         assert_eq!(join(format!("{server}/health?x=")).await, Err(JoinError::SizeNotFound));
         for url in ["ftp://a/b", "nonsense", ""] {
             assert!(matches!(join(url.into()).await, Err(JoinError::Other(_))), "{url}");

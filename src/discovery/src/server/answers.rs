@@ -1,4 +1,5 @@
-//! What the discovery server answers: the routes of the public service, with the JSON of etcd's v2 key API.
+//! The routes of the discovery server: those of etcd's public service, with the JSON of etcd's v2 key API. Each
+//! connection of the server (`server`) passes its requests here.
 //!
 //! | request | answer |
 //! |---|---|
@@ -34,7 +35,7 @@ const BODY_LIMIT: Duration = Duration::from_secs(10);
 /// A wait without a change gets an empty answer after this time. etcd's clients then ask again.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Answers requests.
+/// Answers the HTTP requests of all connections of a discovery server.
 pub struct Answers {
     pub rt: Rt,
     pub store: Arc<Store>,
@@ -120,7 +121,7 @@ impl Answers {
             let _ = write!(token, "{byte:02x}");
             token
         });
-        // A size that is no number is refused like one that is out of range.
+        // A size that is not a number is refused like one that is out of range.
         let size = size.parse().unwrap_or(0);
         self.store.change(Wish::Token { token: token.clone(), size }).await??;
         tracing::info!(size, "made a token");

@@ -1,4 +1,4 @@
-//! The file of the discovery server. Each line is a record in JSON behind its checksum:
+//! The file of the discovery server. Each line is a record in JSON after its checksum:
 //!
 //! ```text
 //! 5f2b1c07 {"token":{"token":"…","size":3,"index":1,"at_secs":0}}
@@ -7,6 +7,8 @@
 //! A line is synced before the server acts on it, and before the next one is written. So after a crash only the last
 //! line can be incomplete, and no client was told of it. The file is written anew at each start, and when most of it is
 //! outdated.
+//!
+//! The store (`store`) reads the file at the start, and appends each change on a worker.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,18 +25,18 @@ const LOCK: &str = "discovery.lock";
 /// The file is not written anew before it has grown by so much.
 const GROWTH_BYTES_MIN: u64 = 1 << 20;
 
-/// The open file.
+/// The discovery server's file, open for appending.
 pub struct Journal {
     rt: Rt,
     dir: PathBuf,
     file: Box<dyn File>,
     len_bytes: u64,
-    /// The length after it was written anew.
+    /// The length of the file when it was last written anew.
     base_bytes: u64,
     _lock: Box<dyn FileLock>,
 }
 
-/// Reads the records in `dir`, which is created if it is missing. Takes the lock on it.
+/// Reads the records in `dir`, which is created if it is missing. Locks the directory against other servers.
 ///
 /// # Errors
 /// Another server uses the directory, or the file is damaged or cannot be read. The text names the file.
@@ -64,7 +66,7 @@ fn read(contents: &[u8]) -> Result<Vec<Record>, usize> {
     for (at, line) in lines.iter().enumerate() {
         match read_line(line) {
             Some(record) => records.push(record),
-            // The last write has no complete line behind it.
+            // No intact line follows, so this is the incomplete last write.
             None if lines[at + 1..].iter().all(|line| read_line(line).is_none()) => break,
             None => return Err(at + 1),
         }
@@ -99,7 +101,8 @@ impl Journal {
         Ok(())
     }
 
-    /// True if most of the file is outdated.
+    /// True if the file has grown to more than twice its first length, plus `GROWTH_BYTES_MIN`. Most of it is then
+    /// taken to be outdated.
     pub fn is_long(&self) -> bool {
         self.len_bytes > 2 * self.base_bytes + GROWTH_BYTES_MIN
     }

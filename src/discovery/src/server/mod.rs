@@ -1,4 +1,5 @@
-//! A discovery server with the protocol of etcd's public one, for members that cannot or should not reach that.
+//! A discovery server with the protocol of etcd's public discovery service, for members that cannot or should not reach
+//! that service. The command `quorate discovery` runs it.
 //!
 //! It keeps its tokens in one file (`journal`), which a single task writes (`store`). `registry` has the rules, and
 //! `answers` the routes.
@@ -23,21 +24,21 @@ use quorate_runtime::{Rt, pin, select};
 use answers::Answers;
 use store::{Store, Writer};
 
-/// More connections than this are closed at once.
+/// The limit on open connections. Further ones are closed at once.
 const CONNECTIONS_MAX: usize = 4096;
 /// How long a client may take to send the head of a request, also after the previous request.
 const HEAD_LIMIT: Duration = Duration::from_secs(30);
 
-/// What the server keeps.
+/// Limits on the number and the age of the tokens that the server keeps.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The most tokens. Further ones are refused.
+    /// The largest number of tokens. Further ones are refused.
     pub tokens_max: usize,
-    /// The age at which tokens expire. Only the time counts in which the server runs.
+    /// The age at which tokens expire. Only the time in which the server runs counts.
     pub age_max: Duration,
 }
 
-/// A server with its data, which does not serve yet.
+/// A discovery server that has read its data and does not accept connections yet.
 pub struct DiscoveryServer {
     rt: Rt,
     dir: PathBuf,

@@ -1,5 +1,6 @@
-//! What the discovery server knows: tokens with their sizes and members. It changes only by [`Record`]s, which are also
-//! the lines of its file. So after a restart it has the same content.
+//! The state of the discovery server: tokens with their sizes and members. The state changes only by [`Record`]s, which
+//! are also the lines of the server's file. So a restart gives the same state. The store (`store`) checks and applies
+//! each change, and the routes (`answers`) read the state.
 //!
 //! Time is the running time of the server. A wall clock could jump and let young tokens expire.
 
@@ -7,21 +8,21 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The largest cluster.
+/// The largest size of a cluster for which a token is made.
 const SIZE_MAX: usize = 100;
-/// Members may register beyond the size of their cluster, because the last ones do so at the same time. They learn then
-/// that it is full.
+/// How many members may register beyond the size of their cluster. Several members can compete for the last place at
+/// the same time. The losers learn only after they have registered that the cluster is full.
 const MEMBERS_BEYOND_SIZE: usize = 20;
 /// The longest registration: a name with some URLs.
 const VALUE_BYTES_MAX: usize = 4 << 10;
 /// The longest id of a member. etcd's have 16 bytes.
 const ID_BYTES_MAX: usize = 64;
 
-/// A change.
+/// A change of the registry, which is also one line of the server's file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Record {
-    /// The state before all further changes.
+    /// The index and the running time with which the file begins.
     Start { index: u64, at_secs: u64 },
     /// The server's running time, which is noted now and then.
     Time { at_secs: u64 },
@@ -31,12 +32,13 @@ pub enum Record {
     Member { token: String, id: String, value: String, created: u64, modified: u64 },
 }
 
-/// A change that a client wants.
+/// A change that a client has requested, and that is not checked yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
     /// A new token for a cluster of this size.
     Token { token: String, size: usize },
-    /// A member's registration. With `must_exist`, a member must have registered before, or must not.
+    /// A member's registration. If `must_exist` is true, the member must have registered before. If it is false, the
+    /// member must not have.
     Member { token: String, id: String, value: String, must_exist: Option<bool> },
 }
 
@@ -70,7 +72,7 @@ pub struct Cluster {
     pub members: BTreeMap<String, Registration>,
 }
 
-/// What a member has registered.
+/// The registration of one member: its name and peer URLs, with the indexes of its changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
     pub value: String,
@@ -80,13 +82,13 @@ pub struct Registration {
     pub modified: u64,
 }
 
-/// All tokens.
+/// All tokens of the server, each with its cluster.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Registry {
     tokens_max: usize,
     /// The age at which tokens expire.
     age_max_secs: u64,
-    /// Each change raises it.
+    /// The index of the newest change. Each new token and each registration raises it.
     index: u64,
     now_secs: u64,
     clusters: BTreeMap<String, Cluster>,
@@ -106,7 +108,7 @@ impl Registry {
         self.now_secs
     }
 
-    /// The cluster of a token, unless that has expired.
+    /// The cluster of a token, unless the token has expired.
     pub fn cluster(&self, token: &str) -> Option<&Cluster> {
         self.clusters.get(token).filter(|cluster| !self.has_expired(cluster))
     }
@@ -155,7 +157,7 @@ impl Registry {
         }
     }
 
-    /// Makes a change. A token that has expired is forgotten when the time is noted.
+    /// Applies a record. A record of the time also removes all expired tokens.
     pub fn apply(&mut self, record: Record) {
         match record {
             Record::Start { index, at_secs } => (self.index, self.now_secs) = (index, at_secs),
@@ -177,7 +179,7 @@ impl Registry {
         }
     }
 
-    /// The shortest list of records that makes this content.
+    /// The shortest list of records that rebuilds the present state.
     pub fn records(&self) -> Vec<Record> {
         let mut records = vec![Record::Start { index: self.index, at_secs: self.now_secs }];
         for (token, cluster) in self.clusters.iter().filter(|(_, cluster)| !self.has_expired(cluster)) {

@@ -1,5 +1,7 @@
 //! The registry with its file. One task makes all changes, one after the other: check, write to the file, apply,
 //! answer. So no client sees a change that a crash could undo.
+//!
+//! The server (`server`) runs that task, and the routes (`answers`) send it the changes that clients request.
 
 use std::io;
 use std::path::Path;
@@ -17,10 +19,10 @@ use super::registry::{Record, Registry, RegistryError, Wish};
 
 /// Changes that may wait for the disk. Further clients wait for a place.
 const QUEUE: usize = 256;
-/// The running time is noted so often.
+/// The time between two records of the server's running time.
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10 * 60);
 
-/// The registry, for readers and for clients that want a change.
+/// Gives the routes access to the registry: they read it directly, and queue changes for the writing task.
 pub struct Store {
     registry: Arc<Mutex<Registry>>,
     wishes: mpsc::Sender<(Wish, oneshot::Sender<Result<Record, RegistryError>>)>,
@@ -29,7 +31,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Reads the file in `dir`. The second value makes the changes, while it runs.
+    /// Reads the file in `dir`. Returns the store and its writer. Changes are made only while the caller runs the
+    /// writer.
     pub async fn open(rt: &Rt, dir: &Path, limits: &Limits) -> Result<(Arc<Self>, Writer), String> {
         let worker = rt.worker("discovery-disk");
         let (own_rt, own_dir, limits) = (rt.clone(), dir.to_owned(), limits.clone());
@@ -71,7 +74,7 @@ impl Store {
         answered.await.map_err(|_| DiskFailed)
     }
 
-    /// The index of the newest change, for waits.
+    /// Returns a channel with the index of the newest change, on which a request can wait for the next one.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
     }
@@ -81,7 +84,7 @@ impl Store {
 #[derive(Debug)]
 pub struct DiskFailed;
 
-/// Makes the changes.
+/// The one task that changes the registry and writes its file.
 pub struct Writer {
     rt: Rt,
     worker: Arc<dyn Worker>,

@@ -9,6 +9,8 @@
 //! then reads it again after each change, until it is complete. If the other cluster cannot be reached, the member
 //! tries again and again.
 //!
+//! The program calls `join` before a new member starts (`discovery` in `quorate`).
+//!
 //! Source: etcd `server/etcdserver/api/v3discovery/discovery.go`.
 
 mod service;
@@ -26,7 +28,7 @@ use crate::founders::{founders, has_place};
 use crate::{Founder, Founders, JoinError};
 use service::{Service, ServiceError};
 
-/// How to reach the other cluster.
+/// The settings for reaching the cluster that serves discovery.
 #[derive(Clone, Debug)]
 pub struct TokenSettings {
     /// The servers of the other cluster.
@@ -49,10 +51,10 @@ pub struct TokenSettings {
     pub keepalive_timeout: Duration,
 }
 
-/// A user of the other cluster.
+/// A user of the cluster that serves discovery.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
-    /// The name.
+    /// The user's name.
     pub name: String,
     /// The password. It appears in no debug output.
     pub password: String,
@@ -67,7 +69,7 @@ impl fmt::Debug for Login {
 /// The key under which the registries of all tokens are.
 const REGISTRIES: &str = "/_etcd/registry";
 
-/// The pause after a watch that ended at once.
+/// The pause after a watch that ended without reporting a change.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// Registers `founder`, waits until all founders have come, and returns them.
@@ -96,7 +98,7 @@ pub async fn join(rt: &Rt, settings: &TokenSettings, founder: &Founder) -> Resul
     joined
 }
 
-/// Waits until all founders have registered, and returns them. For a proxy, which is none of them.
+/// Waits until all founders have registered, and returns them. A proxy calls this, because it is not a founder itself.
 ///
 /// # Errors
 /// As for [`join`], except that the cluster may be full.
@@ -104,7 +106,7 @@ pub async fn all_founders(rt: &Rt, settings: &TokenSettings) -> Result<Founders,
     Joining::new(rt, settings, None)?.all_founders().await
 }
 
-/// Go's `path.Join`, with which etcd makes the keys. A token may have slashes in any number.
+/// Go's `path.Join`, with which etcd makes the keys. A token may contain any number of slashes.
 fn join_path(parts: &[&str]) -> String {
     let mut names: Vec<&str> = Vec::new();
     for name in parts.iter().flat_map(|part| part.split('/')) {
@@ -125,7 +127,7 @@ struct Joining {
     /// The key of this member's registration. `None` for a proxy.
     own_key: Option<String>,
     backoff: Backoff,
-    /// The keys of members that the log has named.
+    /// The keys of the members that were logged already.
     seen: BTreeSet<String>,
 }
 
@@ -175,7 +177,7 @@ impl Joining {
         }
     }
 
-    /// Reads the list of members. Fails if this member has no place in it.
+    /// Reads the list of members. Fails if the cluster is full without this member.
     async fn registry(&mut self) -> Result<Registry, JoinError> {
         let registry = loop {
             match self.read().await {
@@ -196,7 +198,7 @@ impl Joining {
         }
     }
 
-    /// The outer error means that the service gave no answer.
+    /// Reads the size and the members once. The outer error means that the service gave no answer.
     async fn read(&mut self) -> Result<Result<Registry, JoinError>, ServiceError> {
         let (found, _) = self.service.get(&self.size_key, false).await.inspect_err(|error| {
             tracing::warn!(
@@ -247,7 +249,7 @@ impl Joining {
         Ok(())
     }
 
-    /// Waits before the next attempt. Fails if there is no use in another one.
+    /// Waits before the next attempt. Fails if the login was refused, because another attempt would fail too.
     async fn wait_after(&mut self, error: ServiceError, step: &'static str) -> Result<(), JoinError> {
         if let ServiceError::LoginRefused(text) = error {
             return Err(JoinError::Other(text));

@@ -1,4 +1,6 @@
 //! Requests to the cluster that serves discovery: a connection to one of its servers, which is replaced when it fails.
+//!
+//! Discovery by token (`token`) reads, writes and watches its keys through it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,7 +31,7 @@ const PING_AFTER_MIN: Duration = Duration::from_secs(10);
 pub enum ServiceError {
     /// The servers do not accept the user or the password.
     LoginRefused(String),
-    /// Anything else. Another attempt may succeed.
+    /// Any other failure. Another attempt may succeed.
     Failed(String),
 }
 
@@ -40,7 +42,7 @@ impl fmt::Display for ServiceError {
     }
 }
 
-/// A client of that cluster.
+/// A client of the cluster that serves discovery.
 pub struct Service {
     rt: Rt,
     endpoints: Vec<Endpoint>,
@@ -100,7 +102,7 @@ impl Service {
         .map(drop)
     }
 
-    /// Waits until a key that begins with `prefix` has changed at `revision` or later, without a limit.
+    /// Waits until a key that begins with `prefix` has changed at `revision` or later. The wait has no time limit.
     ///
     /// # Errors
     /// The watch has ended. There may have been a change.
@@ -131,7 +133,7 @@ impl Service {
         ended.map_err(|status| status.message().to_owned())
     }
 
-    /// Makes a call, on other servers if one does not answer, as long as a request may take.
+    /// Makes a call. If a server is unavailable, tries the next one, until the request timeout has passed.
     async fn call<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<Response<T>, Status>,
@@ -215,7 +217,7 @@ impl Service {
     }
 }
 
-/// The end of the range of all keys that begin with `prefix`, which ends with a letter.
+/// The end of the range of all keys that begin with `prefix`. The prefix must end with a letter.
 fn prefix_end(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {

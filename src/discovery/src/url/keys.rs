@@ -1,4 +1,6 @@
 //! The requests of etcd's v2 key API that discovery needs, with their answers.
+//!
+//! Discovery by URL (`url`) reads, creates and waits for the entries of its token through them.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use crate::form;
 
 /// How long a request may take, as in etcd's client.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
-/// How long a wait for a change may take. Then the list is read again, in case that the service has forgotten the wait.
+/// How long a wait for a change may take. Then the list is read again, in case the service has forgotten the wait.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// A file or a directory of the service.

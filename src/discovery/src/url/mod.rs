@@ -11,6 +11,8 @@
 //! and then reads it again after each change, until it is complete. If the service cannot be reached, the member tries
 //! again and again.
 //!
+//! The program calls `join` before a new member starts (`discovery` in `quorate`).
+//!
 //! Source: etcd 3.4 `etcdserver/api/v2discovery/discovery.go`.
 
 mod keys;
@@ -28,7 +30,7 @@ use crate::{Founder, Founders, JoinError};
 use keys::{Directory, KEY_EXISTS, KEY_NOT_FOUND, KeysError, Node};
 use requests::HttpClient;
 
-/// The directory with the settings. Members do not list it.
+/// The subdirectory with the settings. It does not count as a member.
 const CONFIG: &str = "_config";
 
 /// The pause after a wait that ended without a new member.
@@ -47,7 +49,8 @@ pub async fn join(rt: &Rt, url: &str, proxy: &str, founder: &Founder) -> Result<
     joining.all_founders().await
 }
 
-/// Waits until all founders have registered at `url`, and returns them. For a proxy, which is none of them.
+/// Waits until all founders have registered at `url`, and returns them. A proxy calls this, because it is not a founder
+/// itself.
 ///
 /// # Errors
 /// As for [`join`], except that the cluster may be full.
@@ -61,11 +64,11 @@ struct Joining {
     /// The name of this member's entry. `None` for a proxy.
     own: Option<String>,
     backoff: Backoff,
-    /// The members that the log has named.
+    /// The ids of the members that were logged already.
     seen: BTreeSet<String>,
 }
 
-/// The directory at one index.
+/// The list of members at one index of the service.
 struct Registry {
     size: usize,
     /// The name and the registration of each member, in the order in which they came.
@@ -122,7 +125,7 @@ impl Joining {
         }
     }
 
-    /// Creates this member's entry `own`. `was_listed` tells whether there was one before.
+    /// Creates this member's entry `own`. `was_listed` tells whether the directory had that entry before.
     async fn register(&mut self, own: &str, registration: &str, was_listed: bool) -> Result<(), JoinError> {
         loop {
             match self.directory.create(own, registration).await {
@@ -131,14 +134,14 @@ impl Joining {
                 Err(KeysError::Unavailable(error)) => self.wait_after(&error, own, "register").await,
                 Err(error) => return Err(final_error(error)),
             }
-            // The answer may be lost, and not the request. Then the entry is ours.
+            // The request may have arrived although its answer was lost. If the entry is new, this member created it.
             if self.registry("cluster status check").await?.has(own) && !was_listed {
                 return Ok(());
             }
         }
     }
 
-    /// Reads the directory. Fails if this member has no place in it.
+    /// Reads the directory. Fails if the cluster is full without this member.
     async fn registry(&mut self, step: &'static str) -> Result<Registry, JoinError> {
         let registry = loop {
             match self.read().await {
@@ -154,7 +157,8 @@ impl Joining {
         }
     }
 
-    /// The outer error means that the service gave no answer: the entry that was read, and the reason.
+    /// Reads the size and the members once. The outer error means that the service gave no answer. It has the name of
+    /// the entry that was asked for, and the reason.
     async fn read(&self) -> Result<Result<Registry, JoinError>, (&'static str, String)> {
         let size_name = "_config/size";
         let size = match self.directory.get(size_name).await {

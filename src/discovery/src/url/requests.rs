@@ -1,4 +1,6 @@
-//! HTTP requests to a discovery service, directly or through a proxy. Each has a connection of its own.
+//! HTTP requests to a discovery service, directly or through a proxy. Each request has a connection of its own.
+//!
+//! The client of the v2 key API (`keys`) sends all its requests through it.
 
 use std::io;
 use std::sync::Arc;
@@ -35,7 +37,7 @@ pub struct HttpAnswer {
     pub body: Bytes,
 }
 
-/// Sends requests.
+/// Sends HTTP requests to a discovery service.
 pub struct HttpClient {
     rt: Rt,
     tls: TlsDialer,
@@ -112,7 +114,7 @@ impl HttpClient {
             select! {
                 biased;
                 done = &mut exchange => return done,
-                // The exchange notices the end itself.
+                // The exchange itself notices that the connection has ended.
                 _ = &mut connection, if !has_ended => has_ended = true,
             }
         }
@@ -206,7 +208,7 @@ fn host_and_port(url: &Uri) -> String {
     format!("{authority}:{}", url.port_u16().unwrap_or(default))
 }
 
-/// hyper's own text leaves out the causes.
+/// Formats an error with its causes, which hyper's own text leaves out.
 fn describe(error: hyper::Error) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(&error);
