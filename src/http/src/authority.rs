@@ -8,6 +8,8 @@
 //! A read may end in the middle of an `:authority`. Then the filter keeps the first part back until the rest has come.
 //! This delays nothing: the part belongs to an incomplete frame, which the parser could not use yet. If the stream ends
 //! there, the filter delivers the part unchanged.
+//!
+//! The API's server (`server` in `quorate-api`) reads the connections of clients through the filter.
 
 use std::io;
 use std::pin::Pin;
@@ -26,12 +28,12 @@ const MORE_BYTES: usize = 256;
 /// The invalid authorities of one connection, as its client sent them. The parser sees replacements. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct SentAuthorities {
-    /// The last one suffices: a client sends the same authority with every request.
+    /// The last invalid authority. One suffices, because a client sends the same authority with every request.
     last: Arc<Mutex<Option<String>>>,
 }
 
 impl SentAuthorities {
-    /// The authority that the client sent, if the parser sees `authority`.
+    /// Returns the authority that the client sent, given the `authority` that the parser saw.
     pub fn behind(&self, authority: &str) -> String {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match &*last {
@@ -79,7 +81,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFilter<S> {
                 return Poll::Ready(Ok(()));
             }
             if !undelivered.bytes.is_empty() {
-                // This is rare and concerns few bytes, so they are completed in a buffer of their own.
+                // The first part of an authority was kept back. That is rare and concerns few bytes, so the rest is
+                // read into a small buffer.
                 let mut memory = [0; MORE_BYTES];
                 let mut more = ReadBuf::new(&mut memory);
                 ready!(Pin::new(&mut *inner).poll_read(context, &mut more))?;
@@ -121,7 +124,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityFilter<S> {
 #[derive(Debug, Default)]
 struct UndeliveredBytes {
     bytes: Vec<u8>,
-    /// The first so many bytes are checked and can be delivered.
+    /// The number of bytes at the start of `bytes` that are checked and can be delivered.
     walked: usize,
 }
 

@@ -7,6 +7,9 @@
 //! It validates nothing. The HTTP parser sees the same bytes and refuses a client that breaks the rules; after that it
 //! does not matter what the walker finds. A connection that does not begin with HTTP/2's preface is skipped as a whole,
 //! at the cost of one comparison a read.
+//!
+//! The authority filter (`authority`) uses the walker. The ping limit (`ping_limit`) uses only the readers of the
+//! preface and of frame headers.
 
 /// The first bytes that the client of an HTTP/2 connection sends (RFC 9113, section 3.4).
 pub(crate) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -117,7 +120,7 @@ enum FramePart {
 /// A run of bytes of the same kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Segment {
-    /// So many bytes do not belong to a header block. The walker has passed them.
+    /// This number of bytes does not belong to a header block. The walker has passed them.
     Other(usize),
     /// Bytes of a header block. The walker stays before them until [`FrameWalker::pass_block`].
     Block {
@@ -134,7 +137,8 @@ impl FrameWalker {
         Self { opening: Opening::Preface { seen: 0 }, next: payload(0), block_begins: false }
     }
 
-    /// Tells what `bytes` begin with. They are the next of the connection, and at least one.
+    /// Returns the kind of the run with which `bytes` begin. `bytes` are the next bytes of the connection, and must not
+    /// be empty.
     pub(crate) fn step(&mut self, bytes: &[u8]) -> Segment {
         assert!(!bytes.is_empty(), "a step needs at least one byte");
         let before_frames = self.opening.pass(bytes);

@@ -4,9 +4,11 @@
 //! that is gone. With hyper's option `half_close` the server answers, but then hyper does not notice during a response
 //! that its client is gone: a watch over HTTP/1 would go on until its next event.
 //!
-//! [`HalfClose`] notices it instead. Once the client's side has ended, the response must begin within
-//! [`ANSWER_WAIT_MAX`] and must not pause for longer than [`ANSWER_PAUSE_MAX`]. Otherwise the connection fails. hyper
-//! also learns of the end when it reads again.
+//! [`HalfClose`] notices a client that is gone, in hyper's place. Once the client's side has ended, the response must
+//! begin within [`ANSWER_WAIT_MAX`] and must not pause for longer than [`ANSWER_PAUSE_MAX`]. Otherwise the connection
+//! fails. hyper also learns of the end when it reads again.
+//!
+//! The API's server (`server` in `quorate-api`) wraps connections in it.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +20,7 @@ use quorate_runtime::{BoxFuture, Rt};
 
 use crate::write_through::write_through;
 
-/// Longer than any request may take.
+/// The longest wait for the start of a response after the client's side has ended. No request may take that long.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A response that pauses this long is a stream without end, so its client is assumed to be gone.
@@ -48,7 +50,7 @@ impl<S> HalfClose<S> {
         Self { inner, rt, has_begun: false, is_awaited: false, ahead: Vec::new(), ended: None }
     }
 
-    /// Starts the time that the client has left, after the end of its stream and after each write that follows.
+    /// Starts the timer after which the client counts as gone. Called when its stream ends, and after each later write.
     fn await_answer(&mut self) {
         self.ended = Some(self.rt.sleep(if self.has_begun { ANSWER_PAUSE_MAX } else { ANSWER_WAIT_MAX }));
     }

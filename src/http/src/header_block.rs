@@ -14,17 +14,19 @@
 //! The walker keeps no tables. Each field tells its own length, and an `:authority` is recognised by its index 1 in the
 //! static table or by its spelled-out name. A name that refers to the dynamic table is not looked up, because encoders
 //! use the static table first. All other fields stay as they are.
+//!
+//! The authority filter (`authority`) gives the walker each header block that a client sends.
 
 use hyper::http::uri::Authority;
 
 use crate::huffman;
 
-/// Replaces each character of an invalid authority.
+/// The byte that replaces each character of an invalid authority.
 pub(crate) const STAND_IN: u8 = b'x';
 
 const AUTHORITY_INDEX: u8 = 1;
 const AUTHORITY: &[u8] = b":authority";
-/// `:authority` in the Huffman code. Only one padding is allowed.
+/// `:authority` in the Huffman code. HPACK allows only one padding, so the name has no other coded form.
 const AUTHORITY_CODED: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
 
 /// Finds the fields of one header block and repairs its `:authority`.
@@ -35,7 +37,7 @@ pub(crate) struct BlockWalker {
     replaced: Option<String>,
 }
 
-/// What the next byte of the block belongs to.
+/// The part of a field to which the next byte of the block belongs.
 #[derive(Clone, Copy, Debug)]
 enum BlockPart {
     Representation,
@@ -69,14 +71,14 @@ enum BlockPart {
     Lost,
 }
 
-/// What follows after a part that is not needed.
+/// The part that follows a skipped part.
 #[derive(Clone, Copy, Debug)]
 enum AfterSkipped {
     Representation,
     Value,
 }
 
-/// Which string of a field.
+/// One of the two strings of a field.
 #[derive(Clone, Copy, Debug)]
 enum FieldString {
     Name,
@@ -187,7 +189,7 @@ impl BlockWalker {
 }
 
 /// The length of the HPACK string at the start of `bytes`, with its length field. `None` if that field is incomplete,
-/// or too large to be true.
+/// or longer than any real one.
 fn value_bytes(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? & 0x7f {
         0x7f => integer_rest(&bytes[1..]).map(|(rest_bytes, rest)| 1 + rest_bytes + 0x7f + rest),

@@ -186,7 +186,7 @@ struct CallsInFlight {
 }
 
 impl CallsInFlight {
-    /// Headers have come. They begin a new call, or they are the trailers of an old one.
+    /// Handles the client's headers on `stream`. They begin a new call, or they are the trailers of an old one.
     fn begin(&mut self, stream: u32) {
         if stream > self.newest {
             self.newest = stream;

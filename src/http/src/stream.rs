@@ -1,4 +1,7 @@
-//! Adapts a runtime's byte stream to hyper.
+//! Adapts a runtime's byte stream to hyper, and limits how much a connection reads before its task yields.
+//!
+//! Servers and clients wrap a stream in it before they give the stream to hyper. The API's server (`server` in
+//! `quorate-api`) also begins the turns itself, with `ReadTurn`.
 
 use std::future::poll_fn;
 use std::io;
@@ -29,7 +32,7 @@ pub struct HyperStream<S> {
     written_since_flush: bool,
 }
 
-/// The most bytes that a connection reads in one turn: some thousand of the smallest frames.
+/// The most bytes that a connection reads in one turn: a few thousand of the smallest frames.
 pub const TURN_BYTES: usize = 64 << 10;
 
 /// Limits how much a connection reads in one run of its task.

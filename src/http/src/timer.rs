@@ -1,4 +1,7 @@
 //! Gives hyper the time of the runtime's monotonic clock.
+//!
+//! The API's server, the discovery server and the client's connections give it to hyper. So hyper's timeouts follow the
+//! simulated clock in a simulation.
 
 #![allow(clippy::disallowed_types, reason = "hyper's timer trait speaks of std's Instant")]
 
@@ -13,8 +16,8 @@ use quorate_runtime::{BoxFuture, Rt};
 
 /// A timer that uses the runtime's clock. Cheap to clone.
 ///
-/// hyper measures time in [`Instant`]s. The timer notes an `Instant` and the runtime's time when it is made. Later both
-/// clocks are equally far from these two points.
+/// hyper measures time in [`Instant`]s. The timer notes an `Instant` and the runtime's time when it is made. It
+/// converts between the two clocks by the time that has passed since then.
 #[derive(Clone)]
 pub struct Timer {
     rt: Rt,

@@ -1,8 +1,8 @@
 //! Writes through a wrapper to the stream inside it.
 //!
-//! Every wrapper in this crate passes written data on unchanged, and some of them take note of it. They implement
-//! either `AsyncWrite` or hyper's `Write`. Both are foreign traits with the same methods, so only a macro can implement
-//! them for several types.
+//! The wrappers in `authority`, `half_close`, `ping_limit` and `stream` pass written data on unchanged, and some of
+//! them take note of it. They implement either `AsyncWrite` or hyper's `Write`. Both are foreign traits with the same
+//! methods, so only a macro can implement them for several types.
 
 /// Defines all methods of `AsyncWrite` or of hyper's `Write` except `poll_flush`. The type must hold the wrapped stream
 /// in its field `inner`.

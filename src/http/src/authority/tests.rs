@@ -243,7 +243,7 @@ fn field() -> impl Strategy<Value = Field> {
     ]
 }
 
-/// Some frames, and what a filter has to make of them.
+/// Some frames, and the same frames as the filter must deliver them.
 type Frames = (Vec<u8>, Vec<u8>);
 
 fn put_frame(frames: &mut Vec<u8>, kind: u8, flags: u8, parts: &[&[u8]]) {
