@@ -1,7 +1,8 @@
 //! Checks that a client's certificate is valid for the address from which the client connects.
 //!
 //! etcd does this on the listeners for peers and for metrics (`client/pkg/transport/listener_tls.go`, `checkCertSAN`).
-//! Host names in the certificate are compared with the names of the address, and with the addresses of these names.
+//! A host name in the certificate matches if a reverse look-up of the address gives that name, or if the name resolves
+//! to the address. The server's side (`server`) calls the check after each handshake on these listeners.
 
 use std::net::IpAddr;
 
@@ -33,7 +34,8 @@ pub async fn check_address(
     Err(format!("tls: {} does not match any of DNSNames {}{failure}", Quoted(&ip), quoted_list(&names)))
 }
 
-/// The host names of which one must belong to `ip`. `None` if the certificate is valid for `ip` anyway.
+/// The host names of the certificate. One of them must belong to `ip`. `None` if the certificate is valid for `ip`
+/// anyway.
 fn needed_names(leaf: &CertificateDer<'_>, ip: IpAddr) -> Result<Option<Vec<String>>, String> {
     let leaf = Certificate::parse(leaf)?;
     let (addresses, names) = (leaf.ip_addresses(), leaf.dns_names());

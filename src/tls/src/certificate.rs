@@ -1,6 +1,9 @@
-//! What this crate reads from a certificate, and whether a certificate is valid for a host.
+//! Parses a certificate, and decides whether it is valid for a host.
 //!
 //! Names match by the rules of Go's `crypto/x509`, and errors have its texts, because etcd's log has them.
+//!
+//! The search for a chain (`chain`), the verifiers (`verifier`) and the other checks of this crate read certificates
+//! through it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -18,14 +21,14 @@ pub const SUBJECT_ALTERNATIVE_NAME: u8 = 17;
 pub struct Certificate<'a> {
     /// The bytes of the certificate.
     pub der: &'a [u8],
-    /// All its fields.
+    /// The parsed fields of the certificate.
     pub fields: X509Certificate<'a>,
 }
 
 impl<'a> Certificate<'a> {
     /// Parses the bytes of a certificate.
     pub fn parse(der: &'a [u8]) -> Result<Self, String> {
-        // The parser looks only at a part of this byte.
+        // The parser checks only some bits of the first byte, the tag.
         if der.first() != Some(&SEQUENCE) {
             return Err("x509: malformed certificate".into());
         }
@@ -60,7 +63,7 @@ impl<'a> Certificate<'a> {
         self.fields.extensions().iter().find(|extension| number_of(extension) == Some(number))
     }
 
-    /// The other names of the subject.
+    /// The subject's alternative names (SANs).
     pub fn alternative_names(&self) -> impl Iterator<Item = &GeneralName<'a>> {
         let names = self.fields.subject_alternative_name().ok().flatten();
         names.map(|names| names.value.general_names.as_slice()).unwrap_or_default().iter()
@@ -105,7 +108,7 @@ impl<'a> Certificate<'a> {
             Err(_) => names.join(", "),
         };
         if self.relies_on_common_name(host) {
-            // Go's sentence, and how to follow its advice.
+            // Go's error text, followed by a hint on how to create such a certificate.
             return Err(format!(
                 "x509: certificate relies on legacy Common Name field, use SANs instead (create it with subjectAltName={}:{})",
                 if without_brackets.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" },

@@ -8,14 +8,15 @@
 //! has signed it, directly or through intermediate certificates that the peer has sent.
 //!
 //! - *Each certificate* is valid at this time, and has no critical extension that is unknown here.
-//! - *Each signer* is a CA certificate whose key usage allows to sign others. No more intermediate certificates follow
-//!   than it permits.
+//! - *Each signer* is a CA certificate whose key usage allows signing certificates. No more intermediate certificates
+//!   follow a signer than it permits.
 //! - *No signer* is in the chain twice, not even with another signature (`ChainLink::has`). So authorities that have
 //!   signed each other cause no loop.
 //! - *In the whole chain*, each extended key usage allows the purpose. No certificate has a name that one above it
 //!   excludes (`names`). All have a common policy, if one of them demands that (`policies`).
 //!
-//! If a chain breaks a rule, another one may still obey them all.
+//! If a chain breaks a rule, the search goes on, because another chain may obey them all. The verifiers (`verifier`)
+//! call `Roots::verify` during a handshake.
 
 mod names;
 mod policies;
@@ -37,16 +38,16 @@ use crate::certificate::{Certificate, SUBJECT_ALTERNATIVE_NAME};
 use crate::der::element;
 use crate::protocol::Protocol;
 
-/// Most signatures that are verified for one certificate, as in Go. A peer could send many certificates with the same
-/// names.
+/// The largest number of signatures that are verified for one certificate, as in Go. A peer could send many
+/// certificates with the same names.
 const SIGNATURES_MAX: usize = 100;
 
 /// Why a certificate is not trusted. The texts are Go's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Distrust {
-    /// No trusted certificate has signed it.
+    /// No trusted certificate has signed the certificate.
     UnknownAuthority(String),
-    /// It, or one that has signed it, is not valid yet, or no longer.
+    /// The certificate, or one of its signers, has expired or is not valid yet.
     Expired(String),
     /// Another rule is broken.
     Other(String),
@@ -63,7 +64,7 @@ fn other<T>(text: &str) -> Result<T, Distrust> {
     Err(Distrust::Other(text.to_owned()))
 }
 
-/// For what a peer uses its certificate.
+/// The role in which a peer uses its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// The peer is a server.
@@ -74,7 +75,7 @@ pub enum Purpose {
 
 /// Trusted certificates.
 pub struct Roots {
-    /// The certificates by their subjects, as these are encoded.
+    /// The certificates by the DER bytes of their subjects.
     by_subject: BTreeMap<Vec<u8>, Vec<CertificateDer<'static>>>,
     /// The subjects in the order of the file.
     subjects: Vec<DistinguishedName>,
@@ -166,9 +167,9 @@ impl<'a> ChainLink<'a> {
 
     /// True if the chain has a certificate for the same name, key and alternative names.
     ///
-    /// As in Go, the comparison begins with the peer's certificate. It ends with false at the first one for this name
-    /// and key that has alternative names while `candidate` has none, or the other way round. So a search may go in
-    /// circles until [`SIGNATURES_MAX`].
+    /// As in Go, the certificates with the name and key of `candidate` are compared in turn, from the peer's end of the
+    /// chain. If exactly one of the two compared certificates has alternative names, the result is false at once, even
+    /// if a later certificate would match. So a search may go in circles until [`SIGNATURES_MAX`].
     fn has(&self, candidate: &Certificate<'_>) -> bool {
         let names = |certificate: &Certificate<'_>| {
             certificate.extension(SUBJECT_ALTERNATIVE_NAME).map(|extension| extension.value.to_vec())
@@ -197,7 +198,7 @@ struct Search<'a> {
     broken: BrokenRules,
 }
 
-/// The rules for whole chains that complete chains have broken.
+/// The reasons for which chains were refused although they reached a trusted certificate.
 #[derive(Default)]
 struct BrokenRules {
     /// Number of chains without a common policy.
@@ -309,7 +310,7 @@ impl Search<'_> {
             None if issuer.fields.version() != X509Version::V3 => {}
             _ => return Err(FORBIDDEN),
         }
-        // A key usage without any bit counts as none.
+        // A key usage without any bit set counts as absent, so it restricts nothing.
         let usage = issuer.fields.key_usage().map_err(|_| FORBIDDEN)?;
         if usage.is_some_and(|usage| usage.value.flags != 0 && !usage.value.key_cert_sign()) {
             return Err(FORBIDDEN);
@@ -336,8 +337,8 @@ impl Search<'_> {
     }
 }
 
-/// The error if no trusted certificate has signed a certificate. `hint` is an authority with the right name, and why it
-/// is not the one.
+/// The error if no trusted certificate has signed a certificate. `hint` is an authority with the right name, with the
+/// reason why it was rejected as the signer.
 fn unknown_authority(hint: Option<(&str, &Certificate<'_>)>) -> Distrust {
     let text = "x509: certificate signed by unknown authority";
     Distrust::UnknownAuthority(match hint {

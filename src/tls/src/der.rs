@@ -1,15 +1,17 @@
-//! Splits DER into its elements.
+//! Splits DER, the binary encoding of certificates, into its elements. It never reads beyond its input.
+//!
+//! The search for a chain (`chain`) uses it for the raw bytes of subjects, algorithm identifiers and name constraints.
 
-/// The type of a sequence.
+/// The tag of a sequence.
 pub const SEQUENCE: u8 = 0x30;
 
 /// The first element of some DER.
 pub struct Element<'a> {
-    /// The type.
+    /// The tag, which tells the element's type.
     pub tag: u8,
-    /// What the element contains.
+    /// The bytes of the element, without tag and length.
     pub content: &'a [u8],
-    /// What follows the element.
+    /// The bytes after the element.
     pub rest: &'a [u8],
 }
 

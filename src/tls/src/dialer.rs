@@ -1,4 +1,7 @@
 //! The client's side of TLS: connections that this process opens, for example to its peers.
+//!
+//! A member's runtime uses a dialer for `Net::connect_secure`. Proxies, `quoratectl` and discovery have dialers of
+//! their own.
 
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
@@ -75,7 +78,7 @@ impl TlsDialer {
     /// From now on, the certificates of all servers must be valid for `host` instead of their own names. Only the first
     /// call counts.
     pub fn expect_host(&self, host: String) {
-        // Fails if there is one already.
+        // Fails if a host was set before.
         let _ = self.common_host.set(host);
     }
 

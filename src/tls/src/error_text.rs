@@ -1,4 +1,6 @@
 //! Errors of TLS connections, worded as in Go.
+//!
+//! Both sides of a handshake (`server`, `dialer`) and the v2 client of `quoratectl` report failures with these texts.
 
 use std::io;
 

@@ -4,6 +4,9 @@
 //! files are small and read each time, but parsed only if their content has changed. Comparing the content cannot miss
 //! a change, which comparing times could. A worker reads them, because a file system that hangs must not stop a
 //! reactor.
+//!
+//! The own certificate (`identity`) and the list of revoked certificates (`revocation`) are read in this way. The
+//! trusted certificates are read only once (`settings`).
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,7 +38,7 @@ struct Shared<T> {
     last: Mutex<Last<T>>,
 }
 
-/// What was read last.
+/// The contents of the files when they were last parsed with success, and the result.
 struct Last<T> {
     contents: Vec<Vec<u8>>,
     parsed: Arc<T>,
@@ -52,7 +55,7 @@ impl<T: Send + Sync + 'static> Reread<T> {
         Ok(Self(Arc::new(Shared { paths, parse, last: Mutex::new(Last { contents, parsed, error: None }) })))
     }
 
-    /// What was parsed last.
+    /// The last parsed content, without reading the files again.
     #[cfg(test)]
     pub fn known(&self) -> Arc<T> {
         self.0.last.lock().unwrap_or_else(PoisonError::into_inner).parsed.clone()

@@ -1,4 +1,4 @@
-//! For the fuzzer: the judgement of a peer's certificates, without a connection.
+//! Checks a peer's certificates without a connection. The fuzz target `certificates` calls it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::chain::{Purpose, Roots};
 use crate::protocol::Protocol;
 use crate::{identity, revocation};
 
-/// The files that decide about peers.
+/// The contents of the files that decide whether a peer is trusted.
 pub struct PeerFiles<'a> {
     /// Trusted certificates, in PEM.
     pub trusted: &'a [u8],

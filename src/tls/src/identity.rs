@@ -1,4 +1,7 @@
-//! A certificate with its chain and private key. Errors have Go's texts, and name the file.
+//! Loads the certificate of this process with its chain and private key, and checks that key and certificate match.
+//! Errors have Go's texts, and name the file.
+//!
+//! Both sides of a handshake (`server`, `dialer`) get their own certificate from here.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! TLS for all connections, with etcd's settings, checks and log lines.
 //!
-//! - [`TlsSettings`] are what an operator sets, for clients or for peers. [`generated`] makes them with a certificate
-//!   of its own (`--auto-tls`).
+//! - [`TlsSettings`] are the operator's settings, for clients or for peers. [`generated`] makes settings with a
+//!   self-signed certificate (`--auto-tls`).
 //! - [`TlsListener`] wraps any listener of a runtime. [`TlsServer`] makes the handshakes of its connections, with all
 //!   checks of clients.
 //! - [`TlsDialer`] makes connections to servers. A runtime uses it for `Net::connect_secure`.
@@ -10,6 +10,9 @@
 //! (`chain`, `certificate`), because setups that work with etcd must work without changes. Clock, files and streams
 //! come from the runtime. rustls draws its own random numbers, so a simulation replaces them
 //! ([`Protocol::with_provider`]).
+//!
+//! The program sets up TLS for a member from its flags (`tls` in `quorate`). Proxies, `quoratectl` and discovery use
+//! this crate, too.
 
 mod address_check;
 mod certificate;

@@ -4,7 +4,9 @@
 //! reactor, and a slow client delays no others.
 //!
 //! The first byte tells whether the client speaks TLS. Some listeners also accept clients without it. On the others, a
-//! client that sends plain HTTP gets an answer that says so.
+//! client that sends plain HTTP gets an answer that says that the port needs TLS.
+//!
+//! The program wraps each listener that uses TLS in it (`listeners` in `quorate`). `server` makes the handshake.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -150,11 +152,11 @@ fn is_http(head: &[u8]) -> bool {
 enum ServerStream {
     /// The handshake. It runs when the connection is read or written.
     Opening(BoxFuture<'static, ServerStream>),
-    /// With TLS.
+    /// An open connection with TLS.
     Secure(Opened),
-    /// Without TLS.
+    /// An open connection without TLS.
     Plain(Prefixed),
-    /// Refused. Reads return the end of the stream.
+    /// The connection was refused. Reads return the end of the stream.
     Closed,
 }
 

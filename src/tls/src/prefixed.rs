@@ -1,4 +1,6 @@
 //! A stream whose first bytes were read already, to find out its protocol.
+//!
+//! The listener (`listener`) passes it on, so that the handshake or a plain server sees all bytes of the connection.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,4 +1,6 @@
 //! Versions and cipher suites of TLS, by the names that etcd's flags use.
+//!
+//! The program builds a `Protocol` from the flags (`tls` in `quorate`). Each handshake takes it from `TlsSettings`.
 
 use std::sync::Arc;
 
@@ -59,7 +61,8 @@ impl Protocol {
     /// suites for TLS 1.2; without any, all are used.
     ///
     /// # Errors
-    /// They have etcd's texts, if etcd refuses the value too.
+    /// A name is unknown or weak, or the values contradict each other. If etcd refuses the value too, the text is
+    /// etcd's.
     pub fn new(suites: &[String], lowest: &str, highest: &str) -> Result<Self, String> {
         let (first, last) = (version(lowest)?.unwrap_or(2), version(highest)?.unwrap_or(3));
         if first > last {

@@ -8,6 +8,8 @@
 //! 3. None of the certificates that the client has sent is revoked.
 //!
 //! All of them together may take [`HANDSHAKE_LIMIT`]. The log names each connection that was refused, with the reason.
+//!
+//! The listener (`listener`) calls it for each connection that begins with a TLS record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +78,7 @@ pub struct TlsServer {
     revoked: Option<Reread<Revoked>>,
 }
 
-/// An open connection.
+/// A server's end of a connection after the TLS handshake.
 pub(crate) type Opened = Box<TlsStream<Prefixed>>;
 
 impl TlsServer {
@@ -93,7 +95,7 @@ impl TlsServer {
         settings.check()?;
         let identity = identity::load(rt, &settings.cert_file, &settings.key_file, &settings.protocol)?;
         let clients = match settings.roots(rt)? {
-            // etcd names only the authorities of the operator's file.
+            // As in etcd, clients are told the names of the authorities only if these come from the operator's file.
             Some(roots) => Some((roots.clone(), Arc::new(roots.subjects()))),
             None if settings.client_cert_auth => Some((system_roots(), Arc::default())),
             None => None,

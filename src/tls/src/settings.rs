@@ -1,4 +1,7 @@
-//! What an operator sets for one side of the server: its clients or its peers.
+//! The operator's TLS settings for one side of the server: its clients or its peers.
+//!
+//! The programs fill them in from their flags. `server` and `dialer` check them for contradictions before they use
+//! them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +18,8 @@ use crate::protocol::Protocol;
 /// The settings of TLS, with the meaning of etcd's flags. Paths may be empty.
 #[derive(Clone, Debug, Default)]
 pub struct TlsSettings {
-    /// The certificate of the listeners (`--cert-file`). Connections to peers use it, too, if they have no own one.
+    /// The certificate of the listeners (`--cert-file`). Connections to peers use it, too, if `client_cert_file` is
+    /// empty.
     pub cert_file: String,
     /// The private key of that certificate.
     pub key_file: String,

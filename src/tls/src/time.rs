@@ -1,4 +1,6 @@
-//! The runtime's clock for rustls.
+//! Gives rustls the runtime's wall clock, so that certificates expire by the simulated time in a simulation.
+//!
+//! Both sides of a handshake (`server`, `dialer`) put it into their configuration.
 
 use std::fmt;
 use std::time::Duration;

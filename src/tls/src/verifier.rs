@@ -1,7 +1,7 @@
 //! Connects the checks of certificates to rustls.
 //!
-//! Each connection has its own verifier, because rustls's errors have no room for etcd's texts. The verifier puts them
-//! into [`Seen`], from which they go to the log.
+//! The two sides of a handshake (`server`, `dialer`) make a new verifier for each connection, because rustls's errors
+//! have no room for etcd's texts. The verifier puts them into [`Seen`], from which they go to the log.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -21,11 +21,11 @@ use crate::settings::TlsSettings;
 /// etcd's text if a trusted certificate has no allowed name.
 const NOT_ALLOWED: &str = "client certificate authentication failed";
 
-/// What was seen of the other side during a handshake.
+/// Collects facts about the other side during a handshake, for the log and for errors. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Seen(Arc<Mutex<SeenState>>);
 
-/// See [`Seen`].
+/// The facts that [`Seen`] collects.
 #[derive(Debug, Default)]
 pub struct SeenState {
     /// The name that the client has asked for.
@@ -37,7 +37,7 @@ pub struct SeenState {
 }
 
 impl Seen {
-    /// What was seen so far.
+    /// Locks and returns the facts collected so far.
     pub fn state(&self) -> MutexGuard<'_, SeenState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

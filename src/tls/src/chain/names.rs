@@ -2,6 +2,8 @@
 //!
 //! Host names, IP addresses, mail addresses and URIs are compared as in Go (`crypto/x509/constraints.go`). A constraint
 //! on another kind of name is not understood; if it is critical, the certificate is refused.
+//!
+//! The rules of a chain (`rules`) check the names of each certificate against the constraints of all its signers.
 
 use std::net::IpAddr;
 
@@ -11,7 +13,7 @@ use x509_parser::extensions::GeneralName;
 use crate::certificate::{Certificate, ip_address};
 use crate::der::{SEQUENCE, element, elements};
 
-/// The types of the two lists in the extension.
+/// The DER tags of the two lists in the extension.
 const PERMITTED: u8 = 0xa0;
 const EXCLUDED: u8 = 0xa1;
 
@@ -22,7 +24,7 @@ pub struct NameConstraints<'a> {
     excluded: NameTrees<'a>,
 }
 
-/// Each entry stands for a name with everything below it.
+/// The permitted or the excluded names, by kind. Each entry stands for a name with everything below it.
 #[derive(Default)]
 struct NameTrees<'a> {
     mailboxes: Vec<&'a str>,
@@ -145,7 +147,7 @@ impl<'a> NameTrees<'a> {
     }
 }
 
-/// True if `host` is `tree` or below it. If `tree` begins with a dot, it must be below.
+/// True if `host` is `tree` or below it. If `tree` begins with a dot, `host` must be below it.
 fn is_below(host: &str, tree: &str) -> bool {
     let Some(place) = host.len().checked_sub(tree.len()) else { return false };
     let (before, end) = (&host.as_bytes()[..place], &host.as_bytes()[place..]);

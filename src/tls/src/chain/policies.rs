@@ -2,6 +2,8 @@
 //!
 //! The rules are those of RFC 5280 (section 6.1), as in Go, with one exception: the policies of one authority are not
 //! translated to those of another one (policy mappings). So a chain is refused if it needs such a translation.
+//!
+//! The search for a chain (`chain`) calls it for each chain that reaches a trusted certificate.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +41,7 @@ impl<'a> Common<'a> {
 /// one is trusted and sets no rules.
 pub fn have_common_policy(chain: &[&Certificate<'_>]) -> bool {
     let Some((_trusted, others)) = chain.split_last() else { return true };
-    // After how many certificates a common policy is needed, and `ANY_POLICY` no longer counts.
+    // Two countdowns of certificates: until a common policy is needed, and until `ANY_POLICY` no longer counts.
     let (mut needed_after, mut any_ends_after) = (chain.len() as u32, chain.len() as u32);
     let mut common = Common { names: BTreeSet::new(), has_any: true };
     for (place, certificate) in others.iter().enumerate().rev() {

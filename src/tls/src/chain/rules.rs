@@ -1,4 +1,6 @@
-//! The rules for the certificates of a chain, except signatures.
+//! The rules for the certificates of a chain: extensions, path length, key usage and name constraints.
+//!
+//! The search for a chain (`chain`) applies them, and checks signatures and times itself.
 
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
 
@@ -43,7 +45,7 @@ pub fn check_extension(extension: &X509Extension<'_>) -> Result<(), Distrust> {
     if extension.critical && !is_known { other(UNHANDLED) } else { Ok(()) }
 }
 
-/// Checks that a certificate may have this number of intermediate certificates between it and the peer's.
+/// Checks that `issuer` may sign at its place in a chain, with `intermediates` certificates between it and the peer's.
 pub fn check_place(issuer: &Certificate<'_>, intermediates: usize, is_root: bool) -> Result<(), Distrust> {
     let constraints = issuer.fields.basic_constraints().ok().flatten().map(|constraints| constraints.value);
     if !is_root && !constraints.is_some_and(|constraints| constraints.ca) {

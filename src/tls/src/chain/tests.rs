@@ -1,3 +1,5 @@
+//! Tests which chains of certificates are trusted, and that refusals have Go's texts.
+
 use std::time::Duration;
 
 use rcgen::{ExtendedKeyUsagePurpose, GeneralSubtree, KeyUsagePurpose, NameConstraints, SanType};
