@@ -1,11 +1,13 @@
 //! Passes the log lines of raft-rs, which uses slog, on to `tracing`.
+//!
+//! The driver (`node`) gives this logger to raft-rs.
 
 use std::fmt::{self, Write as _};
 
 use slog::{Drain, Key, Level, Logger, Never, OwnedKVList, Record, Serializer};
 
-/// Creates a slog logger whose lines become `tracing` events. What raft-rs logs as `info` is for developers, so it
-/// becomes `debug`.
+/// Creates a slog logger whose lines become `tracing` events. The `info` lines of raft-rs are for developers, so they
+/// become `debug`.
 pub fn logger() -> Logger {
     Logger::root(ToTracing, slog::o!())
 }

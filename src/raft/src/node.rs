@@ -70,7 +70,7 @@ pub use types::{Committed, NodeConfig, NodeError, NodeStatus, Payload, PeerProgr
 #[deprecated(note = "renamed to `ReadyWork`")]
 pub use ReadyWork as Work;
 
-/// Bytes of committed entries in one `Ready`: what the caller gets to apply at once.
+/// The limit on the bytes of committed entries in one `Ready`, which the caller applies as one batch.
 const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 
 /// Bytes of entries that one message to a peer may carry.
@@ -116,7 +116,7 @@ struct TakeoverRequest {
     ticks_left: usize,
 }
 
-/// The answers to frequent questions about the configuration.
+/// Facts about the configuration that the node needs often.
 #[derive(Debug, Default)]
 struct Configuration {
     is_sole_voter: bool,
@@ -199,7 +199,7 @@ impl Node {
     pub fn tick(&mut self) {
         if !self.may_lead() {
             // This member may still vote for others, and does so only if it has not heard from the leader for long
-            // enough. So the time since then must go on.
+            // enough. So the ticks since the leader's last message must still be counted.
             let raft = &mut self.raw.raft;
             raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
         } else {
@@ -266,8 +266,8 @@ impl Node {
 
     /// False while this member must not campaign, because raft-rs would panic. There are two such cases:
     ///
-    /// - The member has received a snapshot, and its state does not come from it yet. raft-rs would search for
-    ///   configuration changes among entries that the log does not have (`promotable` in etcd's raft avoids that).
+    /// - The member has received a snapshot, and has not applied it yet. raft-rs would search for configuration changes
+    ///   among entries that the log does not have (`promotable` in etcd's raft avoids that).
     /// - The member is the only voter, and not all of its log is on disk. A new leader must have its whole log on disk.
     ///   Other candidates do, because they ask for votes only after their log is durable, but a sole voter wins with
     ///   its own vote at once.
@@ -362,8 +362,7 @@ impl Node {
         self.keep_election_timeout();
     }
 
-    /// On the leader: what is known of the log of each voter and learner, in order of their ids. Empty on other
-    /// members.
+    /// On the leader: the progress of the log of each voter and learner, in order of their ids. Empty on other members.
     pub fn progress(&self) -> Vec<PeerProgress> {
         if self.raw.raft.state != StateRole::Leader {
             return Vec::new();
@@ -485,9 +484,9 @@ impl Node {
     /// Call this only after the removal was committed. From the first call on this member proposes nothing more, so
     /// that others can catch up.
     ///
-    /// A leader learns both from the answers of its followers. Members of etcd do not report their commit index, so
-    /// they count as if it covered the removal. If there is no other voter, the leader may leave at once. A member that
-    /// does not lead waits until the leader has announced that the removal is committed.
+    /// A leader learns both conditions from the answers of its followers. Members of etcd do not report their commit
+    /// index, so they count as if it covered the removal. If there is no other voter, the leader may leave at once. A
+    /// member that does not lead waits until the leader has announced that the removal is committed.
     pub fn may_leave(&mut self) -> bool {
         let raft = &self.raw.raft;
         let last = LogIndex(raft.raft_log.last_index());
@@ -581,7 +580,7 @@ impl Node {
         self.raw.raft.raft_log.term(index.0).ok().map(Term)
     }
 
-    /// What the node knows now.
+    /// The node's present term, leader, commit index and role.
     pub fn status(&self) -> NodeStatus {
         let raft = &self.raw.raft;
         NodeStatus {

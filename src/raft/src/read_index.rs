@@ -3,11 +3,11 @@
 //!
 //! A member may answer a read once two things have happened. The leader has confirmed that it still leads and told its
 //! commit index (the *read index*), and the member has applied everything up to that index. The raft loop in
-//! `quorate-member` owns the queue and sends the questions.
+//! `quorate-member` owns the queue and sends the *questions*, which are Raft's `ReadIndex` requests.
 //!
 //! All reads that wait at one moment share one question to the leader. Reads that come while it is under way wait for
-//! the next question. They must not join the first one: its answer may be older than a write that finished before they
-//! came.
+//! the next question. They must not join the question under way: its answer may be older than a write that finished
+//! before they came.
 //!
 //! A question can be lost without a notice, if there is no leader or no entry of the term is committed. So the caller
 //! asks again, with a new context, after the first commit of a term and after each [`RETRY_AFTER`]. If another member

@@ -1,6 +1,7 @@
-//! Translates between raft-rs's types and etcd's. No other file knows both.
+//! Translates between raft-rs's types and etcd's. No other file knows both. The driver (`node`) calls it for each entry
+//! and message that enters or leaves raft-rs.
 //!
-//! etcd's bytes are what the log and the wire carry. A configuration change needs care, because raft-rs decodes the
+//! The log's files and the network carry etcd's bytes. A configuration change needs care, because raft-rs decodes the
 //! data of such an entry itself, and its `ConfChangeType` has other numbers than etcd's (etcd: UpdateNode 2,
 //! AddLearnerNode 3; raft-rs: AddLearnerNode 2, and no update). So inside raft-rs such an entry has raft-rs's form in
 //! `data` and etcd's original bytes in `context`.

@@ -6,6 +6,8 @@
 //!
 //! A chunk is larger than one message, so most requests after the first are answered at once. A chunk is dropped when
 //! its last entry has been handed out. Some followers stop asking, so the number of chunks is limited.
+//!
+//! The in-memory log (`log`) owns the requests and the chunks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +17,8 @@ use raft::eraftpb::Entry;
 
 use super::within;
 
-/// Chunks that are kept at most. So many followers can be served side by side without reading anything twice.
+/// The largest number of chunks that are kept. The same number of followers can be served at once without reading any
+/// entry twice.
 const CHUNKS_MAX: usize = 4;
 
 /// Requests that may wait for one chunk. Raft repeats any further one at the next heartbeat of its follower.

@@ -7,7 +7,7 @@
 //! 1. It stays in memory while there is room. After that only the log's files have it. If a follower needs it, the
 //!    member reads it in the background (`fetches`).
 //! 2. When no follower should need it any more, it is given up. The last entry that was given up is the *oldest*
-//!    position. Its index and term are still known, and nothing of the entries before it.
+//!    position. The log still knows its index and term, but nothing of the entries before it.
 //!
 //! ```text
 //!   oldest                     base                         last
@@ -81,12 +81,12 @@ pub struct LogStorage {
     fetches: RefCell<Fetches>,
     hard_state: HardState,
     conf_state: ConfState,
-    /// If a snapshot can be made now: the least position that it would have.
+    /// The lowest position that a snapshot made now would have. `None` until the caller offers one.
     offer: Option<Snapshot>,
 }
 
 impl LogStorage {
-    /// Creates the log from what was recovered: `entries` follow `base`, and `conf_state` is the configuration at the
+    /// Creates the log from the recovered state: `entries` follow `base`, and `conf_state` is the configuration at the
     /// applied index.
     ///
     /// # Panics
@@ -264,7 +264,7 @@ impl LogStorage {
     }
 }
 
-/// About what an entry costs in memory.
+/// The approximate number of bytes that an entry takes in memory.
 fn weight_bytes(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len() + entry.context.len()
 }
@@ -303,7 +303,8 @@ impl Storage for LogStorage {
         if low > base_index {
             return Ok(within(bytes_max, self.entries.range(self.slot(low)..self.slot(high))).cloned().collect());
         }
-        // What raft-rs itself needs lies above the applied index, and is therefore in memory.
+        // Only a request for a follower can get here. The entries that raft-rs itself needs lie above the applied
+        // index, and are therefore in memory.
         assert!(
             context.can_async(),
             "entry {low} is needed at once, but only entries after {base_index} are in memory"

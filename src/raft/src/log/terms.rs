@@ -2,6 +2,8 @@
 //!
 //! Raft compares terms at any position of the log, even where it reads no entries. The term changes only with the
 //! leader, so the terms of millions of entries are a handful of runs.
+//!
+//! The in-memory log (`log`) adds the term of each entry that leaves memory, and answers raft-rs from the runs.
 
 use std::collections::VecDeque;
 

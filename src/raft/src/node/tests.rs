@@ -1,3 +1,5 @@
+//! Tests a single node: its start, proposals, reads, election timeouts, and when it may campaign.
+
 use super::*;
 use prost::Message as _;
 use rand_chacha::rand_core::SeedableRng;

@@ -1,4 +1,7 @@
-//! What a node is started from, and what it returns.
+//! The inputs and results of a `Node`: its initial state, the work that it hands out, and its status.
+//!
+//! In `quorate-member`, the start (`bootstrap`) fills in `NodeConfig`, and the raft loop (`raft_loop`) does the
+//! `ReadyWork`.
 
 use bytes::Bytes;
 use quorate_proto::raftpb;
@@ -7,7 +10,7 @@ use quorate_types::{LogIndex, MemberId, Term};
 use crate::log::EntryId;
 use crate::wire;
 
-/// What a node is started from.
+/// The settings and the recovered state from which a node starts.
 #[derive(Debug)]
 pub struct NodeConfig {
     /// This member's id.
@@ -30,7 +33,7 @@ pub struct NodeConfig {
     pub conf_state: raftpb::ConfState,
 }
 
-/// The node cannot start from what was recovered, or refuses a configuration change.
+/// The node cannot start from the recovered state, or refuses a configuration change.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// An entry of the log has no equivalent in raft-rs.
@@ -55,7 +58,7 @@ pub struct Committed {
 /// The content of a committed entry.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub enum Payload {
-    /// Nothing: the first entry of a leader's term, or what replaced a refused configuration change.
+    /// No content: the first entry of a leader's term, or the entry that replaced a refused configuration change.
     Empty,
     /// An encoded `InternalRaftRequest`.
     Request(Bytes),
@@ -90,7 +93,7 @@ pub struct ReadyWork {
     pub commits_change: bool,
     /// Committed entries to apply, in order.
     pub committed: Vec<Committed>,
-    /// Confirmed read indexes, each after the `context` that was passed to
+    /// Confirmed read indexes, each paired with the `context` that was passed to
     /// [`Node::read_index`](super::Node::read_index).
     pub reads: Vec<(u64, LogIndex)>,
 }

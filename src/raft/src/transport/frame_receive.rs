@@ -1,4 +1,6 @@
 //! Handles frames that a [`Carrier`](super::Carrier) has delivered, and its reports about frames of this member.
+//!
+//! Only the simulator has a carrier, so only its network calls these methods.
 
 use std::sync::atomic::Ordering;
 

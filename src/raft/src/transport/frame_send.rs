@@ -1,4 +1,7 @@
 //! Sends frames to peers through the [`Carrier`](super::frames::Carrier), and notices a peer from which none come.
+//!
+//! If the transport has a carrier, `Transport::send` calls `send_each`, and a task for each member runs
+//! `keep_in_touch`.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -11,8 +14,8 @@ use super::frames::CarriedFrame;
 use super::peer::Peer;
 use super::settings::LINK_HEARTBEAT_INTERVAL;
 
-/// Sends an empty frame to `peer` at regular times, and counts the peer as lost if none of its own come. Runs until it
-/// is dropped.
+/// Sends an empty frame to `peer` at regular times, and counts the peer as lost if no frames come from it. Runs until
+/// it is dropped.
 pub(super) async fn keep_in_touch(peer: Arc<Peer>) {
     loop {
         send(&peer, Vec::new());

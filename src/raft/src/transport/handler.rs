@@ -1,4 +1,4 @@
-//! Answers the requests of peers, all under `/raft`.
+//! Answers the requests of peers, all under `/raft`. The peer port (`peer` in `quorate-api`) passes them here.
 //!
 //! | path | method | what |
 //! |---|---|---|

@@ -1,4 +1,7 @@
 //! The headers with which members identify themselves to each other, and the checks that each request must pass first.
+//!
+//! The tasks that dial a peer build their requests here. `handler` runs the checks: a request for a stream, a message
+//! or a snapshot must come from the same cluster, and from a compatible release.
 
 use std::fmt;
 
@@ -33,10 +36,10 @@ pub const INCOMPATIBLE_VERSION: &str = "incompatible version";
 /// The text of a refusal with status 412, if the clusters differ. The other side compares it.
 pub const CLUSTER_ID_MISMATCH: &str = "cluster ID mismatch";
 
-/// True if an answer says that this member was removed from the cluster, after which it stops for good.
+/// True if an answer says that this member was removed from the cluster, which makes the member stop for good.
 ///
-/// The status alone does not tell. With the same status a member of etcd refuses a message for the member that had its
-/// URL before, and a proxy between the members may use it for anything. So the text decides.
+/// The status alone does not tell. A member of etcd uses the same status to refuse a message that is addressed to the
+/// previous owner of its URL. And a proxy between the members may use that status for anything. So the text decides.
 pub fn tells_removal(status: StatusCode, text: &str) -> bool {
     let refuses = matches!(status, StatusCode::FORBIDDEN | StatusCode::GONE);
     refuses && text.contains("removed member") || status.is_server_error() && bug!("any-refusal-is-a-removal")
@@ -92,7 +95,7 @@ impl fmt::Display for EtcdVersion {
 /// Checks that a request comes from a member of this cluster, with a release that works with this one.
 ///
 /// # Errors
-/// The text of the refusal to answer.
+/// The text with which the request must be refused.
 pub fn check_compatible(headers: &HeaderMap, config: &TransportConfig) -> Result<(), &'static str> {
     let from = text(headers, &FROM).unwrap_or("");
     let remote = EtcdVersion::from_header(headers, &SERVER_VERSION);
@@ -120,8 +123,8 @@ pub fn check_compatible(headers: &HeaderMap, config: &TransportConfig) -> Result
     Ok(())
 }
 
-/// True if the member that has sent these headers can serve streams to this one. Newer releases can; of the older ones,
-/// those that etcd lists.
+/// True if the member that has sent these headers can serve streams to this one. The release `own` and all newer ones
+/// can. An older release can if etcd lists it.
 pub fn supports_streams(headers: &HeaderMap, own: &str) -> bool {
     let Some(remote) = EtcdVersion::from_header(headers, &SERVER_VERSION) else { return false };
     let listed = matches!((remote.major, remote.minor), (2, 1..=3) | (3, 0..=7));

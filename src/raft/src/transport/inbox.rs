@@ -1,5 +1,7 @@
 //! The interface through which the transport reports to the member: received messages and snapshots, lost messages, and
 //! unreachable peers.
+//!
+//! `quorate-member` implements it (`peer_inbox`).
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -44,8 +46,8 @@ pub enum SnapshotWay {
     Received,
 }
 
-/// What the transport reports to the member. It calls these methods on reactors and holds no lock meanwhile. They must
-/// not block.
+/// Receives the transport's reports to the member. The transport calls these methods on reactors and holds no lock
+/// meanwhile. They must not block.
 pub trait Inbox: Send + Sync + 'static {
     /// Delivers a message for Raft. Only the sender's cluster was checked; the message may come from any member.
     fn deliver(&self, message: raftpb::Message) -> Result<(), Full>;

@@ -1,4 +1,7 @@
-//! This member, as all tasks of its transport know it: runtime, settings, and the way to Raft.
+//! The state that all tasks of one transport share: runtime, settings, and the inbox that leads to Raft.
+//!
+//! `Transport` creates it, and each peer (`peer`) refers to it. Every received message except a snapshot reaches Raft
+//! through `LocalMember::deliver`, which drops the types that no peer may send.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
@@ -17,7 +20,7 @@ use super::settings::TransportConfig;
 /// The time to connect, in addition to the election timeout.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
 
-/// What the tasks of the transport share.
+/// The runtime, settings and inbox of this member, which the tasks of the transport share.
 pub(super) struct LocalMember {
     pub(super) rt: Rt,
     pub(super) config: TransportConfig,

@@ -21,9 +21,9 @@
 //! - `handler` answers everything that peers ask of this member.
 //! - Instead of streams, a [`Carrier`] can deliver the messages (`frames`).
 //!
-//! A stream that has nothing to send sends a link heartbeat every 5 s / 3. So a stream that is silent for 5 s is dead.
-//! After any failure of a stream or post, its connection is closed, Raft is told, and the member tries again. Raft can
-//! lose any message.
+//! A stream that has nothing to send sends a link heartbeat every 5 s / 3. So a stream that is silent for the read
+//! limit, at least 5 s, is dead. After any failure of a stream or post, its connection is closed, Raft is told, and the
+//! member tries again. Raft tolerates the loss of any message.
 //!
 //! Each task belongs to one peer and ends with it. All time and all bytes come through the runtime, so the same code
 //! runs over sockets and in the simulation.

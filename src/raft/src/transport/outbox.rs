@@ -4,7 +4,7 @@
 //! ([`Outbox::push`]), and the connection takes them out through a [`StreamBody`](super::response_body::StreamBody).
 //!
 //! The queue is used only while a body is attached. Without a body, messages take another way. When a body is detached,
-//! the queued messages are dropped and Raft is told; it sends again what still matters.
+//! the queued messages are dropped and Raft is told; Raft sends again the messages that still matter.
 //!
 //! At most one body is attached. If the peer dials again, the new body replaces the old one, which ends. If a body has
 //! taken no message for [`PeerLimits::write`](super::PeerLimits::write) although some wait, its connection is stuck,
@@ -27,7 +27,7 @@ const BATCH_MESSAGES: usize = 2048;
 /// A batch ends when its messages weigh this much.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// What has become of a pushed message.
+/// The result of pushing a message.
 #[derive(Debug, PartialEq)]
 pub enum PushResult {
     /// The message is queued. After the batch the caller must wake the writer: [`Outbox::wake`].
@@ -208,7 +208,7 @@ fn wake(waker: Option<Waker>) {
     }
 }
 
-/// What [`Outbox::poll_batch`] has found.
+/// The result of [`Outbox::poll_batch`].
 #[derive(Debug, PartialEq)]
 pub enum PolledBatch {
     /// The body is not attached any more.

@@ -5,6 +5,8 @@
 //!
 //! A *remote* is a sender that is not in this member's list of members. It reads no streams of this member, and this
 //! member reads none of it. Messages to it are posted until it is added as a member.
+//!
+//! `Transport` keeps one `Peer` for each member and each remote, and shares it with the tasks that serve this peer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +24,7 @@ use super::probe_results::{ProbeResults, RoundTrips};
 use super::queue::{ByteLimit, PostQueue};
 use super::url::UrlPicker;
 
-/// What is known of a peer, for metrics and health checks.
+/// The state and the counters of a peer, for metrics and health checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStatus {
     /// False if the peer has only sent messages, and was not added as a member.
@@ -163,7 +165,7 @@ impl Peer {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reports that something has reached the peer.
+    /// Marks the peer as active, because an exchange with it has succeeded.
     pub(super) fn activate(&self) {
         let now = self.rt().mono_now();
         let mut activity = self.activity();
@@ -174,7 +176,7 @@ impl Peer {
         }
     }
 
-    /// Reports that something has not reached the peer.
+    /// Marks the peer as inactive, because an exchange with it has failed. The arguments go to the log.
     pub(super) fn deactivate(&self, channel: &str, action: &str, reason: impl std::fmt::Display) {
         let mut activity = self.activity();
         if activity.since.take().is_some() {

@@ -1,7 +1,7 @@
 //! Posts single messages to a peer that reads no stream of this member.
 //!
-//! A few tasks ([`WORKERS`]) share one short queue. Each keeps its connection for the next message. Posts may overtake
-//! each other, which Raft allows.
+//! `Transport` starts a few tasks ([`WORKERS`]) for each peer. They share one short queue, which `peer` fills. Each
+//! task keeps its connection for the next message. Posts may overtake each other, which Raft allows.
 //!
 //! A worker closes an idle connection before the peer's listener does. Otherwise a message could be written into a
 //! connection that the peer is closing, and be lost.

@@ -1,7 +1,8 @@
 //! Probes a peer: whether it answers, how long a round trip takes, and how far the two clocks differ.
 //!
-//! A task for each member sends a GET of `/raft/probing` every 4 s on a connection that it keeps. The interval is below
-//! 5 s, after which the peer's listener closes an idle connection. The round-trip time is smoothed as in TCP.
+//! `Transport` starts a task for each other member. The task sends a GET of `/raft/probing` every 4 s on a connection
+//! that it keeps. The interval is below 5 s, after which the peer's listener closes an idle connection. The round-trip
+//! time is smoothed as in TCP.
 //!
 //! The difference of the clocks (this member's minus the peer's) is computed as if the answer had taken half a round
 //! trip. If this member's clock is more than a second ahead, a warning is logged. So of two members that differ,
@@ -119,7 +120,7 @@ fn clock_warning(peer: quorate_types::MemberId, difference_ns: Option<i128>) -> 
     Some(format!("the clock difference against peer {peer} is too high [{shown} > 1s]"))
 }
 
-/// The answer to a probe of another member.
+/// Makes this member's answer to a probe: JSON with the time on its wall clock.
 pub fn answer(rt: &Rt) -> String {
     let now = i128::from(rt.wall_now().unix_nanos());
     // Nanoseconds in a u64 end in the year 2554, and jiff can represent years up to 9999.

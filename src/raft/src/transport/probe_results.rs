@@ -1,4 +1,6 @@
 //! The results of probing one peer: round-trip time, difference of the clocks, and the last error.
+//!
+//! The probing task (`probe`) records them, and `peer` copies them into the peer's status for metrics.
 
 use std::time::Duration;
 
@@ -10,11 +12,11 @@ pub struct RoundTrips {
     count: u64,
     sum_ns: u128,
     squares_ns: u128,
-    /// The last one.
+    /// The round-trip time of the last answered probe.
     pub last: Duration,
-    /// The shortest one.
+    /// The shortest round-trip time.
     pub shortest: Duration,
-    /// The longest one.
+    /// The longest round-trip time.
     pub longest: Duration,
 }
 
@@ -37,7 +39,7 @@ impl RoundTrips {
     }
 }
 
-/// The results so far. Logs and [`PeerStatus`](super::PeerStatus) show them.
+/// The results of all probes of one peer so far. Logs and [`PeerStatus`](super::PeerStatus) show them.
 #[derive(Debug, Default)]
 pub struct ProbeResults {
     smoothed: Option<Duration>,

@@ -48,7 +48,7 @@ impl ByteLimit {
     }
 }
 
-/// About the bytes that a message takes in memory and on the wire.
+/// The approximate number of bytes that a message takes in memory and on the wire.
 fn weight_bytes(message: &raftpb::Message) -> usize {
     let entries: usize = message.entries.iter().map(|entry| 64 + entry.data.as_ref().map_or(0, Bytes::len)).sum();
     128 + entries + message.context.as_ref().map_or(0, Bytes::len)

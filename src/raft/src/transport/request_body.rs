@@ -1,4 +1,7 @@
 //! Bodies of the requests that this member sends to peers.
+//!
+//! Each request on a dialed connection (`connection`) has one. `pipeline` sends whole bodies, and `snapshot_send` an
+//! upload.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,7 @@
 //! Bodies of this member's answers to peers: a short text, or a stream of messages without end.
+//!
+//! `handler` creates them, and the HTTP server of the peer port polls them. The body of a stream takes its messages
+//! from `outbox`. If its connection breaks, it reports the peer as unreachable.
 
 use std::fmt;
 use std::pin::Pin;
@@ -15,8 +18,8 @@ use super::outbox::PolledBatch;
 use super::peer::Peer;
 use super::settings::LINK_HEARTBEAT_INTERVAL;
 
-/// Long frames are passed to the connection in pieces of this size. After each piece it is known that the peer is still
-/// reading, so a slow connection does not count as a stuck one.
+/// Long frames are passed to the connection in pieces of this size. Each piece that the connection takes shows that the
+/// peer is still reading, so a slow connection does not count as a stuck one.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The body of an answer under `/raft`.

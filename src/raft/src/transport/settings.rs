@@ -1,4 +1,6 @@
 //! Settings of the transport, and constants that several of its files use.
+//!
+//! `quorate-member` fills in the settings when it starts a member (`start`).
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,14 +36,14 @@ pub struct TransportConfig {
     pub election_timeout: Duration,
     /// The directory for received databases.
     pub snapshot_dir: PathBuf,
-    /// Limits on what a peer may cost.
+    /// Limits on the memory and the time that a peer may cost.
     pub limits: TransportLimits,
 }
 
 /// The default limit on the bytes that wait for one peer.
 pub(crate) const QUEUED_BYTES_DEFAULT: u64 = 64 << 20;
 
-/// How long a peer may take.
+/// The timeouts of reads from a peer and of writes to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerLimits {
     /// The longest silence of a stream, and the longest wait for an answer.

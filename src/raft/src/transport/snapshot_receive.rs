@@ -1,4 +1,5 @@
-//! Receives a snapshot: a POST whose body is the Raft message, followed by the database file.
+//! Receives a snapshot: a POST whose body is the Raft message, followed by the database file. `handler` calls it for
+//! each request to `/raft/snapshot`.
 //!
 //! First the member decides when it can take the snapshot in ([`Inbox::ready_for_snapshot`]). Then the database is
 //! written to `<snapshot dir>/<index, 16 hex digits>-<number>.snap.db`, a name that no other transfer uses. When the
@@ -45,7 +46,7 @@ const SYNC_BYTES: u64 = 4 << 20;
 /// Transfers that may run at once, including those that wait for another one to be installed. Raft needs only one.
 const TRANSFERS_MAX: usize = 4;
 /// The longest wait until another snapshot is installed. The sender gives up soon after (`snapshot_send`), and its next
-/// attempt would take a further place.
+/// attempt would count as one more of the `TRANSFERS_MAX` transfers.
 const READY_LIMIT: Duration = Duration::from_secs(25);
 
 /// The end of the names of received files.

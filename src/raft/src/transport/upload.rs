@@ -1,7 +1,9 @@
 //! The body of a request that sends a snapshot.
 //!
-//! A worker thread reads each chunk of the database when the connection has room for it. So a slow peer needs no memory
-//! here.
+//! A worker thread reads each chunk of the database when the connection has room for it. So chunks do not pile up in
+//! memory if the peer is slow.
+//!
+//! `snapshot_send` creates the body, and ends the transfer if the body's progress stalls.
 
 use std::io;
 use std::sync::Arc;

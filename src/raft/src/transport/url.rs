@@ -1,4 +1,7 @@
 //! The URLs at which a peer can be reached, and which of them to try next.
+//!
+//! Each peer (`peer`) has a `UrlPicker`. The tasks that dial take a URL from it, and report the URL if it fails.
+//! `quorate-member` also parses peer URLs here (`peer_http`).
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +26,7 @@ pub enum PeerAddress {
     Port {
         /// A name or an IP address (without brackets).
         host: String,
-        /// Its port.
+        /// The port number.
         port: u16,
     },
     /// The file of a unix socket. A relative path begins at the directory in which the member was started.

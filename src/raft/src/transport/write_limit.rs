@@ -5,6 +5,8 @@
 //!
 //! etcd also limits reads. That is of no use here, because HTTP keeps a read open while a stream is written. The HTTP
 //! server closes idle connections.
+//!
+//! The server of the peer port (`server` in `quorate-api`) wraps each connection in it. The v2 proxy uses it, too.
 
 use std::io;
 use std::pin::Pin;

@@ -89,8 +89,8 @@ pub(super) struct Assembler {
     /// The term of the entry at `from`, if the log has that entry.
     term_at_from: Option<Term>,
     from_found: bool,
-    /// A snapshot beyond `from` has replaced the log here. The entry after it does not continue the entries that were
-    /// kept.
+    /// A snapshot beyond `from` has replaced the log here. The entry after that snapshot does not continue the entries
+    /// that were kept.
     replaced_by: Option<SnapshotPosition>,
 }
 
@@ -121,7 +121,7 @@ impl Assembler {
             Some(RecordType::Entry) => self.on_entry(record.data, at),
             Some(RecordType::State) => self.on_state(record.data, at),
             Some(RecordType::Snapshot) => self.on_snapshot(record.data, at),
-            // The caller has checked it when it read the segment.
+            // The caller has checked the crc record when it read the segment.
             Some(RecordType::Crc) => Ok(()),
             // The checksum was right, and it does not cover the type. So this is no torn write.
             None => Err(at.damaged("the record is of no known type (a newer one?); this is no torn write")),

@@ -27,7 +27,8 @@ use super::segment::{self, SegmentName};
 use super::{SnapshotPosition, WalError};
 use crate::log::EntryRange;
 
-/// With this many cursors, as many followers can be served side by side without reading anything twice.
+/// The largest number of cursors that are kept. The same number of followers can be served at once without reading any
+/// record twice.
 const CURSORS_MAX: usize = 4;
 
 /// Reads entries from the log in a directory. It never writes, and the log may be appended to meanwhile.
@@ -115,7 +116,7 @@ impl EntryReader {
     }
 }
 
-/// What one read has found so far.
+/// The entries that one read has found so far.
 struct FoundEntries<'a> {
     wanted: &'a EntryRange,
     next: LogIndex,
@@ -149,8 +150,8 @@ impl FoundEntries<'_> {
                 }
             };
             match record.kind {
-                // A crc record that begins a segment begins the chain. That it continues the segment before was checked
-                // when the log was opened, or this process wrote it.
+                // A crc record that begins a segment begins the chain. Its link to the previous segment needs no check
+                // here: either recovery has checked it, or this process has written it.
                 Some(RecordType::Crc) if chain.is_none_or(|chain| chain == record.crc) => chain = Some(record.crc),
                 Some(RecordType::Crc) => {
                     let at = RecordLocation { file: reader.path(), offset_bytes };

@@ -1,4 +1,6 @@
-//! What can go wrong with the log. Each message names the file, what was found there, and what the operator can do.
+//! The errors of the log. Each message names the file, what was found there, and what the operator can do.
+//!
+//! All parts of `wal` return them. The member and `quorateutl` show the messages to the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +18,7 @@ pub enum WalError {
     /// first error, because a second sync does not bring back the bytes that a failed one has dropped.
     #[error("wal: cannot {doing} {}: {source}", file.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The operation that failed, as a verb.
         doing: &'static str,
         /// The file or directory.
         file: PathBuf,
@@ -188,7 +190,7 @@ pub enum WalError {
 }
 
 impl WalError {
-    /// Makes an I/O error for `map_err`, from what was tried and the file.
+    /// Makes an I/O error for `map_err`, from the operation and the file.
     pub(super) fn io(doing: &'static str, file: &Path) -> impl FnOnce(io::Error) -> WalError {
         let file = file.to_path_buf();
         move |source| WalError::Io { doing, file, source: Arc::new(source) }

@@ -1,8 +1,9 @@
 //! The write-ahead log of one member: everything that Raft must not forget, durable before any other member or client
 //! hears of it.
 //!
-//! The raft loop in `quorate-member` appends to it on a worker thread, and opens it at the start of the member. The
-//! files have etcd's format: etcd's `wal` package reads what is written here, and this module reads what etcd wrote.
+//! The raft loop in `quorate-member` appends to it on a worker thread (`log_writer`). The member opens it when it
+//! starts (`bootstrap`), and `quorateutl` reads and writes the logs of members that do not run. The files have etcd's
+//! format: etcd's `wal` package reads what is written here, and this module reads what etcd wrote.
 //!
 //! # How a batch becomes durable
 //!
@@ -37,8 +38,8 @@
 //!
 //! The files differ from those that etcd writes in one point: a state record has three more fields, which etcd skips.
 //! Two say up to where the log was known to be durable when the record was written; the third is the checksum chain
-//! before the record. For their sake each batch and each header ends with a state record, even if the hard state has
-//! not changed.
+//! before the record. To carry these fields, each batch and each header ends with a state record, even if the hard
+//! state has not changed.
 //!
 //! # Invariants
 //!
@@ -118,8 +119,8 @@ impl SnapshotPosition {
     }
 }
 
-/// What [`Wal::append`] writes with one write and, if asked to, one sync. The log encodes each entry as it is, so
-/// recovery returns the same bytes.
+/// The entries and the hard state that [`Wal::append`] writes with one write and, if asked to, one sync. The log
+/// encodes each entry as it is, so recovery returns the same bytes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
     /// The new hard state, if it has changed.
@@ -131,7 +132,7 @@ pub struct Batch {
     pub sync: bool,
 }
 
-/// What recovery has read from a log.
+/// The contents of a log, as recovery has read them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Recovered {
     /// The ids of the member that wrote the log and of its cluster.
@@ -158,7 +159,7 @@ pub struct TornTail {
     pub lost_bytes: u64,
 }
 
-/// What writing to the log has cost, for metrics.
+/// The bytes, writes and syncs of the log, with their times, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteCost {
     /// Bytes of all records and headers.

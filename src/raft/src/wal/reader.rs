@@ -3,6 +3,8 @@
 //! A window is one buffer that holds many records. The reader returns slices of it, so no entry is copied, and an entry
 //! that the caller keeps holds no more memory than its window. The reader compares each length in the file with the
 //! length of the file before it allocates.
+//!
+//! Recovery (`recover`, `tail`) and the reader of old entries (`entries`) read all segments through it.
 
 use std::path::{Path, PathBuf};
 
@@ -13,18 +15,18 @@ use quorate_runtime::{Rt, mark, tunable};
 use super::WalError;
 use super::record::{FRAME_BYTES, LengthField, Record, RecordType};
 
-/// Large enough to need few reads, small enough that one kept entry does not hold much memory.
+/// The size of a window: large enough to need few reads, small enough that one kept entry does not hold much memory.
 const WINDOW_BYTES: u64 = 256 << 10;
 
-/// What the reader found at its offset.
+/// The result of reading at the reader's offset.
 #[derive(Debug)]
 pub(super) enum NextRecord {
     /// An intact record. The reader now stands behind it.
     Record(Record),
     /// No further record: the file ends, or the next length field is zero. The reader has not moved.
     End,
-    /// Bytes that are no record, or whose checksum does not continue the chain. The text says what is wrong. The reader
-    /// has not moved.
+    /// Bytes that are not a record, or whose checksum does not continue the chain. The text says what is wrong. The
+    /// reader has not moved.
     Bad(String),
 }
 

@@ -11,8 +11,11 @@
 //! has no data; it only states the chain.
 //!
 //! The chain covers neither the type of a record nor its frame. So readers also check that the data has exactly the
-//! fields of its type (see [`has_shape`]). A record whose type byte has rotted is then never taken for one of another
+//! fields of its type (see [`has_shape`]). A record whose type byte is corrupt is then never taken for one of another
 //! type.
+//!
+//! The writer (`writer`) encodes records here. The segment reader (`reader`) and the check of the tail (`tail`) decode
+//! them.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -20,10 +23,11 @@ use prost::Message;
 /// Bytes of the length field.
 pub(super) const FRAME_BYTES: usize = 8;
 
-/// The largest record. Far above any request that a member accepts, far below what a rotten length field can say.
+/// The largest record. Far above any request that a member accepts, far below the lengths that a corrupt length field
+/// can state.
 pub(super) const RECORD_BYTES_MAX: u64 = 1 << 30;
 
-/// An upper bound of what frame, fields and padding add to the data of a record.
+/// An upper bound of the bytes that frame, fields and padding add to the data of a record.
 pub(super) const OVERHEAD_BYTES_MAX: usize = FRAME_BYTES + 2 + 6 + 11 + 7;
 
 const CRC_VARINT_BYTES_MAX: usize = 5;
@@ -77,7 +81,7 @@ impl LengthField {
         top << 56 | self.record_bytes as u64
     }
 
-    /// Decodes a length field. `None` if no record has this one.
+    /// Decodes a length field. `None` if no valid record can have this length field.
     pub(super) fn parse(length_field: u64) -> Option<LengthField> {
         let record_bytes = length_field & (u64::MAX >> 8);
         if record_bytes == 0 || record_bytes > RECORD_BYTES_MAX {

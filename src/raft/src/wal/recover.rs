@@ -2,12 +2,15 @@
 //!
 //! Recovery begins with the newest segment that can hold the entry at the snapshot position, and reads all later
 //! segments in order. A segment begins with a crc record that continues the chain, then the metadata. Every segment but
-//! the last was synced before the next one got its name, so a bad record in it is damage. What a bad record in the last
-//! one is, [`super::tail`] decides.
+//! the last was synced before the next one got its name, so a bad record in it is damage. For a bad record in the last
+//! segment, [`super::tail`] decides whether it is damage or a torn write.
 //!
 //! Recovery writes only after everything else was found to be right. It copies a torn tail aside, overwrites it with
 //! zeros, and syncs. Then it syncs the whole log, because a killed process may have left bytes in the page cache only.
 //! From then on all of the log counts as durable.
+//!
+//! The member calls `Wal::open` when it starts (`bootstrap` in `quorate-member`). `quorateutl` reads logs with
+//! `visit_records`, which writes nothing.
 
 use std::io;
 use std::path::Path;

@@ -6,6 +6,9 @@
 //! The [`Preallocator`] makes the next segment on its own worker once the current one is half full. Until then the file
 //! has a name that recovery ignores (`0.tmp` or `1.tmp`). When [`Wal`](super::Wal) begins the segment, it takes the
 //! file, writes the header, and only then gives it its name.
+//!
+//! The writer (`writer`) owns the preallocator. Recovery (`recover`) and the reader of old entries (`entries`) list the
+//! segments here.
 
 use std::fmt;
 use std::io;
@@ -171,7 +174,7 @@ impl Preallocator {
         if self.ordered.is_some() {
             return;
         }
-        // The other name is free: a file that was made in place has got its final name before another file is ordered.
+        // The first name is free: a file that `prepare_now` has made gets its final name before the next order.
         let which = 0;
         self.ordered = Some(which);
         let rt = self.rt.clone();

@@ -1,9 +1,10 @@
 //! Decides what an unreadable end of the last segment is: a torn tail, or damage to bytes that had been durable.
+//! Recovery (`recover`) calls `judge` when it has read the last intact record.
 //!
 //! A power failure keeps any subset of the sectors that were written and not synced. So behind the last intact record
 //! there can be a gap, and behind the gap intact records of the same unsynced batches. That is a torn tail. None of its
-//! batches was acknowledged, so recovery cuts it off. A durable sector that has rotted looks the same, but cutting
-//! there would lose acknowledged entries.
+//! batches was acknowledged, so recovery cuts it off. A durable sector that has become corrupt looks the same, but
+//! cutting there would lose acknowledged entries.
 //!
 //! State records tell the two cases apart. The state record at the end of each batch says up to where the log was
 //! durable when that batch was written. It also states the checksum chain before itself, so it can be verified wherever
@@ -34,12 +35,12 @@ const STATE_RECORD_BYTES_MAX: usize = 128;
 /// cache.
 const CHUNK_BYTES: u64 = 128 << 10;
 
-/// What recovery found at the end of a segment.
+/// The way in which the records of a segment end, as recovery found it.
 pub(super) struct SegmentEnd {
     pub(super) segment_seq: u64,
     /// Why the record at the reader's offset is bad. `None` if its length field is zero, or if the file ends.
     pub(super) bad: Option<String>,
-    /// The last state record before the end says what was durable. So Quorate wrote it, not etcd.
+    /// True if the last state record before the end has a durable position. Then Quorate wrote that record, not etcd.
     pub(super) states_position: bool,
 }
 
@@ -114,8 +115,8 @@ fn look_ahead(reader: &SegmentReader, segment_seq: u64) -> Result<TailScan, WalE
     Ok(rest)
 }
 
-/// Returns what the state record at `start` says was durable. `None` if there is no state record, or its checksum is
-/// wrong.
+/// Returns the durable position that the state record at `start` states. `None` if there is no state record, or its
+/// checksum is wrong.
 fn verified_state(bytes: &Bytes, start: usize) -> Option<FilePosition> {
     let record_at = start + FRAME_BYTES;
     let length_field = u64::from_le_bytes(bytes.get(start..record_at)?.try_into().ok()?);

@@ -187,8 +187,8 @@ impl MachineState {
         if self.dead { Err(gone()) } else { Ok(()) }
     }
 
-    /// Counts a change. The machine goes down with the change after the last one that may succeed: memory has it, but
-    /// the caller gets an error.
+    /// Counts a change. False if the machine goes down during this change: the change still reaches memory, but the
+    /// caller must return an error.
     fn changing(&mut self) -> io::Result<bool> {
         self.alive()?;
         self.changes += 1;

@@ -1,4 +1,5 @@
-//! Writes the log: appends batches and snapshot records, begins new segments, and removes old ones.
+//! Writes the log: appends batches and snapshot records, begins new segments, and removes old ones. The member calls it
+//! on the worker `wal` (`log_writer` in `quorate-member`).
 //!
 //! Every change of the disk goes through [`Wal::change`]. After the first error it refuses all later changes with that
 //! error. After a failed write the contents of the file are unknown. After a failed sync the kernel may have dropped
@@ -124,7 +125,7 @@ impl Wal {
         })
     }
 
-    /// Makes a log writable that recovery has read to its end and synced.
+    /// Makes a recovered log writable. Recovery must have read it to its end and synced it.
     #[expect(clippy::too_many_arguments, reason = "the one place where a recovered log becomes a writable one")]
     pub(super) fn resume(
         rt: Rt,
@@ -183,7 +184,7 @@ impl Wal {
         self.segments.len()
     }
 
-    /// Returns what writing has cost since the last call.
+    /// Returns the cost of all writes and syncs since the last call.
     pub fn take_cost(&mut self) -> WriteCost {
         std::mem::take(&mut self.cost)
     }
@@ -289,7 +290,7 @@ impl Wal {
     }
 
     /// Makes room for `records_bytes` and a state record. If the segment is too small for them, a new one begins. If
-    /// they end in its second half, the next segment is ordered.
+    /// they end in its second half, the preallocator starts to make the next segment.
     fn make_room(&mut self, records_bytes: u64) -> Result<(), WalError> {
         let end_bytes = self.offset_bytes + records_bytes + STATE_BYTES_MAX;
         if self.tail_is_used && end_bytes > self.options.segment_bytes {

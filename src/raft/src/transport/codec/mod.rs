@@ -2,13 +2,16 @@
 //!
 //! A stream is a sequence of frames with nothing in between. A frame may begin and end anywhere in the pieces that the
 //! connection delivers. The format [`message`] can carry every message. The format [`msgapp`] carries appends, and
-//! leaves out what both ends can count.
+//! leaves out the fields that the receiver can compute from earlier frames.
 //!
 //! An encoder appends frames to a buffer. A decoder takes the received bytes ([`Decoder::push`]) and returns whole
 //! frames ([`Decoder::next_frame`]). A decoder never allocates memory for a size or count that a peer claims. It
 //! refuses numbers above [`Limits`], and for lower ones its memory grows only with the bytes that have really arrived.
 //!
 //! After an error the stream must end, because the decoder cannot find the beginning of the next frame.
+//!
+//! The body of a stream (`response_body`) encodes the frames, and the task that reads a peer's stream (`reader`)
+//! decodes them.
 
 pub mod message;
 pub mod msgapp;
@@ -47,12 +50,12 @@ impl StreamKind {
     }
 }
 
-/// The largest frame. Members of etcd read no longer messages (`server/etcdserver/api/rafthttp/msg_codec.go`), so no
+/// The largest frame. Members of etcd refuse any longer message (`server/etcdserver/api/rafthttp/msg_codec.go`), so no
 /// member sends one. Every member must read all messages up to this size: another member may accept larger requests
 /// from its clients than this one does, and this one still has to follow.
 pub const FRAME_BYTES_MAX: usize = 512 << 20;
 
-/// Limits above which a decoder refuses what it reads.
+/// Limits above which a decoder refuses a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of one frame.
@@ -110,7 +113,8 @@ pub enum Frame {
     Message(raftpb::Message),
 }
 
-/// Writes frames in either format. It remembers what the frames so far mean for the next one.
+/// Writes frames in either format. For `msgapp` it keeps the term and index of the stream, so it serves one connection
+/// only.
 #[derive(Debug)]
 pub enum Encoder {
     /// Writes the format [`message`].
@@ -207,7 +211,7 @@ impl ReceivedBytes {
         }
     }
 
-    /// The number of bytes.
+    /// The number of bytes that are not taken yet.
     pub fn len_bytes(&self) -> usize {
         self.len_bytes
     }

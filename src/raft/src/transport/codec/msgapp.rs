@@ -1,4 +1,5 @@
-//! The stream `msgapp` (etcd's version 2): appends, without the fields that both ends can count.
+//! The stream `msgapp` (etcd's version 2): appends, without the fields that the receiver can compute from earlier
+//! frames.
 //!
 //! All numbers are u64 and big-endian. The first byte of a frame tells its type:
 //!
@@ -13,8 +14,10 @@
 //! frame `01` adds the number of its entries to the index.
 //!
 //! So a leader that continues its stream sends `01`, even for a new commit index alone. After a change of term, for a
-//! probe, or to send entries again, it sends `02`. The state belongs to the connection. It changes with every frame,
-//! even if Raft refuses the message, and with no message that travels another way.
+//! probe, or to send entries again, it sends `02`. The state belongs to the connection. Every frame changes it, even if
+//! Raft refuses the message. Messages that travel another way do not change it.
+//!
+//! Streams use it through `Encoder` and `Decoder` in `codec`.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -110,7 +113,7 @@ pub struct MsgAppDecoder {
     entries_bytes: u64,
 }
 
-/// What the next bytes are.
+/// The field of a frame that the decoder expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
     Type,
@@ -217,7 +220,7 @@ impl MsgAppDecoder {
     }
 }
 
-/// What comes next when `missing` entries of the frame have not arrived yet.
+/// The field that comes next when `missing` entries of the frame have not arrived yet.
 fn next_entry(missing: u64) -> Awaited {
     if missing == 0 { Awaited::Commit } else { Awaited::EntrySize { missing } }
 }

@@ -1,4 +1,4 @@
-//! Single cases. The name of each test says what must hold.
+//! Tests of single cases of appending, recovery and damage. The name of each test says what must hold.
 
 use quorate_proto::raftpb;
 use quorate_types::LogIndex;
