@@ -80,7 +80,7 @@ fn two_members_with_one_name_are_refused() {
 }
 
 #[test]
-fn unknown_tokens_and_foreign_pages_are_named() {
+fn unknown_tokens_and_invalid_urls_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     with_server(dir.path(), async |rt: Rt, server: String| {
         let member = founder(1);

@@ -468,12 +468,15 @@ fn no_single_flipped_bit_changes_the_recovered_log() {
                 disk.flip_bit(&path, byte, bit);
                 match open(&disk, small()) {
                     Ok((_, recovered)) => assert_eq!(recovered, is, "bit {bit} of byte {byte} of {}", path.display()),
-                    Err(_) => refused += 1,
+                    Err(error) => {
+                        assert!(is_damage(&error), "bit {bit} of byte {byte} of {}: {error}", path.display());
+                        refused += 1;
+                    }
                 }
             }
         }
     }
-    assert!(refused > 4000, "only {refused} bits were missed");
+    assert!(refused > 4000, "only {refused} flipped bits were refused");
 }
 
 #[test]

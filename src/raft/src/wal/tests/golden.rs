@@ -153,7 +153,7 @@ fn dump(output: &mut String, contents: &[u8]) -> Result<(), Box<dyn Error>> {
 }
 
 #[test]
-fn scripts() {
+fn golden_scripts_give_their_expected_output() {
     let folder = Path::new("src/wal/golden");
     for name in ["bytes", "cut_and_release", "torn_and_damaged"] {
         let mut script = Script { disk: TestDisk::default(), wal: None, options: small() };

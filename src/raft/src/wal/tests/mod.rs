@@ -37,6 +37,19 @@ fn open(disk: &TestDisk, options: WalOptions) -> Result<(Wal, Recovered), WalErr
     Wal::open(disk.rt(), dir(), SnapshotPosition::START, LogIndex(0), options)
 }
 
+/// True for the errors with which recovery refuses a log whose bytes have changed.
+fn is_damage(error: &WalError) -> bool {
+    matches!(
+        error,
+        WalError::Damaged { .. }
+            | WalError::ChainBroken { .. }
+            | WalError::MetadataMismatch { .. }
+            | WalError::IndexGap { .. }
+            | WalError::MarkNotFound { .. }
+            | WalError::MarkMismatch { .. }
+    )
+}
+
 fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> raftpb::Entry {
     raftpb::Entry { r#type: Some(0), term: Some(term), index: Some(index), data: Some(data.into()) }
 }

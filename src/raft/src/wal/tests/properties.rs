@@ -320,10 +320,15 @@ proptest! {
         world.run(&LogAction::Vote { sync: true }).unwrap();
 
         world.wal = None;
-        if let Ok((_, recovered)) = open(&world.disk, world.options) {
-            prop_assert_eq!(&recovered.entries, &world.now.entries);
-            prop_assert_eq!(recovered.hard_state, world.now.hard_state);
-            prop_assert_eq!(recovered.torn, None);
+        match open(&world.disk, world.options) {
+            Ok((_, recovered)) => {
+                prop_assert_eq!(&recovered.entries, &world.now.entries);
+                prop_assert_eq!(recovered.hard_state, world.now.hard_state);
+                prop_assert_eq!(recovered.torn, None);
+            }
+            Err(error) => {
+                prop_assert!(is_damage(&error), "{}", error);
+            }
         }
     }
 }
