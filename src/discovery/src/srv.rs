@@ -94,7 +94,7 @@ async fn search(
     name: &str,
     advertised: &[String],
 ) -> Result<Founders, String> {
-    let mut search = Search { net, name, own: Vec::new(), next_number: 0 };
+    let mut search = MemberNamer { net, name, own: Vec::new(), next_number: 0 };
     for url in advertised {
         let url = Url::parse(url)?;
         if !url.scheme().is_unix() {
@@ -135,7 +135,7 @@ async fn search(
 }
 
 /// Gives a member name to the target of each service record.
-struct Search<'a, N: ?Sized> {
+struct MemberNamer<'a, N: ?Sized> {
     net: &'a N,
     /// This member's name.
     name: &'a str,
@@ -146,7 +146,7 @@ struct Search<'a, N: ?Sized> {
     next_number: u32,
 }
 
-impl<N: Net + ?Sized> Search<'_, N> {
+impl<N: Net + ?Sized> MemberNamer<'_, N> {
     /// Returns `name=url` for each record of a service. A target that cannot be used is an error only if no target can
     /// be used.
     async fn members(&mut self, place: &SrvDomain, scheme: &str, service: &str) -> Result<Vec<String>, String> {
@@ -212,9 +212,9 @@ mod tests {
     use super::*;
 
     /// Records as `(service, target, port)`, and hosts with their addresses.
-    struct Names(&'static [(&'static str, &'static str, u16)], &'static [(&'static str, &'static str)]);
+    struct TestResolver(&'static [(&'static str, &'static str, u16)], &'static [(&'static str, &'static str)]);
 
-    impl Net for Names {
+    impl Net for TestResolver {
         fn listen(&self, _: Address, _: ListenOptions) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
             unreachable!("only names are looked up")
         }
@@ -246,7 +246,7 @@ mod tests {
 
     const HOSTS: &[(&str, &str)] = &[("a.example.org", "10.0.0.1"), ("b.example.org", "10.0.0.2")];
 
-    fn found(names: &Names, service_name: &str, name: &str, advertised: &str) -> Result<String, String> {
+    fn found(names: &TestResolver, service_name: &str, name: &str, advertised: &str) -> Result<String, String> {
         let place = SrvDomain { domain: "example.org".into(), service_name: service_name.into() };
         let advertised = [advertised.to_owned()];
         let founders = TokioRuntime::run(1, |_| founders(names, &place, name, &advertised))?;
@@ -256,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_member_finds_itself_by_its_address() {
-        let names = Names(&[("etcd-server", "b.example.org", 2380), ("etcd-server", "a.example.org", 2380)], HOSTS);
+        let names =
+            TestResolver(&[("etcd-server", "b.example.org", 2380), ("etcd-server", "a.example.org", 2380)], HOSTS);
         let expected = "0=http://b.example.org:2380,m1=http://a.example.org:2380";
         assert_eq!(found(&names, "", "m1", "http://10.0.0.1:2380").as_deref(), Ok(expected));
         assert_eq!(found(&names, "", "m1", "http://a.example.org:2380").as_deref(), Ok(expected));
@@ -268,7 +269,7 @@ mod tests {
 
     #[test]
     fn a_service_name_leads_to_other_records() {
-        let names = Names(&[("etcd-server-ssl-west", "a.example.org", 2380)], HOSTS);
+        let names = TestResolver(&[("etcd-server-ssl-west", "a.example.org", 2380)], HOSTS);
         assert_eq!(
             found(&names, "west", "m1", "https://10.0.0.1:2380").as_deref(),
             Ok("m1=https://a.example.org:2380")
@@ -284,12 +285,12 @@ mod tests {
 
     #[test]
     fn a_target_with_another_scheme_or_without_an_address_is_skipped() {
-        let names = Names(&[("etcd-server", "a.example.org", 1), ("etcd-server", "b.example.org", 1)], HOSTS);
+        let names = TestResolver(&[("etcd-server", "a.example.org", 1), ("etcd-server", "b.example.org", 1)], HOSTS);
         assert_eq!(
             found(&names, "", "m1", "https://10.0.0.1:1"),
             Err("cannot find local etcd member \"m1\" in SRV records".into())
         );
-        let names = Names(&[("etcd-server", "a.example.org", 1), ("etcd-server", "gone.example.org", 1)], HOSTS);
+        let names = TestResolver(&[("etcd-server", "a.example.org", 1), ("etcd-server", "gone.example.org", 1)], HOSTS);
         assert_eq!(found(&names, "", "m1", "http://10.0.0.1:1").as_deref(), Ok("m1=http://a.example.org:1"));
         let error = found(&names, "", "m1", "https://10.0.0.1:1").unwrap_err();
         assert!(error.contains("_etcd-server lookup gone.example.org: no such host"), "{error}");
@@ -297,7 +298,8 @@ mod tests {
 
     #[test]
     fn clients_get_the_endpoints_of_both_kinds() {
-        let names = Names(&[("etcd-client", "a.example.org", 2379), ("etcd-client-ssl", "b.example.org", 1)], HOSTS);
+        let names =
+            TestResolver(&[("etcd-client", "a.example.org", 2379), ("etcd-client-ssl", "b.example.org", 1)], HOSTS);
         let found = |domain: &'static str| TokioRuntime::run(1, |_| clients(&names, domain, ""));
         assert_eq!(
             found("example.org"),

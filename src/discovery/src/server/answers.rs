@@ -24,8 +24,8 @@ use quorate_runtime::Rt;
 use quorate_runtime::clock::timeout;
 use serde::Serialize;
 
-use super::registry::{Cluster, Record, Registration, RegistryError, Wish};
-use super::store::{DiskFailed, Store};
+use super::registry::{ChangeRequest, Registration, RegistryError, RegistryRecord, TokenCluster};
+use super::store::{DiskFailure, RegistryStore};
 use crate::form;
 
 /// The size of a cluster if the request does not name it.
@@ -36,9 +36,9 @@ const BODY_LIMIT: Duration = Duration::from_secs(10);
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Answers the HTTP requests of all connections of a discovery server.
-pub struct Answers {
+pub struct DiscoveryRoutes {
     pub rt: Rt,
-    pub store: Arc<Store>,
+    pub store: Arc<RegistryStore>,
     /// The URL at which clients reach this server, without a slash at its end.
     pub advertise_url: String,
 }
@@ -74,7 +74,7 @@ struct ErrorBody<'a> {
 
 type Answer = Response<Full<Bytes>>;
 
-impl Answers {
+impl DiscoveryRoutes {
     /// Answers one request.
     pub async fn answer(&self, request: Request<Incoming>) -> Answer {
         let (head, body) = request.into_parts();
@@ -123,7 +123,7 @@ impl Answers {
         });
         // A size that is not a number is refused like one that is out of range.
         let size = size.parse().unwrap_or(0);
-        self.store.change(Wish::Token { token: token.clone(), size }).await??;
+        self.store.change(ChangeRequest::Token { token: token.clone(), size }).await??;
         tracing::info!(size, "made a token");
         Ok(text(StatusCode::OK, &format!("{}/{token}", self.advertise_url)))
     }
@@ -162,7 +162,7 @@ impl Answers {
         self.read(token, |cluster| Some(member_node(token, id, cluster.members.get(id)?)))
     }
 
-    fn read(&self, token: &str, find: impl FnOnce(&Cluster) -> Option<Node>) -> Result<Answer, AnswerError> {
+    fn read(&self, token: &str, find: impl FnOnce(&TokenCluster) -> Option<Node>) -> Result<Answer, AnswerError> {
         let registry = self.store.registry();
         let cluster = registry.cluster(token).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
         let node = find(cluster).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
@@ -178,8 +178,8 @@ impl Answers {
             Some(_) => return Err(RegistryError::invalid("invalid value for \"prevExist\"").into()),
         };
         let value = field("value").unwrap_or_default();
-        let wish = Wish::Member { token: token.into(), id: id.into(), value, must_exist };
-        let Record::Member { value, created, modified, .. } = self.store.change(wish).await?? else {
+        let wish = ChangeRequest::Member { token: token.into(), id: id.into(), value, must_exist };
+        let RegistryRecord::Member { value, created, modified, .. } = self.store.change(wish).await?? else {
             unreachable!("a registration has such a record")
         };
         tracing::info!(member = id, value, "registered a member");
@@ -214,7 +214,7 @@ impl Answers {
                         return Ok(json(StatusCode::OK, registry.index(), &event));
                     }
                 }
-                changes.changed().await.map_err(|_| DiskFailed)?;
+                changes.changed().await.map_err(|_| DiskFailure)?;
             }
         };
         match timeout(&*self.rt, WAIT_LIMIT, finding).await {
@@ -254,8 +254,8 @@ impl From<RegistryError> for AnswerError {
     }
 }
 
-impl From<DiskFailed> for AnswerError {
-    fn from(_: DiskFailed) -> Self {
+impl From<DiskFailure> for AnswerError {
+    fn from(_: DiskFailure) -> Self {
         AnswerError::Disk
     }
 }

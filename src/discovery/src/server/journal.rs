@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{File, FileLock, OpenMode, parent_dir, read_file};
 
-use super::registry::Record;
+use super::registry::RegistryRecord;
 
 const FILE: &str = "discovery.log";
 const NEW_FILE: &str = "discovery.log.new";
@@ -26,7 +26,7 @@ const LOCK: &str = "discovery.lock";
 const GROWTH_BYTES_MIN: u64 = 1 << 20;
 
 /// The discovery server's file, open for appending.
-pub struct Journal {
+pub struct RegistryJournal {
     rt: Rt,
     dir: PathBuf,
     file: Box<dyn File>,
@@ -40,7 +40,7 @@ pub struct Journal {
 ///
 /// # Errors
 /// Another server uses the directory, or the file is damaged or cannot be read. The text names the file.
-pub fn open(rt: &Rt, dir: &Path) -> Result<(Vec<Record>, Box<dyn FileLock>), String> {
+pub fn open(rt: &Rt, dir: &Path) -> Result<(Vec<RegistryRecord>, Box<dyn FileLock>), String> {
     let at = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
     rt.create_dir_all(dir).map_err(|error| at(dir, error))?;
     let lock_path = dir.join(LOCK);
@@ -60,7 +60,7 @@ pub fn open(rt: &Rt, dir: &Path) -> Result<(Vec<Record>, Box<dyn FileLock>), Str
 }
 
 /// Reads all lines, without an incomplete last one. The error is the number of a damaged line.
-fn read(contents: &[u8]) -> Result<Vec<Record>, usize> {
+fn read(contents: &[u8]) -> Result<Vec<RegistryRecord>, usize> {
     let mut records = Vec::new();
     let lines: Vec<&[u8]> = contents.split(|byte| *byte == b'\n').collect();
     for (at, line) in lines.iter().enumerate() {
@@ -74,26 +74,26 @@ fn read(contents: &[u8]) -> Result<Vec<Record>, usize> {
     Ok(records)
 }
 
-fn read_line(line: &[u8]) -> Option<Record> {
+fn read_line(line: &[u8]) -> Option<RegistryRecord> {
     let (checksum, json) = line.split_at_checked(9)?;
     let checksum = u32::from_str_radix(std::str::from_utf8(checksum).ok()?.strip_suffix(' ')?, 16).ok()?;
     (crc32c::crc32c(json) == checksum).then(|| serde_json::from_slice(json).ok()).flatten()
 }
 
-fn write_line(record: &Record) -> Vec<u8> {
+fn write_line(record: &RegistryRecord) -> Vec<u8> {
     let json = serde_json::to_string(record).expect("text and numbers can be encoded");
     format!("{:08x} {json}\n", crc32c::crc32c(json.as_bytes())).into_bytes()
 }
 
-impl Journal {
+impl RegistryJournal {
     /// Replaces the file in `dir` by one with these records.
-    pub fn create(rt: &Rt, dir: &Path, records: &[Record], lock: Box<dyn FileLock>) -> io::Result<Self> {
+    pub fn create(rt: &Rt, dir: &Path, records: &[RegistryRecord], lock: Box<dyn FileLock>) -> io::Result<Self> {
         let (file, len_bytes) = replace(rt, dir, records)?;
         Ok(Self { rt: rt.clone(), dir: dir.to_owned(), file, len_bytes, base_bytes: len_bytes, _lock: lock })
     }
 
     /// Appends a record, and returns when it is on disk. After an error the file must not be used any more.
-    pub fn append(&mut self, record: &Record) -> io::Result<()> {
+    pub fn append(&mut self, record: &RegistryRecord) -> io::Result<()> {
         let line = write_line(record);
         self.file.write_all_at(&line, self.len_bytes)?;
         self.file.sync_data()?;
@@ -108,14 +108,14 @@ impl Journal {
     }
 
     /// Writes the file anew with these records.
-    pub fn shorten(&mut self, records: &[Record]) -> io::Result<()> {
+    pub fn shorten(&mut self, records: &[RegistryRecord]) -> io::Result<()> {
         (self.file, self.len_bytes) = replace(&self.rt, &self.dir, records)?;
         self.base_bytes = self.len_bytes;
         Ok(())
     }
 }
 
-fn replace(rt: &Rt, dir: &Path, records: &[Record]) -> io::Result<(Box<dyn File>, u64)> {
+fn replace(rt: &Rt, dir: &Path, records: &[RegistryRecord]) -> io::Result<(Box<dyn File>, u64)> {
     let (new, path) = (dir.join(NEW_FILE), dir.join(FILE));
     let contents: Vec<u8> = records.iter().flat_map(write_line).collect();
     let file = rt.open(&new, OpenMode::OpenOrCreate)?;
@@ -134,8 +134,8 @@ mod tests {
 
     use super::*;
 
-    fn time(at_secs: u64) -> Record {
-        Record::Time { at_secs }
+    fn time(at_secs: u64) -> RegistryRecord {
+        RegistryRecord::Time { at_secs }
     }
 
     #[test]
@@ -161,7 +161,7 @@ mod tests {
         TokioRuntime::run(1, |rt| async move {
             let (records, lock) = open(&rt, &dir).unwrap();
             assert_eq!(records, []);
-            let mut journal = Journal::create(&rt, &dir, &[time(1)], lock).unwrap();
+            let mut journal = RegistryJournal::create(&rt, &dir, &[time(1)], lock).unwrap();
             journal.append(&time(2)).unwrap();
             assert!(open(&rt, &dir).err().unwrap().contains("another discovery server"));
             journal.shorten(&[time(2)]).unwrap();

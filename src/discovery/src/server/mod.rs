@@ -21,8 +21,8 @@ use quorate_runtime::net::{Incoming, Listener};
 use quorate_runtime::sync::Semaphore;
 use quorate_runtime::{Rt, pin, select};
 
-use answers::Answers;
-use store::{Store, Writer};
+use answers::DiscoveryRoutes;
+use store::{RegistryStore, RegistryWriter};
 
 /// The limit on open connections. Further ones are closed at once.
 const CONNECTIONS_MAX: usize = 4096;
@@ -42,8 +42,8 @@ pub struct Limits {
 pub struct DiscoveryServer {
     rt: Rt,
     dir: PathBuf,
-    writer: Writer,
-    answers: Arc<Answers>,
+    writer: RegistryWriter,
+    answers: Arc<DiscoveryRoutes>,
 }
 
 impl DiscoveryServer {
@@ -52,9 +52,9 @@ impl DiscoveryServer {
     /// # Errors
     /// The data cannot be read. The text names the file.
     pub async fn open(rt: &Rt, dir: &Path, advertise_url: &str, limits: &Limits) -> Result<Self, String> {
-        let (store, writer) = Store::open(rt, dir, limits).await?;
+        let (store, writer) = RegistryStore::open(rt, dir, limits).await?;
         let advertise_url = advertise_url.trim_end_matches('/').to_owned();
-        let answers = Arc::new(Answers { rt: rt.clone(), store, advertise_url });
+        let answers = Arc::new(DiscoveryRoutes { rt: rt.clone(), store, advertise_url });
         Ok(Self { rt: rt.clone(), dir: dir.to_owned(), writer, answers })
     }
 
@@ -92,7 +92,7 @@ impl DiscoveryServer {
     }
 }
 
-async fn serve_one(rt: &Rt, incoming: Box<dyn Incoming>, answers: Arc<Answers>) {
+async fn serve_one(rt: &Rt, incoming: Box<dyn Incoming>, answers: Arc<DiscoveryRoutes>) {
     let peer = incoming.peer_address();
     let stream = match incoming.into_stream() {
         Ok(stream) => stream,

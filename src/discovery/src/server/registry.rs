@@ -1,6 +1,6 @@
-//! The state of the discovery server: tokens with their sizes and members. The state changes only by [`Record`]s, which
-//! are also the lines of the server's file. So a restart gives the same state. The store (`store`) checks and applies
-//! each change, and the routes (`answers`) read the state.
+//! The state of the discovery server: tokens with their sizes and members. The state changes only by
+//! [`RegistryRecord`]s, which are also the lines of the server's file. So a restart gives the same state. The store
+//! (`store`) checks and applies each change, and the routes (`answers`) read the state.
 //!
 //! Time is the running time of the server. A wall clock could jump and let young tokens expire.
 
@@ -21,7 +21,7 @@ const ID_BYTES_MAX: usize = 64;
 /// A change of the registry, which is also one line of the server's file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Record {
+pub enum RegistryRecord {
     /// The index and the running time with which the file begins.
     Start { index: u64, at_secs: u64 },
     /// The server's running time, which is noted now and then.
@@ -34,7 +34,7 @@ pub enum Record {
 
 /// A change that a client has requested, and that is not checked yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ChangeRequest {
     /// A new token for a cluster of this size.
     Token { token: String, size: usize },
     /// A member's registration. If `must_exist` is true, the member must have registered before. If it is false, the
@@ -62,7 +62,7 @@ impl RegistryError {
 
 /// A cluster that is being founded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cluster {
+pub struct TokenCluster {
     /// The number of its founders.
     pub size: usize,
     /// The index at which the token was made.
@@ -91,7 +91,7 @@ pub struct Registry {
     /// The index of the newest change. Each new token and each registration raises it.
     index: u64,
     now_secs: u64,
-    clusters: BTreeMap<String, Cluster>,
+    clusters: BTreeMap<String, TokenCluster>,
 }
 
 impl Registry {
@@ -109,28 +109,28 @@ impl Registry {
     }
 
     /// The cluster of a token, unless the token has expired.
-    pub fn cluster(&self, token: &str) -> Option<&Cluster> {
+    pub fn cluster(&self, token: &str) -> Option<&TokenCluster> {
         self.clusters.get(token).filter(|cluster| !self.has_expired(cluster))
     }
 
-    fn has_expired(&self, cluster: &Cluster) -> bool {
+    fn has_expired(&self, cluster: &TokenCluster) -> bool {
         self.now_secs.saturating_sub(cluster.at_secs) >= self.age_max_secs
     }
 
     /// Checks a change at `at_secs`, and returns its record. [`Registry::apply`] makes the change.
-    pub fn check(&self, wish: Wish, at_secs: u64) -> Result<Record, RegistryError> {
+    pub fn check(&self, wish: ChangeRequest, at_secs: u64) -> Result<RegistryRecord, RegistryError> {
         let index = self.index + 1;
         match wish {
-            Wish::Token { size, .. } if !(1..=SIZE_MAX).contains(&size) => {
+            ChangeRequest::Token { size, .. } if !(1..=SIZE_MAX).contains(&size) => {
                 Err(RegistryError::invalid(format!("size must be a number from 1 to {SIZE_MAX}")))
             }
-            Wish::Token { .. } if self.clusters.len() >= self.tokens_max => Err(RegistryError {
+            ChangeRequest::Token { .. } if self.clusters.len() >= self.tokens_max => Err(RegistryError {
                 code: 300,
                 message: "Raft Internal Error",
                 cause: "there are too many tokens".into(),
             }),
-            Wish::Token { token, size } => Ok(Record::Token { token, size, index, at_secs }),
-            Wish::Member { token, id, value, must_exist } => {
+            ChangeRequest::Token { token, size } => Ok(RegistryRecord::Token { token, size, index, at_secs }),
+            ChangeRequest::Member { token, id, value, must_exist } => {
                 let path = format!("/{token}/{id}");
                 let cluster = self.cluster(&token).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
                 if value.is_empty() || value.len() > VALUE_BYTES_MAX {
@@ -152,25 +152,25 @@ impl Registry {
                     _ => {}
                 }
                 let created = before.map_or(index, |before| before.created);
-                Ok(Record::Member { token, id, value, created, modified: index })
+                Ok(RegistryRecord::Member { token, id, value, created, modified: index })
             }
         }
     }
 
     /// Applies a record. A record of the time also removes all expired tokens.
-    pub fn apply(&mut self, record: Record) {
+    pub fn apply(&mut self, record: RegistryRecord) {
         match record {
-            Record::Start { index, at_secs } => (self.index, self.now_secs) = (index, at_secs),
-            Record::Time { at_secs } => {
+            RegistryRecord::Start { index, at_secs } => (self.index, self.now_secs) = (index, at_secs),
+            RegistryRecord::Time { at_secs } => {
                 self.now_secs = at_secs;
                 let age_max_secs = self.age_max_secs;
                 self.clusters.retain(|_, cluster| at_secs.saturating_sub(cluster.at_secs) < age_max_secs);
             }
-            Record::Token { token, size, index, at_secs } => {
+            RegistryRecord::Token { token, size, index, at_secs } => {
                 self.index = self.index.max(index);
-                self.clusters.insert(token, Cluster { size, index, at_secs, members: BTreeMap::new() });
+                self.clusters.insert(token, TokenCluster { size, index, at_secs, members: BTreeMap::new() });
             }
-            Record::Member { token, id, value, created, modified } => {
+            RegistryRecord::Member { token, id, value, created, modified } => {
                 self.index = self.index.max(modified);
                 if let Some(cluster) = self.clusters.get_mut(&token) {
                     cluster.members.insert(id, Registration { value, created, modified });
@@ -180,14 +180,14 @@ impl Registry {
     }
 
     /// The shortest list of records that rebuilds the present state.
-    pub fn records(&self) -> Vec<Record> {
-        let mut records = vec![Record::Start { index: self.index, at_secs: self.now_secs }];
+    pub fn records(&self) -> Vec<RegistryRecord> {
+        let mut records = vec![RegistryRecord::Start { index: self.index, at_secs: self.now_secs }];
         for (token, cluster) in self.clusters.iter().filter(|(_, cluster)| !self.has_expired(cluster)) {
-            let &Cluster { size, index, at_secs, .. } = cluster;
-            records.push(Record::Token { token: token.clone(), size, index, at_secs });
+            let &TokenCluster { size, index, at_secs, .. } = cluster;
+            records.push(RegistryRecord::Token { token: token.clone(), size, index, at_secs });
             for (id, registration) in &cluster.members {
                 let Registration { value, created, modified } = registration.clone();
-                records.push(Record::Member { token: token.clone(), id: id.clone(), value, created, modified });
+                records.push(RegistryRecord::Member { token: token.clone(), id: id.clone(), value, created, modified });
             }
         }
         records
@@ -198,15 +198,15 @@ impl Registry {
 mod tests {
     use super::*;
 
-    fn token(token: &str, size: usize) -> Wish {
-        Wish::Token { token: token.into(), size }
+    fn token(token: &str, size: usize) -> ChangeRequest {
+        ChangeRequest::Token { token: token.into(), size }
     }
 
-    fn member(token: &str, id: &str, must_exist: Option<bool>) -> Wish {
-        Wish::Member { token: token.into(), id: id.into(), value: format!("{id}=http://a:1"), must_exist }
+    fn member(token: &str, id: &str, must_exist: Option<bool>) -> ChangeRequest {
+        ChangeRequest::Member { token: token.into(), id: id.into(), value: format!("{id}=http://a:1"), must_exist }
     }
 
-    fn change(registry: &mut Registry, wish: Wish) -> Result<(), u32> {
+    fn change(registry: &mut Registry, wish: ChangeRequest) -> Result<(), u32> {
         let record = registry.check(wish, registry.now_secs()).map_err(|refusal| refusal.code)?;
         registry.apply(record);
         Ok(())
@@ -240,18 +240,19 @@ mod tests {
         assert_eq!(change(&mut registry, token("v", 1)), Err(300));
         let registered = (0..50).filter(|id| change(&mut registry, member("t", &id.to_string(), None)).is_ok());
         assert_eq!(registered.count(), 21);
-        let long = Wish::Member { token: "u".into(), id: "a".into(), value: "x".repeat(4097), must_exist: None };
+        let long =
+            ChangeRequest::Member { token: "u".into(), id: "a".into(), value: "x".repeat(4097), must_exist: None };
         assert_eq!(change(&mut registry, long), Err(209));
     }
 
     #[test]
     fn tokens_expire_by_the_running_time() {
         let mut registry = Registry::new(1, 100);
-        registry.apply(Record::Time { at_secs: 50 });
+        registry.apply(RegistryRecord::Time { at_secs: 50 });
         change(&mut registry, token("t", 1)).unwrap();
-        registry.apply(Record::Time { at_secs: 149 });
+        registry.apply(RegistryRecord::Time { at_secs: 149 });
         assert!(registry.cluster("t").is_some());
-        registry.apply(Record::Time { at_secs: 150 });
+        registry.apply(RegistryRecord::Time { at_secs: 150 });
         assert!(registry.cluster("t").is_none());
         change(&mut registry, token("u", 1)).unwrap();
     }
@@ -264,7 +265,7 @@ mod tests {
         {
             change(&mut registry, wish).unwrap();
         }
-        registry.apply(Record::Time { at_secs: 7 });
+        registry.apply(RegistryRecord::Time { at_secs: 7 });
         let mut again = Registry::new(9, 100);
         registry.records().into_iter().for_each(|record| again.apply(record));
         assert_eq!(again, registry);

@@ -14,8 +14,8 @@ use quorate_runtime::sync::{mpsc, oneshot, watch};
 use quorate_runtime::{Rt, select};
 
 use super::Limits;
-use super::journal::{self, Journal};
-use super::registry::{Record, Registry, RegistryError, Wish};
+use super::journal::{self, RegistryJournal};
+use super::registry::{ChangeRequest, Registry, RegistryError, RegistryRecord};
 
 /// Changes that may wait for the disk. Further clients wait for a place.
 const QUEUE: usize = 256;
@@ -23,24 +23,24 @@ const QUEUE: usize = 256;
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10 * 60);
 
 /// Gives the routes access to the registry: they read it directly, and queue changes for the writing task.
-pub struct Store {
+pub struct RegistryStore {
     registry: Arc<Mutex<Registry>>,
-    wishes: mpsc::Sender<(Wish, oneshot::Sender<Result<Record, RegistryError>>)>,
+    wishes: mpsc::Sender<(ChangeRequest, oneshot::Sender<Result<RegistryRecord, RegistryError>>)>,
     /// The index of the newest change.
     changes: watch::Receiver<u64>,
 }
 
-impl Store {
+impl RegistryStore {
     /// Reads the file in `dir`. Returns the store and its writer. Changes are made only while the caller runs the
     /// writer.
-    pub async fn open(rt: &Rt, dir: &Path, limits: &Limits) -> Result<(Arc<Self>, Writer), String> {
+    pub async fn open(rt: &Rt, dir: &Path, limits: &Limits) -> Result<(Arc<Self>, RegistryWriter), String> {
         let worker = rt.worker("discovery-disk");
         let (own_rt, own_dir, limits) = (rt.clone(), dir.to_owned(), limits.clone());
         let opening = run_on(&*worker, move || {
             let (records, lock) = journal::open(&own_rt, &own_dir)?;
             let mut registry = Registry::new(limits.tokens_max, limits.age_max.as_secs());
             records.into_iter().for_each(|record| registry.apply(record));
-            let journal = Journal::create(&own_rt, &own_dir, &registry.records(), lock);
+            let journal = RegistryJournal::create(&own_rt, &own_dir, &registry.records(), lock);
             let journal = journal.map_err(|error| format!("{}: {error}", own_dir.display()))?;
             Ok::<_, String>((registry, journal))
         });
@@ -49,7 +49,7 @@ impl Store {
         let (wishes, wanted) = mpsc::channel(QUEUE);
         let (begun_at, begun_secs) = (rt.mono_now(), registry.now_secs());
         let registry = Arc::new(Mutex::new(registry));
-        let writer = Writer {
+        let writer = RegistryWriter {
             rt: rt.clone(),
             worker,
             registry: registry.clone(),
@@ -68,10 +68,10 @@ impl Store {
     }
 
     /// Makes a change, and returns when it is on disk. The outer error means that the disk has failed.
-    pub async fn change(&self, wish: Wish) -> Result<Result<Record, RegistryError>, DiskFailed> {
+    pub async fn change(&self, wish: ChangeRequest) -> Result<Result<RegistryRecord, RegistryError>, DiskFailure> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send((wish, answer)).await.map_err(|_| DiskFailed)?;
-        answered.await.map_err(|_| DiskFailed)
+        self.wishes.send((wish, answer)).await.map_err(|_| DiskFailure)?;
+        answered.await.map_err(|_| DiskFailure)
     }
 
     /// Returns a channel with the index of the newest change, on which a request can wait for the next one.
@@ -82,22 +82,22 @@ impl Store {
 
 /// The disk has failed, so no change can be made.
 #[derive(Debug)]
-pub struct DiskFailed;
+pub struct DiskFailure;
 
 /// The one task that changes the registry and writes its file.
-pub struct Writer {
+pub struct RegistryWriter {
     rt: Rt,
     worker: Arc<dyn Worker>,
     registry: Arc<Mutex<Registry>>,
-    journal: Arc<Mutex<Journal>>,
+    journal: Arc<Mutex<RegistryJournal>>,
     changed: watch::Sender<u64>,
-    wanted: mpsc::Receiver<(Wish, oneshot::Sender<Result<Record, RegistryError>>)>,
+    wanted: mpsc::Receiver<(ChangeRequest, oneshot::Sender<Result<RegistryRecord, RegistryError>>)>,
     begun_at: MonoTime,
     /// The running time at `begun_at`.
     begun_secs: u64,
 }
 
-impl Writer {
+impl RegistryWriter {
     /// Makes changes until the disk fails, and returns its error. After that no change can be made.
     pub async fn run(mut self) -> io::Error {
         let mut note_time_at = self.begun_at + NOTE_TIME_EVERY;
@@ -122,7 +122,7 @@ impl Writer {
                 }
                 None => {
                     note_time_at = self.rt.mono_now() + NOTE_TIME_EVERY;
-                    (Record::Time { at_secs }, None)
+                    (RegistryRecord::Time { at_secs }, None)
                 }
             };
             if let Err(error) = self.write(record.clone()).await {
@@ -140,7 +140,7 @@ impl Writer {
         }
     }
 
-    async fn write(&self, record: Record) -> io::Result<()> {
+    async fn write(&self, record: RegistryRecord) -> io::Result<()> {
         let (journal, registry) = (self.journal.clone(), self.registry.clone());
         let writing = run_on(&*self.worker, move || {
             let mut journal = lock(&journal);

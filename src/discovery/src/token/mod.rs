@@ -26,7 +26,7 @@ use quorate_types::GoDuration;
 use crate::backoff::Backoff;
 use crate::founders::{founders, has_place};
 use crate::{Founder, Founders, JoinError};
-use service::{Service, ServiceError};
+use service::{ServiceClient, ServiceError};
 
 /// The settings for reaching the cluster that serves discovery.
 #[derive(Clone, Debug)]
@@ -78,7 +78,7 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// The member cannot become a founder. A service that cannot be reached is no error: the member waits for it.
 pub async fn join(rt: &Rt, settings: &TokenSettings, founder: &Founder) -> Result<Founders, JoinError> {
     let own_key = join_path(&[REGISTRIES, &settings.token, "members", &founder.id.to_string()]);
-    let mut joining = Joining::new(rt, settings, Some(own_key.clone()))?;
+    let mut joining = TokenDiscovery::new(rt, settings, Some(own_key.clone()))?;
     let (token, endpoints) = (settings.token.clone(), settings.endpoints.join(","));
     let joined = joining.join(&own_key, &founder.registration()).await;
     match &joined {
@@ -103,7 +103,7 @@ pub async fn join(rt: &Rt, settings: &TokenSettings, founder: &Founder) -> Resul
 /// # Errors
 /// As for [`join`], except that the cluster may be full.
 pub async fn all_founders(rt: &Rt, settings: &TokenSettings) -> Result<Founders, JoinError> {
-    Joining::new(rt, settings, None)?.all_founders().await
+    TokenDiscovery::new(rt, settings, None)?.all_founders().await
 }
 
 /// Go's `path.Join`, with which etcd makes the keys. A token may contain any number of slashes.
@@ -119,9 +119,9 @@ fn join_path(parts: &[&str]) -> String {
     format!("/{}", names.join("/"))
 }
 
-struct Joining {
+struct TokenDiscovery {
     rt: Rt,
-    service: Service,
+    service: ServiceClient,
     size_key: String,
     members_key: String,
     /// The key of this member's registration. `None` for a proxy.
@@ -132,16 +132,16 @@ struct Joining {
 }
 
 /// The list of members at one revision.
-struct Registry {
+struct TokenMembers {
     size: usize,
     /// The key and the registration of each member, in the order in which they came.
     members: Vec<(String, String)>,
     revision: i64,
 }
 
-impl Joining {
+impl TokenDiscovery {
     fn new(rt: &Rt, settings: &TokenSettings, own_key: Option<String>) -> Result<Self, JoinError> {
-        let service = Service::new(rt, settings).map_err(JoinError::Other)?;
+        let service = ServiceClient::new(rt, settings).map_err(JoinError::Other)?;
         Ok(Self {
             rt: rt.clone(),
             service,
@@ -161,7 +161,7 @@ impl Joining {
 
     async fn all_founders(&mut self) -> Result<Founders, JoinError> {
         loop {
-            let Registry { size, mut members, revision } = self.registry().await?;
+            let TokenMembers { size, mut members, revision } = self.registry().await?;
             let found_peers = members.len();
             if found_peers >= size {
                 tracing::info!(cluster_size = size, found_peers, "found all needed peers from discovery service");
@@ -178,7 +178,7 @@ impl Joining {
     }
 
     /// Reads the list of members. Fails if the cluster is full without this member.
-    async fn registry(&mut self) -> Result<Registry, JoinError> {
+    async fn registry(&mut self) -> Result<TokenMembers, JoinError> {
         let registry = loop {
             match self.read().await {
                 Ok(read) => break read?,
@@ -199,7 +199,7 @@ impl Joining {
     }
 
     /// Reads the size and the members once. The outer error means that the service gave no answer.
-    async fn read(&mut self) -> Result<Result<Registry, JoinError>, ServiceError> {
+    async fn read(&mut self) -> Result<Result<TokenMembers, JoinError>, ServiceError> {
         let (found, _) = self.service.get(&self.size_key, false).await.inspect_err(|error| {
             tracing::warn!(
                 cluster_size_key = self.size_key,
@@ -232,7 +232,7 @@ impl Joining {
             }
             is_valid
         });
-        Ok(Ok(Registry { size, members, revision }))
+        Ok(Ok(TokenMembers { size, members, revision }))
     }
 
     async fn register(&mut self, own_key: &str, registration: &str) -> Result<(), JoinError> {

@@ -43,7 +43,7 @@ impl fmt::Display for ServiceError {
 }
 
 /// A client of the cluster that serves discovery.
-pub struct Service {
+pub struct ServiceClient {
     rt: Rt,
     endpoints: Vec<Endpoint>,
     tls: Option<TlsDialer>,
@@ -55,7 +55,7 @@ pub struct Service {
     failure: String,
 }
 
-impl Service {
+impl ServiceClient {
     /// Reads the certificate files. No connection is made yet.
     pub fn new(rt: &Rt, settings: &TokenSettings) -> Result<Self, String> {
         let parse = |text: &String| {

@@ -69,7 +69,7 @@ pub enum KeysError {
 }
 
 /// The directory of one token.
-pub struct Directory {
+pub struct TokenDirectory {
     http: HttpClient,
     /// The URL of the service, without a path.
     pub service: String,
@@ -77,7 +77,7 @@ pub struct Directory {
     pub path: String,
 }
 
-impl Directory {
+impl TokenDirectory {
     /// The directory at `url`. Its query is ignored.
     pub fn new(http: HttpClient, url: &str) -> Result<Self, String> {
         let parsed: Uri = url.trim().parse().map_err(|error| format!("parse \"{url}\": {error}"))?;

@@ -27,7 +27,7 @@ use quorate_types::GoDuration;
 use crate::backoff::Backoff;
 use crate::founders::{founders, has_place};
 use crate::{Founder, Founders, JoinError};
-use keys::{Directory, KEY_EXISTS, KEY_NOT_FOUND, KeysError, Node};
+use keys::{KEY_EXISTS, KEY_NOT_FOUND, KeysError, Node, TokenDirectory};
 use requests::HttpClient;
 
 /// The subdirectory with the settings. It does not count as a member.
@@ -43,7 +43,7 @@ const WAIT_PAUSE: Duration = Duration::from_secs(1);
 /// The member cannot become a founder. A service that cannot be reached is no error: the member waits for it.
 pub async fn join(rt: &Rt, url: &str, proxy: &str, founder: &Founder) -> Result<Founders, JoinError> {
     let own = founder.id.to_string();
-    let mut joining = Joining::new(rt, url, proxy, Some(own.clone()))?;
+    let mut joining = UrlDiscovery::new(rt, url, proxy, Some(own.clone()))?;
     let before = joining.registry("cluster status check").await?;
     joining.register(&own, &founder.registration(), before.has(&own)).await?;
     joining.all_founders().await
@@ -55,12 +55,12 @@ pub async fn join(rt: &Rt, url: &str, proxy: &str, founder: &Founder) -> Result<
 /// # Errors
 /// As for [`join`], except that the cluster may be full.
 pub async fn all_founders(rt: &Rt, url: &str, proxy: &str) -> Result<Founders, JoinError> {
-    Joining::new(rt, url, proxy, None)?.all_founders().await
+    UrlDiscovery::new(rt, url, proxy, None)?.all_founders().await
 }
 
-struct Joining {
+struct UrlDiscovery {
     rt: Rt,
-    directory: Directory,
+    directory: TokenDirectory,
     /// The name of this member's entry. `None` for a proxy.
     own: Option<String>,
     backoff: Backoff,
@@ -69,20 +69,20 @@ struct Joining {
 }
 
 /// The list of members at one index of the service.
-struct Registry {
+struct DirectoryMembers {
     size: usize,
     /// The name and the registration of each member, in the order in which they came.
     members: Vec<(String, String)>,
     index: u64,
 }
 
-impl Registry {
+impl DirectoryMembers {
     fn has(&self, id: &str) -> bool {
         self.members.iter().any(|(member, _)| member == id)
     }
 }
 
-impl Joining {
+impl UrlDiscovery {
     fn new(rt: &Rt, url: &str, proxy: &str, own: Option<String>) -> Result<Self, JoinError> {
         let http = HttpClient::new(rt, proxy).map_err(JoinError::Other)?;
         if !proxy.is_empty() {
@@ -90,14 +90,14 @@ impl Joining {
             let proxy_url = proxy.rsplit_once('@').map_or(proxy, |(_login, host)| host);
             tracing::info!(proxy_url, "running proxy with discovery");
         }
-        let directory = Directory::new(http, url).map_err(JoinError::Other)?;
+        let directory = TokenDirectory::new(http, url).map_err(JoinError::Other)?;
         Ok(Self { rt: rt.clone(), directory, own, backoff: Backoff::default(), seen: BTreeSet::new() })
     }
 
     async fn all_founders(&mut self) -> Result<Founders, JoinError> {
         let mut found_before = 0;
         loop {
-            let Registry { size, mut members, index } = self.registry("waiting for other nodes").await?;
+            let DirectoryMembers { size, mut members, index } = self.registry("waiting for other nodes").await?;
             self.log_members(&members);
             let found = members.len();
             let discovery_url = &self.directory.service;
@@ -142,7 +142,7 @@ impl Joining {
     }
 
     /// Reads the directory. Fails if the cluster is full without this member.
-    async fn registry(&mut self, step: &'static str) -> Result<Registry, JoinError> {
+    async fn registry(&mut self, step: &'static str) -> Result<DirectoryMembers, JoinError> {
         let registry = loop {
             match self.read().await {
                 Ok(registry) => break registry?,
@@ -159,7 +159,7 @@ impl Joining {
 
     /// Reads the size and the members once. The outer error means that the service gave no answer. It has the name of
     /// the entry that was asked for, and the reason.
-    async fn read(&self) -> Result<Result<Registry, JoinError>, (&'static str, String)> {
+    async fn read(&self) -> Result<Result<DirectoryMembers, JoinError>, (&'static str, String)> {
         let size_name = "_config/size";
         let size = match self.directory.get(size_name).await {
             Ok((node, _)) => node.value.trim().parse().unwrap_or(0),
@@ -181,7 +181,7 @@ impl Joining {
         nodes.sort_by_key(|node| node.created_index);
         let name = |key: &str| key.rsplit('/').next().unwrap_or_default().to_owned();
         let members = nodes.into_iter().map(|node| (name(&node.key), node.value)).filter(|(id, _)| id != CONFIG);
-        Ok(Ok(Registry { size, members: members.collect(), index }))
+        Ok(Ok(DirectoryMembers { size, members: members.collect(), index }))
     }
 
     /// Logs why a request has failed, and waits before the next attempt.

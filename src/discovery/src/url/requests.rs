@@ -41,10 +41,10 @@ pub struct HttpAnswer {
 pub struct HttpClient {
     rt: Rt,
     tls: TlsDialer,
-    proxy: Option<Proxy>,
+    proxy: Option<HttpProxy>,
 }
 
-struct Proxy {
+struct HttpProxy {
     endpoint: Endpoint,
     /// The header with the user and the password.
     login: Option<HeaderValue>,
@@ -56,7 +56,7 @@ impl HttpClient {
         let tls = TlsDialer::load(rt, &rt.worker("discovery-tls"), &Arc::new(TlsSettings::default()))?;
         let proxy = match proxy {
             "" => None,
-            given => Some(Proxy::parse(given).map_err(|why| format!("invalid proxy address \"{given}\": {why}"))?),
+            given => Some(HttpProxy::parse(given).map_err(|why| format!("invalid proxy address \"{given}\": {why}"))?),
         };
         Ok(Self { rt: rt.clone(), tls, proxy })
     }
@@ -144,7 +144,7 @@ enum Reply {
     Moved(Uri),
 }
 
-impl Proxy {
+impl HttpProxy {
     fn parse(text: &str) -> Result<Self, String> {
         let text =
             if text.starts_with("http") && text.contains("://") { text.to_owned() } else { format!("http://{text}") };
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_proxy_may_lack_a_scheme_and_have_a_login() {
-        let proxy = |text| Proxy::parse(text).map(|proxy| (proxy.endpoint.text, proxy.login));
+        let proxy = |text| HttpProxy::parse(text).map(|proxy| (proxy.endpoint.text, proxy.login));
         assert_eq!(proxy("10.0.0.1:3128"), Ok(("http://10.0.0.1:3128".into(), None)));
         assert_eq!(proxy("https://p"), Ok(("https://p:443".into(), None)));
         let (endpoint, login) = proxy("http://ann:secret@p:1").unwrap();
