@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 
 use quorate_runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::frames::{FrameWalker, Segment};
+use crate::frames::{ByteRun, FrameWalker};
 use crate::header_block::{BlockWalker, STAND_IN};
 use crate::write_through::write_through;
 
@@ -159,8 +159,8 @@ impl AuthorityRepair {
         let mut done = 0;
         while done < bytes.len() {
             match self.frames.step(&bytes[done..]) {
-                Segment::Other(passed) => done += passed,
-                Segment::Block { begins, in_frame } => {
+                ByteRun::Other(passed) => done += passed,
+                ByteRun::Block { begins, in_frame } => {
                     if begins {
                         self.block = BlockWalker::new();
                     }

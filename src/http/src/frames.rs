@@ -119,7 +119,7 @@ enum FramePart {
 
 /// A run of bytes of the same kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Segment {
+pub(crate) enum ByteRun {
     /// This number of bytes does not belong to a header block. The walker has passed them.
     Other(usize),
     /// Bytes of a header block. The walker stays before them until [`FrameWalker::pass_block`].
@@ -139,11 +139,11 @@ impl FrameWalker {
 
     /// Returns the kind of the run with which `bytes` begin. `bytes` are the next bytes of the connection, and must not
     /// be empty.
-    pub(crate) fn step(&mut self, bytes: &[u8]) -> Segment {
+    pub(crate) fn step(&mut self, bytes: &[u8]) -> ByteRun {
         assert!(!bytes.is_empty(), "a step needs at least one byte");
         let before_frames = self.opening.pass(bytes);
         if before_frames > 0 {
-            return Segment::Other(before_frames);
+            return ByteRun::Other(before_frames);
         }
         let passed = match &mut self.next {
             FramePart::Payload { left } => {
@@ -167,13 +167,13 @@ impl FrameWalker {
                 1
             }
             FramePart::Block { left, .. } => {
-                return Segment::Block { begins: std::mem::take(&mut self.block_begins), in_frame: *left as usize };
+                return ByteRun::Block { begins: std::mem::take(&mut self.block_begins), in_frame: *left as usize };
             }
         };
-        Segment::Other(passed)
+        ByteRun::Other(passed)
     }
 
-    /// Passes `passed` bytes of a header block. Only allowed after a [`Segment::Block`].
+    /// Passes `passed` bytes of a header block. Only allowed after a [`ByteRun::Block`].
     pub(crate) fn pass_block(&mut self, passed: usize) {
         let FramePart::Block { left, padding } = self.next else {
             panic!("not in a header block but at {:?}", self.next)
@@ -228,8 +228,8 @@ mod tests {
         for mut piece in connection.chunks(piece_bytes) {
             while !piece.is_empty() {
                 let passed = match walker.step(piece) {
-                    Segment::Other(passed) => passed,
-                    Segment::Block { begins, in_frame } => {
+                    ByteRun::Other(passed) => passed,
+                    ByteRun::Block { begins, in_frame } => {
                         if begins {
                             blocks.push(Vec::new());
                         }

@@ -151,19 +151,19 @@ mod tests {
 
     /// A stream whose reads return `abc`. It counts writes and flushes.
     #[derive(Default)]
-    struct Counting {
+    struct CountingStream {
         writes: usize,
         flushes: usize,
     }
 
-    impl AsyncRead for Counting {
+    impl AsyncRead for CountingStream {
         fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
             buffer.put_slice(b"abc");
             Poll::Ready(Ok(()))
         }
     }
 
-    impl AsyncWrite for Counting {
+    impl AsyncWrite for CountingStream {
         fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
             self.writes += 1;
             Poll::Ready(Ok(data.len()))
@@ -180,7 +180,7 @@ mod tests {
     }
 
     /// True if a read of three bytes completes at once.
-    fn reads(stream: &mut HyperStream<Counting>) -> bool {
+    fn reads(stream: &mut HyperStream<CountingStream>) -> bool {
         let mut context = Context::from_waker(Waker::noop());
         let mut memory = [MaybeUninit::uninit(); 3];
         let mut buffer = hyper::rt::ReadBuf::uninit(&mut memory);
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn a_flush_without_a_write_before_it_does_not_reach_the_stream() {
         let mut context = Context::from_waker(Waker::noop());
-        let mut stream = HyperStream::new(Counting::default());
+        let mut stream = HyperStream::new(CountingStream::default());
         assert!(Pin::new(&mut stream).poll_flush(&mut context).is_ready());
         assert_eq!(stream.inner.flushes, 0);
         assert!(Pin::new(&mut stream).poll_write(&mut context, b"x").is_ready());
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_stream_that_has_read_for_a_whole_turn_yields_once() {
-        let mut stream = HyperStream::new(Counting::default());
+        let mut stream = HyperStream::new(CountingStream::default());
         let mut read = || reads(&mut stream);
         for _ in 0..2 {
             assert_eq!((0..).take_while(|_| read()).count(), TURN_BYTES.div_ceil(3));
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn a_stream_reads_no_more_until_its_task_begins_the_next_turn() {
         let turn = ReadTurn::default();
-        let mut stream = HyperStream::in_turns(Counting::default(), turn.clone());
+        let mut stream = HyperStream::in_turns(CountingStream::default(), turn.clone());
         let mut read = || reads(&mut stream);
         for _ in 0..2 {
             assert_eq!((0..).take_while(|_| read()).count(), TURN_BYTES.div_ceil(3));
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn data_is_appended_to_the_callers_buffer() {
         let mut context = Context::from_waker(Waker::noop());
-        let mut stream = HyperStream::new(Counting::default());
+        let mut stream = HyperStream::new(CountingStream::default());
         let mut memory = [MaybeUninit::uninit(); 8];
         let mut buffer = hyper::rt::ReadBuf::uninit(&mut memory);
         for _ in 0..2 {

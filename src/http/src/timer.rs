@@ -39,12 +39,12 @@ impl Timer {
 
 impl hyper::rt::Timer for Timer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        Box::pin(Sleep { sleep: Mutex::new(self.rt.sleep(duration)) })
+        Box::pin(TimerSleep { sleep: Mutex::new(self.rt.sleep(duration)) })
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
         let deadline = self.start + deadline.saturating_duration_since(self.start_instant);
-        Box::pin(Sleep { sleep: Mutex::new(self.rt.sleep_until(deadline)) })
+        Box::pin(TimerSleep { sleep: Mutex::new(self.rt.sleep_until(deadline)) })
     }
 
     fn now(&self) -> Instant {
@@ -59,11 +59,11 @@ impl fmt::Debug for Timer {
 }
 
 /// One sleep. hyper requires it to be `Sync`, and the mutex makes it so. No code ever locks the mutex.
-struct Sleep {
+struct TimerSleep {
     sleep: Mutex<BoxFuture<'static, ()>>,
 }
 
-impl Future for Sleep {
+impl Future for TimerSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -72,4 +72,4 @@ impl Future for Sleep {
     }
 }
 
-impl hyper::rt::Sleep for Sleep {}
+impl hyper::rt::Sleep for TimerSleep {}

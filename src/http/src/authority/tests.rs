@@ -113,8 +113,8 @@ fn a_stream_that_ends_at_any_byte_is_delivered_whole() {
 #[test]
 fn only_an_incomplete_authority_is_kept_back() {
     /// A stream that is pending, not at its end, after the last piece.
-    struct Waiting(Pieces);
-    impl AsyncRead for Waiting {
+    struct OpenEndedPieces(Pieces);
+    impl AsyncRead for OpenEndedPieces {
         fn poll_read(
             mut self: Pin<&mut Self>,
             context: &mut Context<'_>,
@@ -125,7 +125,7 @@ fn only_an_incomplete_authority_is_kept_back() {
     }
     let mut context = Context::from_waker(Waker::noop());
     let (authority, _) = recorded_authority();
-    let mut filter = AuthorityFilter::new(Waiting(Pieces::cut(&RECORDED[..authority + 3], &[authority, 3])));
+    let mut filter = AuthorityFilter::new(OpenEndedPieces(Pieces::cut(&RECORDED[..authority + 3], &[authority, 3])));
     let mut memory = [0; 512];
     let mut buffer = ReadBuf::new(&mut memory);
     assert!(Pin::new(&mut filter).poll_read(&mut context, &mut buffer).is_ready());
@@ -153,14 +153,14 @@ enum Field {
     TableSize(u16),
     /// A literal: whether it is indexed, its name or the index of its name, and its value.
     Literal {
-        form: Form,
+        form: LiteralForm,
         name: Result<u16, Vec<u8>>,
         value: Vec<u8>,
     },
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Form {
+enum LiteralForm {
     Indexing,
     Unindexed,
     NeverIndexed,
@@ -185,18 +185,18 @@ fn put_integer(block: &mut Vec<u8>, top: u8, prefix_bits: u32, value: usize) {
 
 /// An invalid authority that a filter has to replace: the positions in the block of its length field, of its value, and
 /// of its end.
-type Repaired = (usize, usize, usize);
+type AuthoritySpan = (usize, usize, usize);
 
 impl Field {
-    fn put(&self, block: &mut Vec<u8>, repaired: &mut Vec<Repaired>) {
+    fn put(&self, block: &mut Vec<u8>, repaired: &mut Vec<AuthoritySpan>) {
         match self {
             Field::Indexed(index) => put_integer(block, 0x80, 7, (*index).into()),
             Field::TableSize(size) => put_integer(block, 0x20, 5, (*size).into()),
             Field::Literal { form, name, value } => {
                 let (top, prefix_bits) = match form {
-                    Form::Indexing => (0x40, 6),
-                    Form::Unindexed => (0x00, 4),
-                    Form::NeverIndexed => (0x10, 4),
+                    LiteralForm::Indexing => (0x40, 6),
+                    LiteralForm::Unindexed => (0x00, 4),
+                    LiteralForm::NeverIndexed => (0x10, 4),
                 };
                 let authority = match name {
                     Ok(index) => {
@@ -223,7 +223,7 @@ impl Field {
 }
 
 fn field() -> impl Strategy<Value = Field> {
-    let form = prop_oneof![Just(Form::Indexing), Just(Form::Unindexed), Just(Form::NeverIndexed)];
+    let form = prop_oneof![Just(LiteralForm::Indexing), Just(LiteralForm::Unindexed), Just(LiteralForm::NeverIndexed)];
     let name = prop_oneof![
         3 => Just(Ok(1)),
         3 => (1..400u16).prop_map(Ok),

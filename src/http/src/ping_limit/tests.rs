@@ -54,12 +54,12 @@ impl AsyncWrite for Wire {
 }
 
 /// A connection with a clock that the test sets.
-struct Connection {
+struct PingedConnection {
     limit: PingLimit<Wire>,
     now: Arc<Mutex<MonoTime>>,
 }
 
-impl Connection {
+impl PingedConnection {
     /// A connection with a least gap of 5 s between pings. Each read or write moves at most `piece_bytes`.
     fn new(piece_bytes: usize) -> Self {
         let now = Arc::new(Mutex::new(MonoTime::from_nanos(0)));
@@ -130,7 +130,7 @@ impl Connection {
 #[test]
 fn a_client_that_pings_too_often_gets_goaway_and_its_connection_ends() {
     for piece_bytes in [1, 2, 7, 9, 10, 1000] {
-        let mut connection = Connection::opened(piece_bytes, true);
+        let mut connection = PingedConnection::opened(piece_bytes, true);
         connection.limit.inner.written.clear();
         assert_eq!(connection.ends_after(Duration::from_secs(4)), Some(4), "the first and three more");
         let written = &connection.limit.inner.written;
@@ -142,22 +142,22 @@ fn a_client_that_pings_too_often_gets_goaway_and_its_connection_ends() {
 
 #[test]
 fn pings_with_the_least_gap_are_allowed_while_a_call_is_in_flight() {
-    assert_eq!(Connection::opened(100, true).ends_after(Duration::from_secs(5)), None);
+    assert_eq!(PingedConnection::opened(100, true).ends_after(Duration::from_secs(5)), None);
 }
 
 #[test]
 fn without_a_call_in_flight_two_hours_must_pass_between_pings() {
     let hours = |hours: u64| Duration::from_secs(hours * 3600);
-    assert_eq!(Connection::opened(100, false).ends_after(hours(1)), Some(4));
-    assert_eq!(Connection::opened(100, false).ends_after(hours(2)), None);
-    type Ends = (&'static str, fn(&mut Connection));
+    assert_eq!(PingedConnection::opened(100, false).ends_after(hours(1)), Some(4));
+    assert_eq!(PingedConnection::opened(100, false).ends_after(hours(2)), None);
+    type Ends = (&'static str, fn(&mut PingedConnection));
     let ends: [Ends; 3] = [
         ("answered", |connection| connection.send(&frame(HEADERS, 0x5, 1, b"trailers"))),
         ("given up", |connection| assert!(connection.receive(&frame(RST_STREAM, 0, 1, &[0, 0, 0, 8])))),
         ("refused", |connection| connection.send(&frame(RST_STREAM, 0, 1, &[0, 0, 0, 7]))),
     ];
     for (how, end) in ends {
-        let mut connection = Connection::opened(100, true);
+        let mut connection = PingedConnection::opened(100, true);
         end(&mut connection);
         let ended = connection.ends_after(hours(1)).unwrap_or_else(|| panic!("the call was {how}"));
         assert!(ended <= 5, "{how}: {ended}");
@@ -166,7 +166,7 @@ fn without_a_call_in_flight_two_hours_must_pass_between_pings() {
 
 #[test]
 fn data_from_the_server_clears_all_strikes() {
-    let mut connection = Connection::opened(100, true);
+    let mut connection = PingedConnection::opened(100, true);
     for round in 0..10 {
         assert!(connection.receive(&PING_FRAME.repeat(3)), "round {round}");
         connection.send(&frame(DATA, 0, 1, b"an event"));
@@ -177,9 +177,9 @@ fn data_from_the_server_clears_all_strikes() {
 
 #[test]
 fn answers_to_the_servers_own_pings_and_http1_pass() {
-    let mut connection = Connection::opened(100, true);
+    let mut connection = PingedConnection::opened(100, true);
     assert!(connection.receive(&PING_ACK.repeat(20)));
-    let mut http1 = Connection::new(100);
+    let mut http1 = PingedConnection::new(100);
     assert!(http1.receive(b"PRI / HTTP/1.1\r\n\r\n"));
     http1.send(b"HTTP/1.1 404 Not Found\r\n\r\n");
     assert!(http1.receive(&PING_FRAME.repeat(20)));
@@ -187,7 +187,7 @@ fn answers_to_the_servers_own_pings_and_http1_pass() {
 
 #[test]
 fn no_goaway_is_written_into_an_incomplete_frame() {
-    let mut connection = Connection::opened(100, true);
+    let mut connection = PingedConnection::opened(100, true);
     connection.send(&frame(DATA, 0, 1, b"an event")[..12]);
     let written = connection.limit.inner.written.len();
     assert!(!connection.receive(&PING_FRAME.repeat(5)));
