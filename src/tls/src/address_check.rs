@@ -85,7 +85,7 @@ mod tests {
     use quorate_runtime_tokio::TokioRuntime;
 
     use super::*;
-    use crate::testing::{Authority, Subject};
+    use crate::testing::{Authority, TestSubject};
 
     /// A network whose resolver knows two hosts, and which has nothing else.
     struct Hosts;
@@ -125,7 +125,7 @@ mod tests {
 
     /// The verdict on a client at `ip` whose certificate is valid for `names`.
     fn verdict(names: &[&str], ip: &str) -> Result<(), String> {
-        let leaf = Authority::new("ca").issue(Subject::named("cn").valid_for(names)).certificate();
+        let leaf = Authority::new("ca").issue(TestSubject::named("cn").valid_for(names)).certificate();
         let client = Address::Tcp((ip.parse::<IpAddr>().unwrap(), 1).into());
         TokioRuntime::run(1, |_| async move { check_address(&Hosts, &leaf, &client).await })
     }

@@ -175,16 +175,16 @@ pub fn quoted_list(texts: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Authority, Subject};
+    use crate::testing::{Authority, TestSubject};
 
-    fn refused(subject: Subject, host: &str) -> String {
+    fn refused(subject: TestSubject, host: &str) -> String {
         let issued = Authority::new("ca").issue(subject);
         Certificate::parse(&issued.der()).unwrap().verify_host(host).unwrap_err()
     }
 
     #[test]
     fn bytes_that_are_not_signed_must_be_right_too() {
-        let der = Authority::new("ca").issue(Subject::named("cn")).der();
+        let der = Authority::new("ca").issue(TestSubject::named("cn")).der();
         let signature_bytes = Certificate::parse(&der).unwrap().fields.signature_value.data.len();
         let changed = |at: usize, byte: u8| {
             let mut der = der.clone();
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn a_certificate_is_valid_for_its_alternative_names() {
         let names = ["a.example", "*.b.example", "10.0.0.1", "::1"];
-        let issued = Authority::new("ca").issue(Subject::named("cn").valid_for(&names));
+        let issued = Authority::new("ca").issue(TestSubject::named("cn").valid_for(&names));
         let der = issued.der();
         let certificate = Certificate::parse(&der).unwrap();
         for host in ["a.example", "A.Example.", "x.b.example", "10.0.0.1", "::1", "[::1]", "::ffff:10.0.0.1"] {
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn errors_have_gos_texts() {
-        let valid = |names: &[&str]| Subject::named("cn").valid_for(names);
+        let valid = |names: &[&str]| TestSubject::named("cn").valid_for(names);
         assert_eq!(
             refused(valid(&["127.0.0.1"]), "10.0.0.1"),
             "x509: certificate is valid for 127.0.0.1, not 10.0.0.1"

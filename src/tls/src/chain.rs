@@ -66,7 +66,7 @@ fn other<T>(text: &str) -> Result<T, Distrust> {
 
 /// The role in which a peer uses its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum CertificatePurpose {
     /// The peer is a server.
     Server,
     /// The peer is a client.
@@ -118,13 +118,13 @@ impl Roots {
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        purpose: Purpose,
+        purpose: CertificatePurpose,
         now: UnixTime,
         protocol: &Protocol,
     ) -> Result<(), Distrust> {
         let parsed: Vec<Certificate<'_>> =
             without_repetitions(intermediates).filter_map(|sent| Certificate::parse(sent).ok()).collect();
-        let mut search = Search {
+        let mut search = ChainSearch {
             roots: self,
             intermediates: &parsed,
             purpose,
@@ -186,10 +186,10 @@ impl<'a> ChainLink<'a> {
 }
 
 /// The search for a chain from a peer's certificate to a trusted one.
-struct Search<'a> {
+struct ChainSearch<'a> {
     roots: &'a Roots,
     intermediates: &'a [Certificate<'a>],
-    purpose: Purpose,
+    purpose: CertificatePurpose,
     /// Seconds since the Unix epoch.
     now: i64,
     algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
@@ -231,7 +231,7 @@ impl BrokenRules {
     }
 }
 
-impl Search<'_> {
+impl ChainSearch<'_> {
     /// Looks for certificates that continue the chain up to a trusted one.
     fn extend(&mut self, chain: &ChainLink<'_>) -> Result<(), Distrust> {
         let child = chain.certificate;

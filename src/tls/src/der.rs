@@ -6,7 +6,7 @@
 pub const SEQUENCE: u8 = 0x30;
 
 /// The first element of some DER.
-pub struct Element<'a> {
+pub struct DerElement<'a> {
     /// The tag, which tells the element's type.
     pub tag: u8,
     /// The bytes of the element, without tag and length.
@@ -16,7 +16,7 @@ pub struct Element<'a> {
 }
 
 /// Reads the first element of `der`. `None` if there is none, or if it is not complete.
-pub fn element(der: &[u8]) -> Option<Element<'_>> {
+pub fn element(der: &[u8]) -> Option<DerElement<'_>> {
     let (&tag, rest) = der.split_first()?;
     let (first, rest) = rest.split_first()?;
     let (len, rest) = match first {
@@ -28,11 +28,11 @@ pub fn element(der: &[u8]) -> Option<Element<'_>> {
         _ => return None,
     };
     let (content, rest) = rest.split_at_checked(len)?;
-    Some(Element { tag, content, rest })
+    Some(DerElement { tag, content, rest })
 }
 
 /// The elements of a list one after the other. An item is `None` if the rest of the list is damaged.
-pub fn elements(mut der: &[u8]) -> impl Iterator<Item = Option<Element<'_>>> {
+pub fn elements(mut der: &[u8]) -> impl Iterator<Item = Option<DerElement<'_>>> {
     std::iter::from_fn(move || {
         if der.is_empty() {
             return None;

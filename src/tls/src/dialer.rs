@@ -16,10 +16,10 @@ use tokio_rustls::TlsConnector;
 
 use crate::chain::Roots;
 use crate::error_text::handshake_error_text;
-use crate::identity::{self, Always, Identity};
+use crate::identity::{self, FixedCertificate, Identity};
 use crate::settings::{TlsSettings, system_roots};
 use crate::time::WallClock;
-use crate::verifier::{Seen, ServerVerifier};
+use crate::verifier::{HandshakeNotes, ServerVerifier};
 
 /// Makes TLS connections as a client.
 pub struct TlsDialer {
@@ -87,7 +87,7 @@ impl TlsDialer {
         let host = self.common_host.get().cloned().unwrap_or(host);
         let name = ServerName::try_from(host.clone());
         let name = name.map_err(|_| format!("{host:?} is neither a host name nor an IP address"))?;
-        let seen = Seen::default();
+        let seen = HandshakeNotes::default();
         let verifier = ServerVerifier {
             settings: self.settings.clone(),
             roots: self.server_roots().await?,
@@ -105,7 +105,7 @@ impl TlsDialer {
             None => builder.with_no_client_auth(),
             Some(identity) => {
                 let certified = identity.now_or_last(&rt, &*self.worker).await;
-                builder.with_client_cert_resolver(Arc::new(Always(certified)))
+                builder.with_client_cert_resolver(Arc::new(FixedCertificate(certified)))
             }
         };
         config.resumption = Resumption::disabled();

@@ -24,35 +24,39 @@ pub fn read(rt: &Rt, path: &Path) -> Result<Vec<u8>, String> {
 type Parse<T> = Box<dyn Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync>;
 
 /// The parsed content of some files. Clones share it.
-pub struct Reread<T>(Arc<Shared<T>>);
+pub struct FileCache<T>(Arc<FileCacheState<T>>);
 
-impl<T> Clone for Reread<T> {
+impl<T> Clone for FileCache<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-struct Shared<T> {
+struct FileCacheState<T> {
     paths: Vec<PathBuf>,
     parse: Parse<T>,
-    last: Mutex<Last<T>>,
+    last: Mutex<CachedContent<T>>,
 }
 
 /// The contents of the files when they were last parsed with success, and the result.
-struct Last<T> {
+struct CachedContent<T> {
     contents: Vec<Vec<u8>>,
     parsed: Arc<T>,
     /// The error of the last attempt, if it failed.
     error: Option<String>,
 }
 
-impl<T: Send + Sync + 'static> Reread<T> {
+impl<T: Send + Sync + 'static> FileCache<T> {
     /// Reads the files at `paths` for the first time, on the calling thread.
     pub fn new(rt: &Rt, paths: &[&str], parse: Parse<T>) -> Result<Self, String> {
         let paths: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
         let contents = read_all(rt, &paths)?;
         let parsed = Arc::new(parse(&contents)?);
-        Ok(Self(Arc::new(Shared { paths, parse, last: Mutex::new(Last { contents, parsed, error: None }) })))
+        Ok(Self(Arc::new(FileCacheState {
+            paths,
+            parse,
+            last: Mutex::new(CachedContent { contents, parsed, error: None }),
+        })))
     }
 
     /// The last parsed content, without reading the files again.
@@ -88,13 +92,13 @@ impl<T: Send + Sync + 'static> Reread<T> {
     }
 }
 
-impl<T> Shared<T> {
+impl<T> FileCacheState<T> {
     fn read_again(&self, rt: &Rt) -> Result<Arc<T>, String> {
         let contents = read_all(rt, &self.paths)?;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if last.contents != contents {
             let parsed = Arc::new((self.parse)(&contents)?);
-            *last = Last { contents, parsed, error: None };
+            *last = CachedContent { contents, parsed, error: None };
         }
         last.error = None;
         Ok(last.parsed.clone())

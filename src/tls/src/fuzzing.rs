@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::certificate::Certificate;
-use crate::chain::{Purpose, Roots};
+use crate::chain::{CertificatePurpose, Roots};
 use crate::protocol::Protocol;
 use crate::{identity, revocation};
 
@@ -27,7 +27,7 @@ pub fn judge(files: &PeerFiles<'_>, sent: &[Vec<u8>], host: &str, now_secs: u64)
     let sent: Vec<CertificateDer<'_>> = sent.iter().map(|der| CertificateDer::from(&der[..])).collect();
     let (leaf, others) = sent.split_first().ok_or("no certificate")?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(now_secs));
-    roots.verify(leaf, others, Purpose::Server, now, &Protocol::default()).map_err(|why| why.to_string())?;
+    roots.verify(leaf, others, CertificatePurpose::Server, now, &Protocol::default()).map_err(|why| why.to_string())?;
     Certificate::parse(leaf)?.verify_host(host)?;
     revoked.check(&sent)
 }

@@ -11,11 +11,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, Priva
 use rustls::sign::CertifiedKey;
 
 use crate::certificate::Certificate;
-use crate::files::{self, Reread};
+use crate::files::{self, FileCache};
 use crate::protocol::Protocol;
 
 /// The files of a certificate and its key.
-pub type Identity = Reread<CertifiedKey>;
+pub type Identity = FileCache<CertifiedKey>;
 
 /// Reads a certificate with its chain, and its key, from PEM files.
 pub fn load(rt: &Rt, cert_file: &str, key_file: &str, protocol: &Protocol) -> Result<Identity, String> {
@@ -38,7 +38,7 @@ pub fn load(rt: &Rt, cert_file: &str, key_file: &str, protocol: &Protocol) -> Re
         }
         _ => Err("a certificate has two files".into()),
     };
-    Reread::new(rt, &[cert_file, key_file], Box::new(parse))
+    FileCache::new(rt, &[cert_file, key_file], Box::new(parse))
 }
 
 /// The common name in a certificate file.
@@ -105,9 +105,9 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 
 /// Answers every request for a certificate with the same one, as Go does.
 #[derive(Debug)]
-pub struct Always(pub Arc<CertifiedKey>);
+pub struct FixedCertificate(pub Arc<CertifiedKey>);
 
-impl rustls::client::ResolvesClientCert for Always {
+impl rustls::client::ResolvesClientCert for FixedCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[rustls::SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.clone())
     }
@@ -122,7 +122,7 @@ mod tests {
     use quorate_runtime_tokio::TokioRuntime;
 
     use super::*;
-    use crate::testing::{Authority, Subject, write_file};
+    use crate::testing::{Authority, TestSubject, write_file};
 
     fn error(cert: &str, key: &str) -> String {
         let dir = tempfile::tempdir().unwrap();
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn errors_name_the_file_and_the_reason() {
         let authority = Authority::new("ca");
-        let (one, two) = (authority.issue(Subject::named("1")), authority.issue(Subject::named("2")));
+        let (one, two) = (authority.issue(TestSubject::named("1")), authority.issue(TestSubject::named("2")));
         let (cert, key) = (one.certificate_pem(), one.key_pem());
         assert_eq!(error(&cert, &key), "");
         assert_eq!(error(&format!("{cert}{}", authority.issued().certificate_pem()), &key), "", "a chain");

@@ -17,9 +17,9 @@ use quorate_runtime::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteEx
 use quorate_runtime::net::{Address, BoxStream, ClientCertificate, Incoming, Listener};
 use quorate_runtime::{BoxFuture, clock};
 
-use crate::prefixed::Prefixed;
-use crate::server::{HANDSHAKE_LIMIT, Opened, TlsServer};
-use crate::verifier::Seen;
+use crate::prefixed::PrefixedStream;
+use crate::server::{HANDSHAKE_LIMIT, SecureStream, TlsServer};
+use crate::verifier::HandshakeNotes;
 
 /// The first byte of every TLS connection: the type of a handshake record.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -96,7 +96,7 @@ async fn open(
     certificate: ClientCertificate,
     accepts_plain: bool,
 ) -> ServerStream {
-    let refuse = |error: &str| server.log_refusal(&client, &Seen::default(), error);
+    let refuse = |error: &str| server.log_refusal(&client, &HandshakeNotes::default(), error);
     let head = match clock::timeout(&*server.rt, HANDSHAKE_LIMIT, read_head(&mut stream)).await {
         Ok(Ok(head)) if head.is_empty() => {
             refuse("EOF");
@@ -113,13 +113,13 @@ async fn open(
         }
     };
     if head[0] == HANDSHAKE_RECORD {
-        return match server.open(Prefixed::new(head, stream), &client, &certificate).await {
+        return match server.open(PrefixedStream::new(head, stream), &client, &certificate).await {
             Some(opened) => ServerStream::Secure(opened),
             None => ServerStream::Closed,
         };
     }
     if accepts_plain {
-        return ServerStream::Plain(Prefixed::new(head, stream));
+        return ServerStream::Plain(PrefixedStream::new(head, stream));
     }
     refuse("tls: first record does not look like a TLS handshake");
     if is_http(&head) {
@@ -153,9 +153,9 @@ enum ServerStream {
     /// The handshake. It runs when the connection is read or written.
     Opening(BoxFuture<'static, ServerStream>),
     /// An open connection with TLS.
-    Secure(Opened),
+    Secure(SecureStream),
     /// An open connection without TLS.
-    Plain(Prefixed),
+    Plain(PrefixedStream),
     /// The connection was refused. Reads return the end of the stream.
     Closed,
 }

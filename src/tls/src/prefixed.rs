@@ -10,20 +10,20 @@ use quorate_runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use quorate_runtime::net::BoxStream;
 
 /// Returns `head` before the rest of `stream`.
-pub struct Prefixed {
+pub struct PrefixedStream {
     head: Vec<u8>,
     /// How much of `head` was returned.
     returned: usize,
     stream: BoxStream,
 }
 
-impl Prefixed {
+impl PrefixedStream {
     pub fn new(head: Vec<u8>, stream: BoxStream) -> Self {
         Self { head, returned: 0, stream }
     }
 }
 
-impl AsyncRead for Prefixed {
+impl AsyncRead for PrefixedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -44,7 +44,7 @@ impl AsyncRead for Prefixed {
     }
 }
 
-impl AsyncWrite for Prefixed {
+impl AsyncWrite for PrefixedStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, data)
     }

@@ -15,34 +15,34 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 use crate::certificate::{Certificate, without_leading_zeros};
-use crate::files::Reread;
+use crate::files::FileCache;
 
 /// The serial numbers of revoked certificates.
-pub struct Revoked(BTreeSet<Vec<u8>>);
+pub struct RevocationList(BTreeSet<Vec<u8>>);
 
 /// Reads a list in DER or PEM.
-pub fn load(rt: &Rt, path: &str) -> Result<Reread<Revoked>, String> {
+pub fn load(rt: &Rt, path: &str) -> Result<FileCache<RevocationList>, String> {
     let name = path.to_owned();
     let parse = move |contents: &[Vec<u8>]| {
         let list = contents.first().map(Vec::as_slice).unwrap_or_default();
         parse(list).map_err(|error| format!("{name}: {error}"))
     };
-    Reread::new(rt, &[path], Box::new(parse))
+    FileCache::new(rt, &[path], Box::new(parse))
 }
 
-pub fn parse(list: &[u8]) -> Result<Revoked, String> {
+pub fn parse(list: &[u8]) -> Result<RevocationList, String> {
     let from_pem = CertificateRevocationListDer::from_pem_slice(list).ok();
     let der = from_pem.as_ref().map_or(list, AsRef::as_ref);
     match CertificateRevocationList::from_der(der) {
         Ok((_, list)) => {
             let serials = list.iter_revoked_certificates().map(|one| without_leading_zeros(one.raw_serial()).to_vec());
-            Ok(Revoked(serials.collect()))
+            Ok(RevocationList(serials.collect()))
         }
         Err(error) => Err(format!("x509: malformed crl ({error})")),
     }
 }
 
-impl Revoked {
+impl RevocationList {
     /// Checks that none of the certificates that a peer has sent is on the list. The error has etcd's text.
     pub fn check(&self, sent: &[CertificateDer<'_>]) -> Result<(), String> {
         for certificate in sent {
@@ -62,13 +62,13 @@ impl Revoked {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Authority, Subject};
+    use crate::testing::{Authority, TestSubject};
 
     #[test]
     fn a_listed_serial_number_is_refused_in_both_formats() {
         let authority = Authority::new("ca");
-        let good = authority.issue(Subject::named("good").numbered(&[0x12, 0x34]));
-        let bad = authority.issue(Subject::named("bad").numbered(&[0x0a, 0xff]));
+        let good = authority.issue(TestSubject::named("good").numbered(&[0x12, 0x34]));
+        let bad = authority.issue(TestSubject::named("bad").numbered(&[0x0a, 0xff]));
         let (der, pem) = authority.revoke(&[&bad]);
         for list in [der, pem.into_bytes()] {
             let revoked = parse(&list).unwrap();

@@ -27,13 +27,13 @@ use crate::address_check::check_address;
 use crate::certificate::Certificate;
 use crate::chain::Roots;
 use crate::error_text::handshake_error_text;
-use crate::files::Reread;
+use crate::files::FileCache;
 use crate::identity::{self, Identity};
-use crate::prefixed::Prefixed;
-use crate::revocation::{self, Revoked};
+use crate::prefixed::PrefixedStream;
+use crate::revocation::{self, RevocationList};
 use crate::settings::{TlsSettings, system_roots};
 use crate::time::WallClock;
-use crate::verifier::{ClientVerifier, Seen, ServerCertificate};
+use crate::verifier::{ClientVerifier, HandshakeNotes, ServerCertificate};
 
 /// Longest time for a handshake with all checks, as in etcd.
 pub const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -75,11 +75,11 @@ pub struct TlsServer {
     identity: Identity,
     /// The authorities of client certificates, with their names; `None` if clients need no certificate.
     clients: Option<(Arc<Roots>, Arc<Vec<DistinguishedName>>)>,
-    revoked: Option<Reread<Revoked>>,
+    revoked: Option<FileCache<RevocationList>>,
 }
 
 /// A server's end of a connection after the TLS handshake.
-pub(crate) type Opened = Box<TlsStream<Prefixed>>;
+pub(crate) type SecureStream = Box<TlsStream<PrefixedStream>>;
 
 impl TlsServer {
     /// Reads all files of `settings`, on the calling thread. `worker` will read them again for new connections.
@@ -118,11 +118,11 @@ impl TlsServer {
     /// Makes the handshake on a new connection of `client`. If it fails, the log has the reason.
     pub(crate) async fn open(
         &self,
-        stream: Prefixed,
+        stream: PrefixedStream,
         client: &Address,
         certificate: &ClientCertificate,
-    ) -> Option<Opened> {
-        let seen = Seen::default();
+    ) -> Option<SecureStream> {
+        let seen = HandshakeNotes::default();
         let opening = self.handshake(stream, client, &seen);
         let opened = match clock::timeout(&*self.rt, HANDSHAKE_LIMIT, opening).await {
             Ok(opened) => opened,
@@ -143,7 +143,12 @@ impl TlsServer {
         }
     }
 
-    async fn handshake(&self, stream: Prefixed, client: &Address, seen: &Seen) -> Result<Opened, String> {
+    async fn handshake(
+        &self,
+        stream: PrefixedStream,
+        client: &Address,
+        seen: &HandshakeNotes,
+    ) -> Result<SecureStream, String> {
         let acceptor = TlsAcceptor::from(Arc::new(self.config(seen).await?));
         let accepted = Box::pin(acceptor.accept(stream)).await;
         let stream = accepted.map_err(|error| {
@@ -165,7 +170,7 @@ impl TlsServer {
     }
 
     /// The configuration for one connection. It is cheap compared with a handshake.
-    async fn config(&self, seen: &Seen) -> Result<ServerConfig, String> {
+    async fn config(&self, seen: &HandshakeNotes) -> Result<ServerConfig, String> {
         let certified = self.identity.now_or_last(&self.rt, &*self.worker).await;
         let protocol = &self.settings.protocol;
         let verifier = match &self.clients {
@@ -191,7 +196,7 @@ impl TlsServer {
     }
 
     /// Logs a refused connection with etcd's message and fields.
-    pub(crate) fn log_refusal(&self, client: &Address, seen: &Seen, error: &str) {
+    pub(crate) fn log_refusal(&self, client: &Address, seen: &HandshakeNotes, error: &str) {
         let (message, seen) = (self.port.refusal(), seen.state());
         let (remote_addr, server_name) = (client, &seen.server_name);
         let leaf = seen.leaf.as_ref().and_then(|leaf| Certificate::parse(leaf).ok());

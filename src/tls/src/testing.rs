@@ -16,9 +16,9 @@ pub fn write_file(path: &str, content: &[u8]) {
 }
 
 /// The holder of a certificate.
-pub struct Subject(CertificateParams);
+pub struct TestSubject(CertificateParams);
 
-impl Subject {
+impl TestSubject {
     /// A holder with this common name.
     pub fn named(name: &str) -> Self {
         let mut params = CertificateParams::default();
@@ -71,13 +71,13 @@ impl Subject {
 }
 
 /// A certificate with its key.
-pub struct Issued {
+pub struct TestCertificate {
     certificate: rcgen::Certificate,
     params: CertificateParams,
     key: KeyPair,
 }
 
-impl Issued {
+impl TestCertificate {
     pub fn certificate(&self) -> CertificateDer<'static> {
         self.certificate.der().clone()
     }
@@ -96,57 +96,57 @@ impl Issued {
 }
 
 /// An authority that issues certificates.
-pub struct Authority(Issued);
+pub struct Authority(TestCertificate);
 
 impl Authority {
     /// An authority that has signed its own certificate.
     pub fn new(name: &str) -> Self {
-        Self::self_signed(Subject::named(name).ca(None))
+        Self::self_signed(TestSubject::named(name).ca(None))
     }
 
     /// An authority that has signed its own certificate.
-    pub fn self_signed(Subject(params): Subject) -> Self {
+    pub fn self_signed(TestSubject(params): TestSubject) -> Self {
         let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap();
-        Self(Issued { certificate, params, key })
+        Self(TestCertificate { certificate, params, key })
     }
 
     /// The certificate of the authority itself.
-    pub fn issued(&self) -> &Issued {
+    pub fn issued(&self) -> &TestCertificate {
         &self.0
     }
 
     /// Issues a certificate.
-    pub fn issue(&self, Subject(params): Subject) -> Issued {
+    pub fn issue(&self, TestSubject(params): TestSubject) -> TestCertificate {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &Issuer::from_params(&self.0.params, &self.0.key)).unwrap();
-        Issued { certificate, params, key }
+        TestCertificate { certificate, params, key }
     }
 
     /// Issues the certificate of another authority.
     pub fn authority(&self, name: &str) -> Self {
-        self.authority_of(Subject::named(name).ca(None))
+        self.authority_of(TestSubject::named(name).ca(None))
     }
 
     /// Issues a certificate whose holder will sign others, whether it may or not.
-    pub fn authority_of(&self, subject: Subject) -> Self {
+    pub fn authority_of(&self, subject: TestSubject) -> Self {
         Self(self.issue(subject))
     }
 
     /// Issues another certificate for an authority that has one already.
-    pub fn cross_sign(&self, other: &Self) -> Issued {
-        self.cross_sign_as(other, Subject(other.0.params.clone()))
+    pub fn cross_sign(&self, other: &Self) -> TestCertificate {
+        self.cross_sign_as(other, TestSubject(other.0.params.clone()))
     }
 
     /// Issues a certificate with other contents for the key of an authority.
-    pub fn cross_sign_as(&self, other: &Self, Subject(params): Subject) -> Issued {
+    pub fn cross_sign_as(&self, other: &Self, TestSubject(params): TestSubject) -> TestCertificate {
         let key = KeyPair::from_pem(&other.0.key_pem()).unwrap();
         let certificate = params.signed_by(&key, &Issuer::from_params(&self.0.params, &self.0.key)).unwrap();
-        Issued { certificate, params, key }
+        TestCertificate { certificate, params, key }
     }
 
     /// A list of revoked certificates, as DER and as PEM.
-    pub fn revoke(&self, revoked: &[&Issued]) -> (Vec<u8>, String) {
+    pub fn revoke(&self, revoked: &[&TestCertificate]) -> (Vec<u8>, String) {
         let time = date_time_ymd(2026, 1, 1);
         let revoked = revoked.iter().map(|one| RevokedCertParams {
             serial_number: one.params.serial_number.clone().unwrap(),

@@ -11,7 +11,7 @@ use quorate_runtime::sync::mpsc;
 use quorate_runtime_tokio::TokioRuntime;
 use tempfile::TempDir;
 
-use crate::testing::{Authority, Issued, Subject, write_file};
+use crate::testing::{Authority, TestCertificate, TestSubject, write_file};
 use crate::{Port, TlsDialer, TlsListener, TlsServer, TlsSettings};
 
 /// A directory with certificate files.
@@ -32,7 +32,7 @@ impl Files {
     }
 
     /// Settings with this certificate, and `authority` to verify the other side.
-    fn settings(&self, name: &str, issued: &Issued, authority: Option<&Authority>) -> TlsSettings {
+    fn settings(&self, name: &str, issued: &TestCertificate, authority: Option<&Authority>) -> TlsSettings {
         TlsSettings {
             cert_file: self.write(&format!("{name}.crt"), issued.certificate_pem()),
             key_file: self.write(&format!("{name}.key"), issued.key_pem()),
@@ -119,7 +119,7 @@ fn verifying(files: &Files, authority: &Authority) -> TlsSettings {
 fn a_client_without_a_certificate_verifies_the_server() {
     TokioRuntime::run(1, |rt| async move {
         let (files, authority) = (Files::new(), Authority::new("ca"));
-        let server = authority.issue(Subject::named("s").valid_for(&["127.0.0.1", "m1.example"]));
+        let server = authority.issue(TestSubject::named("s").valid_for(&["127.0.0.1", "m1.example"]));
         let mut echo = Echo::start(&rt, files.settings("s", &server, None), Port::Clients, false).await;
         let client = verifying(&files, &authority);
         assert_eq!(echo.call(&rt, &client, "m1.example").await, Ok("ping".into()));
@@ -145,12 +145,12 @@ fn a_client_without_a_certificate_verifies_the_server() {
 fn a_server_with_an_authority_demands_certificates() {
     TokioRuntime::run(1, |rt| async move {
         let (files, authority) = (Files::new(), Authority::new("ca"));
-        let server = authority.issue(Subject::named("s").valid_for(&["127.0.0.1"]));
+        let server = authority.issue(TestSubject::named("s").valid_for(&["127.0.0.1"]));
         let settings = files.settings("s", &server, Some(&authority));
         let only_root = TlsSettings { allowed_common_names: vec!["root".into()], ..settings.clone() };
         let mut echo = Echo::start(&rt, settings, Port::Clients, false).await;
         let client = |name: &str, authority: &Authority| {
-            let issued = authority.issue(Subject::named(name));
+            let issued = authority.issue(TestSubject::named(name));
             TlsSettings { trusted_ca_file: files.path("s.ca"), ..files.settings(name, &issued, None) }
         };
         assert_eq!(echo.call(&rt, &client("root", &authority), "127.0.0.1").await, Ok("ping".into()));
@@ -170,7 +170,7 @@ fn a_server_with_an_authority_demands_certificates() {
 fn a_peer_must_connect_from_an_address_in_its_certificate() {
     TokioRuntime::run(1, |rt| async move {
         let (files, authority) = (Files::new(), Authority::new("ca"));
-        let issue = |hosts: &[&str]| authority.issue(Subject::named("m").valid_for(hosts));
+        let issue = |hosts: &[&str]| authority.issue(TestSubject::named("m").valid_for(hosts));
         let server = files.settings("s", &issue(&["127.0.0.1"]), Some(&authority));
         let stranger = files.settings("far", &issue(&["10.0.0.1"]), Some(&authority));
         let lenient = TlsSettings { accepts_other_addresses: true, ..server.clone() };
@@ -186,7 +186,7 @@ fn a_peer_must_connect_from_an_address_in_its_certificate() {
 fn replaced_files_count_for_the_next_connection() {
     TokioRuntime::run(1, |rt| async move {
         let (files, old, new) = (Files::new(), Authority::new("old"), Authority::new("new"));
-        let issue = |authority: &Authority| authority.issue(Subject::named("s").valid_for(&["127.0.0.1"]));
+        let issue = |authority: &Authority| authority.issue(TestSubject::named("s").valid_for(&["127.0.0.1"]));
         let settings = files.settings("s", &issue(&old), None);
         let echo = Echo::start(&rt, settings, Port::Clients, false).await;
         let (trusts_old, trusts_new) = (verifying(&files, &old), {
@@ -208,8 +208,8 @@ fn replaced_files_count_for_the_next_connection() {
 fn a_revoked_certificate_is_refused_from_the_next_connection_on() {
     TokioRuntime::run(1, |rt| async move {
         let (files, authority) = (Files::new(), Authority::new("ca"));
-        let server = authority.issue(Subject::named("s").valid_for(&["127.0.0.1"]));
-        let lost = authority.issue(Subject::named("lost").numbered(&[7]));
+        let server = authority.issue(TestSubject::named("s").valid_for(&["127.0.0.1"]));
+        let lost = authority.issue(TestSubject::named("lost").numbered(&[7]));
         let crl_file = files.write("crl", authority.revoke(&[]).0);
         let settings = TlsSettings { crl_file, ..files.settings("s", &server, Some(&authority)) };
         let echo = Echo::start(&rt, settings, Port::Clients, false).await;
@@ -227,7 +227,7 @@ fn a_revoked_certificate_is_refused_from_the_next_connection_on() {
 fn the_first_byte_tells_whether_a_client_speaks_tls() {
     TokioRuntime::run(1, |rt| async move {
         let (files, authority) = (Files::new(), Authority::new("ca"));
-        let server = authority.issue(Subject::named("s").valid_for(&["127.0.0.1"]));
+        let server = authority.issue(TestSubject::named("s").valid_for(&["127.0.0.1"]));
         let settings = files.settings("s", &server, None);
         let mut both = Echo::start(&rt, settings.clone(), Port::Clients, true).await;
         assert_eq!(answer(both.dial(&rt).await, b"PRI * HTTP/2.0").await, Ok("PRI * HTTP/2.0".into()));
@@ -246,7 +246,7 @@ fn the_first_byte_tells_whether_a_client_speaks_tls() {
 fn files_that_cannot_be_used_are_named_at_the_start() {
     TokioRuntime::run(1, |rt| async move {
         let files = Files::new();
-        let settings = files.settings("s", &Authority::new("ca").issue(Subject::named("s")), None);
+        let settings = files.settings("s", &Authority::new("ca").issue(TestSubject::named("s")), None);
         let error = |settings: TlsSettings| {
             TlsServer::load(&rt, &rt.worker("files"), &Arc::new(settings), Port::Clients).err().unwrap()
         };

@@ -1,7 +1,7 @@
 //! Connects the checks of certificates to rustls.
 //!
 //! The two sides of a handshake (`server`, `dialer`) make a new verifier for each connection, because rustls's errors
-//! have no room for etcd's texts. The verifier puts them into [`Seen`], from which they go to the log.
+//! have no room for etcd's texts. The verifier puts them into [`HandshakeNotes`], from which they go to the log.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, SignatureScheme};
 
 use crate::certificate::Certificate;
-use crate::chain::{Distrust, Purpose, Roots, key_algorithm};
+use crate::chain::{CertificatePurpose, Distrust, Roots, key_algorithm};
 use crate::protocol::Protocol;
 use crate::settings::TlsSettings;
 
@@ -23,11 +23,11 @@ const NOT_ALLOWED: &str = "client certificate authentication failed";
 
 /// Collects facts about the other side during a handshake, for the log and for errors. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Seen(Arc<Mutex<SeenState>>);
+pub struct HandshakeNotes(Arc<Mutex<HandshakeFacts>>);
 
-/// The facts that [`Seen`] collects.
+/// The facts that [`HandshakeNotes`] collects.
 #[derive(Debug, Default)]
-pub struct SeenState {
+pub struct HandshakeFacts {
     /// The name that the client has asked for.
     pub server_name: String,
     /// The first certificate that the other side has sent.
@@ -36,9 +36,9 @@ pub struct SeenState {
     pub refusal: Option<String>,
 }
 
-impl Seen {
+impl HandshakeNotes {
     /// Locks and returns the facts collected so far.
-    pub fn state(&self) -> MutexGuard<'_, SeenState> {
+    pub fn state(&self) -> MutexGuard<'_, HandshakeFacts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -48,10 +48,10 @@ impl Seen {
         Error::InvalidCertificate(alert)
     }
 
-    fn distrust(&self, reason: &Distrust, purpose: Purpose) -> Error {
+    fn distrust(&self, reason: &Distrust, purpose: CertificatePurpose) -> Error {
         let alert = match (reason, purpose) {
-            (Distrust::UnknownAuthority(_), Purpose::Client) => CertificateError::UnknownIssuer,
-            (Distrust::Expired(_), Purpose::Client) => CertificateError::Expired,
+            (Distrust::UnknownAuthority(_), CertificatePurpose::Client) => CertificateError::UnknownIssuer,
+            (Distrust::Expired(_), CertificatePurpose::Client) => CertificateError::Expired,
             // rustls translates it to the alert `bad_certificate`.
             _ => CertificateError::BadEncoding,
         };
@@ -66,7 +66,7 @@ pub struct ClientVerifier {
     pub roots: Arc<Roots>,
     /// The names of authorities that the server sends to the client.
     pub hints: Arc<Vec<DistinguishedName>>,
-    pub seen: Seen,
+    pub seen: HandshakeNotes,
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -82,8 +82,8 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, Error> {
         self.seen.state().leaf = Some(leaf.clone().into_owned());
         self.roots
-            .verify(leaf, intermediates, Purpose::Client, now, &self.settings.protocol)
-            .map_err(|reason| self.seen.distrust(&reason, Purpose::Client))?;
+            .verify(leaf, intermediates, CertificatePurpose::Client, now, &self.settings.protocol)
+            .map_err(|reason| self.seen.distrust(&reason, CertificatePurpose::Client))?;
         if !self.settings.allows(leaf) {
             return Err(self.seen.refuse(NOT_ALLOWED.into(), CertificateError::BadEncoding));
         }
@@ -121,7 +121,7 @@ pub struct ServerVerifier {
     pub roots: Option<Arc<Roots>>,
     /// The host to which this process has connected.
     pub host: String,
-    pub seen: Seen,
+    pub seen: HandshakeNotes,
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -136,11 +136,11 @@ impl ServerCertVerifier for ServerVerifier {
         let protocol = &self.settings.protocol;
         if let Some(roots) = &self.roots {
             roots
-                .verify(leaf, intermediates, Purpose::Server, now, protocol)
+                .verify(leaf, intermediates, CertificatePurpose::Server, now, protocol)
                 .and_then(|()| {
                     Certificate::parse(leaf).and_then(|leaf| leaf.verify_host(&self.host)).map_err(Distrust::Other)
                 })
-                .map_err(|reason| self.seen.distrust(&reason, Purpose::Server))?;
+                .map_err(|reason| self.seen.distrust(&reason, CertificatePurpose::Server))?;
         }
         if !self.settings.allows(leaf) {
             return Err(self.seen.refuse(NOT_ALLOWED.into(), CertificateError::BadEncoding));
@@ -209,7 +209,7 @@ fn verify_in_1_2(
 #[derive(Debug)]
 pub struct ServerCertificate {
     pub certified: Arc<CertifiedKey>,
-    pub seen: Seen,
+    pub seen: HandshakeNotes,
 }
 
 impl ResolvesServerCert for ServerCertificate {

@@ -15,12 +15,12 @@ use crate::certificate::Certificate;
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
 /// The policies that all certificates down to some place of a chain have in common.
-struct Common<'a> {
+struct CommonPolicies<'a> {
     names: BTreeSet<&'a [u8]>,
     has_any: bool,
 }
 
-impl<'a> Common<'a> {
+impl<'a> CommonPolicies<'a> {
     fn is_empty(&self) -> bool {
         self.names.is_empty() && !self.has_any
     }
@@ -43,7 +43,7 @@ pub fn have_common_policy(chain: &[&Certificate<'_>]) -> bool {
     let Some((_trusted, others)) = chain.split_last() else { return true };
     // Two countdowns of certificates: until a common policy is needed, and until `ANY_POLICY` no longer counts.
     let (mut needed_after, mut any_ends_after) = (chain.len() as u32, chain.len() as u32);
-    let mut common = Common { names: BTreeSet::new(), has_any: true };
+    let mut common = CommonPolicies { names: BTreeSet::new(), has_any: true };
     for (place, certificate) in others.iter().enumerate().rev() {
         let is_peers = place == 0;
         let is_self_issued = certificate.fields.issuer().as_raw() == certificate.fields.subject().as_raw();

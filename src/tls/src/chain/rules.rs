@@ -5,7 +5,7 @@
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
 
 use super::names::NameConstraints;
-use super::{Distrust, Purpose, other};
+use super::{CertificatePurpose, Distrust, other};
 use crate::certificate::{Certificate, SUBJECT_ALTERNATIVE_NAME, number_of};
 
 /// The number of the extension for name constraints.
@@ -58,13 +58,13 @@ pub fn check_place(issuer: &Certificate<'_>, intermediates: usize, is_root: bool
 }
 
 /// True if the extended key usage of a certificate, if it has any, includes `purpose`.
-pub fn allows(certificate: &Certificate<'_>, purpose: Purpose) -> bool {
+pub fn allows(certificate: &Certificate<'_>, purpose: CertificatePurpose) -> bool {
     certificate.fields.extensions().iter().all(|extension| match extension.parsed_extension() {
         ParsedExtension::ExtendedKeyUsage(usage) => {
             usage.any
                 || match purpose {
-                    Purpose::Server => usage.server_auth,
-                    Purpose::Client => usage.client_auth,
+                    CertificatePurpose::Server => usage.server_auth,
+                    CertificatePurpose::Client => usage.client_auth,
                 }
         }
         _ => true,
