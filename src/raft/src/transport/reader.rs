@@ -24,15 +24,15 @@ use super::wait_limit::WaitLimit;
 const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a stream could not be opened.
-enum DialError {
+enum OpenStreamError {
     /// The peer's release does not serve such streams. The peer may still be alive.
     Unsupported,
     Failed(CallError),
 }
 
-impl<E: Into<CallError>> From<E> for DialError {
+impl<E: Into<CallError>> From<E> for OpenStreamError {
     fn from(error: E) -> Self {
-        DialError::Failed(error.into())
+        OpenStreamError::Failed(error.into())
     }
 }
 
@@ -69,8 +69,8 @@ pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
             }
             Err(failure) => {
                 let text = match failure {
-                    DialError::Unsupported => "the peer's version does not serve such streams".to_owned(),
-                    DialError::Failed(error) => {
+                    OpenStreamError::Unsupported => "the peer's version does not serve such streams".to_owned(),
+                    OpenStreamError::Failed(error) => {
                         let text = error.to_string();
                         peer.deactivate(kind.name(), "dial", error);
                         text
@@ -87,7 +87,7 @@ pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
     }
 }
 
-async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), DialError> {
+async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), OpenStreamError> {
     let url = peer.urls.pick().map_err(CallError::Unusable)?;
     let result = async {
         let local = peer.local();
@@ -97,7 +97,7 @@ async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), D
         let answer = connection.call(peer.rt(), request, local.read_limit()).await?;
         let (head, body) = answer.into_parts();
         if !headers::supports_streams(&head.headers, local.config.server_version) {
-            return Err(DialError::Unsupported);
+            return Err(OpenStreamError::Unsupported);
         }
         match head.status {
             StatusCode::OK => Ok((connection, body)),

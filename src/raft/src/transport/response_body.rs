@@ -23,9 +23,9 @@ use super::settings::LINK_HEARTBEAT_INTERVAL;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The body of an answer under `/raft`.
-pub struct ResponseBody(Content);
+pub struct ResponseBody(ResponseContent);
 
-enum Content {
+enum ResponseContent {
     Whole(Bytes),
     Stream(Box<StreamBody>),
 }
@@ -33,11 +33,11 @@ enum Content {
 impl ResponseBody {
     /// Creates a body from a short text, or an empty one.
     pub(super) fn whole(bytes: impl Into<Bytes>) -> Self {
-        Self(Content::Whole(bytes.into()))
+        Self(ResponseContent::Whole(bytes.into()))
     }
 
     pub(super) fn stream(body: StreamBody) -> Self {
-        Self(Content::Stream(Box::new(body)))
+        Self(ResponseContent::Stream(Box::new(body)))
     }
 }
 
@@ -50,20 +50,20 @@ impl Body for ResponseBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         match &mut self.0 {
-            Content::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Content::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Content::Stream(stream) => Pin::new(&mut **stream).poll_frame(context),
+            ResponseContent::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
+            ResponseContent::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            ResponseContent::Stream(stream) => Pin::new(&mut **stream).poll_frame(context),
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(&self.0, Content::Whole(bytes) if bytes.is_empty())
+        matches!(&self.0, ResponseContent::Whole(bytes) if bytes.is_empty())
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
-            Content::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Content::Stream(_) => SizeHint::default(),
+            ResponseContent::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            ResponseContent::Stream(_) => SizeHint::default(),
         }
     }
 }
@@ -71,8 +71,8 @@ impl Body for ResponseBody {
 impl fmt::Debug for ResponseBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Content::Whole(bytes) => f.debug_tuple("Whole").field(bytes).finish(),
-            Content::Stream(stream) => f.debug_tuple("Stream").field(stream).finish(),
+            ResponseContent::Whole(bytes) => f.debug_tuple("Whole").field(bytes).finish(),
+            ResponseContent::Stream(stream) => f.debug_tuple("Stream").field(stream).finish(),
         }
     }
 }

@@ -100,7 +100,7 @@ fn an_interrupted_snapshot_leaves_no_file() {
 
         // The receiver is removed, and the sender hears of the failure.
         let started = Arc::new(Notify::new());
-        one.transport.send_snapshot(snapshot(&one, &two, 9), Box::new(Endless(started.clone())));
+        one.transport.send_snapshot(snapshot(&one, &two, 9), Box::new(EndlessBody(started.clone())));
         started.notified().await;
         one.transport.remove_peer(two.id);
         assert_eq!(one.until("that it failed", |told| told.sent.pop()).await, (two.id, false));
@@ -113,7 +113,7 @@ fn a_sender_waits_while_another_snapshot_is_installed() {
         let (one, two) = pair(&rt).await;
         two.recorder.is_busy.send_replace(true);
         let started = Arc::new(Notify::new());
-        one.transport.send_snapshot(snapshot(&one, &two, 7), Box::new(Endless(started.clone())));
+        one.transport.send_snapshot(snapshot(&one, &two, 7), Box::new(EndlessBody(started.clone())));
         started.notified().await;
         // The receiver listens to this channel as long as the sender has to wait.
         while two.recorder.is_busy.receiver_count() == 0 {
@@ -128,9 +128,9 @@ fn a_sender_waits_while_another_snapshot_is_installed() {
 }
 
 /// A body without end.
-struct Endless(Arc<Notify>);
+struct EndlessBody(Arc<Notify>);
 
-impl SnapshotBody for Endless {
+impl SnapshotBody for EndlessBody {
     fn len_bytes(&self) -> u64 {
         u64::MAX
     }

@@ -107,7 +107,7 @@ pub struct MsgAppDecoder {
     limits: Limits,
     position: StreamPosition,
     arrived: ReceivedBytes,
-    awaited: Awaited,
+    awaited: NextField,
     /// The entries of the current frame that have arrived so far.
     entries: Vec<raftpb::Entry>,
     entries_bytes: u64,
@@ -115,7 +115,7 @@ pub struct MsgAppDecoder {
 
 /// The field of a frame that the decoder expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Awaited {
+enum NextField {
     Type,
     FullSize,
     Full { size_bytes: usize },
@@ -134,7 +134,7 @@ impl MsgAppDecoder {
             limits,
             position: StreamPosition::default(),
             arrived: ReceivedBytes::default(),
-            awaited: Awaited::Type,
+            awaited: NextField::Type,
             entries: Vec::new(),
             entries_bytes: 0,
         }
@@ -147,32 +147,32 @@ impl MsgAppDecoder {
 
     /// True if the bytes so far end with a whole frame.
     pub fn is_between_frames(&self) -> bool {
-        self.awaited == Awaited::Type && self.arrived.len_bytes() == 0
+        self.awaited == NextField::Type && self.arrived.len_bytes() == 0
     }
 
     /// Returns the next whole frame, or `None` until more bytes arrive.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, CodecError> {
         loop {
             self.awaited = match self.awaited {
-                Awaited::Type => match self.arrived.take_u8() {
+                NextField::Type => match self.arrived.take_u8() {
                     None => return Ok(None),
                     Some(LINK_HEARTBEAT) => return Ok(Some(Frame::LinkHeartbeat)),
-                    Some(ENTRIES) => Awaited::Count,
-                    Some(FULL) => Awaited::FullSize,
+                    Some(ENTRIES) => NextField::Count,
+                    Some(FULL) => NextField::FullSize,
                     Some(other) => return Err(CodecError::UnknownFrame(other)),
                 },
-                Awaited::FullSize => {
+                NextField::FullSize => {
                     let Some(size_bytes) = self.arrived.take_u64() else { return Ok(None) };
-                    Awaited::Full { size_bytes: checked_size(size_bytes, &self.limits)? }
+                    NextField::Full { size_bytes: checked_size(size_bytes, &self.limits)? }
                 }
-                Awaited::Full { size_bytes } => {
+                NextField::Full { size_bytes } => {
                     let Some(encoded) = self.arrived.take(size_bytes) else { return Ok(None) };
-                    self.awaited = Awaited::Type;
+                    self.awaited = NextField::Type;
                     let message = decode_message(encoded, &self.limits)?;
                     self.position = StreamPosition::after(&message);
                     return Ok(Some(Frame::Message(message)));
                 }
-                Awaited::Count => {
+                NextField::Count => {
                     let Some(count) = self.arrived.take_u64() else { return Ok(None) };
                     if count > self.limits.entries_max as u64 {
                         return Err(CodecError::TooManyEntries { count, limit: self.limits.entries_max });
@@ -180,22 +180,22 @@ impl MsgAppDecoder {
                     self.entries_bytes = 0;
                     next_entry(count)
                 }
-                Awaited::EntrySize { missing } => {
+                NextField::EntrySize { missing } => {
                     let Some(size_bytes) = self.arrived.take_u64() else { return Ok(None) };
                     self.entries_bytes = self.entries_bytes.saturating_add(size_bytes);
                     checked_size(self.entries_bytes, &self.limits)?;
-                    Awaited::Entry { missing, size_bytes: checked_size(size_bytes, &self.limits)? }
+                    NextField::Entry { missing, size_bytes: checked_size(size_bytes, &self.limits)? }
                 }
-                Awaited::Entry { missing, size_bytes } => {
+                NextField::Entry { missing, size_bytes } => {
                     let Some(encoded) = self.arrived.take(size_bytes) else { return Ok(None) };
                     let entry = raftpb::Entry::decode(encoded)
                         .map_err(|error| CodecError::Garbage(format!("an entry: {error}")))?;
                     self.entries.push(entry);
                     next_entry(missing - 1)
                 }
-                Awaited::Commit => {
+                NextField::Commit => {
                     let Some(commit) = self.arrived.take_u64() else { return Ok(None) };
-                    self.awaited = Awaited::Type;
+                    self.awaited = NextField::Type;
                     return self.rebuild(commit).map(|message| Some(Frame::Message(message)));
                 }
             }
@@ -221,6 +221,6 @@ impl MsgAppDecoder {
 }
 
 /// The field that comes next when `missing` entries of the frame have not arrived yet.
-fn next_entry(missing: u64) -> Awaited {
-    if missing == 0 { Awaited::Commit } else { Awaited::EntrySize { missing } }
+fn next_entry(missing: u64) -> NextField {
+    if missing == 0 { NextField::Commit } else { NextField::EntrySize { missing } }
 }
