@@ -63,7 +63,7 @@ impl Publisher {
             match self.proposer.propose(request.clone()).await {
                 Ok(_) => return true,
                 Err(error) if !self.stopping.is_asked() => {
-                    tracing::warn!(error = %error, "could not publish yet; trying again");
+                    tracing::warn!(error = %error, "could not publish this member's name and client URLs yet; trying again");
                     self.rt.sleep(RETRY_AFTER).await;
                 }
                 Err(_) => return false,

@@ -60,7 +60,7 @@ impl StartReporter {
         if view.members().iter().all(|known| known.id != self.own) {
             tracing::warn!(
                 local_member_id = %self.own,
-                "waiting for the cluster's leader to send the log: this member joins, and knows nothing yet"
+                "waiting for the cluster's leader to send the log: this member is joining, and has no data yet"
             );
         } else if there.len() < quorum {
             let missing: Vec<String> = missing.iter().map(|voter| voter.peer_urls.join(",")).collect();

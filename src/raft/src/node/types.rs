@@ -40,7 +40,7 @@ pub enum NodeError {
     #[error(transparent)]
     Wire(#[from] wire::WireError),
     /// raft-rs refuses the configuration.
-    #[error("raft refuses to start: {0}")]
+    #[error("raft refuses the configuration: {0}")]
     Refused(String),
 }
 

@@ -62,7 +62,7 @@ impl Transport {
     /// Reports that a frame to `to` was lost.
     pub fn on_lost(&self, to: MemberId) {
         if let Some(peer) = self.peer(to) {
-            peer.deactivate("frames", "write", "the way to it is broken");
+            peer.deactivate("frames", "write", "the connection to the peer is broken");
             peer.count_send_failure();
             peer.report_unreachable();
         }

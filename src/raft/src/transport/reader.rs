@@ -45,7 +45,7 @@ enum StreamEnd {
     Silent(Duration),
     #[error("the connection broke: {0}")]
     Broken(#[from] hyper::Error),
-    #[error("what it carries cannot be read: {0}")]
+    #[error("a message of the stream cannot be decoded: {0}")]
     Unreadable(#[from] CodecError),
 }
 
@@ -102,7 +102,7 @@ async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), O
         match head.status {
             StatusCode::OK => Ok((connection, body)),
             StatusCode::NOT_FOUND => {
-                Err(CallError::Refused("the peer does not know this member, yet".to_owned()).into())
+                Err(CallError::Refused("the peer does not know this member yet".to_owned()).into())
             }
             status => {
                 let text = connection.drive(timeout(&**peer.rt(), local.read_limit(), read_text(body))).await;

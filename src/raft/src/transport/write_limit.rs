@@ -42,7 +42,7 @@ impl<S> WriteLimit<S> {
             Poll::Pending => Poll::Pending,
             Poll::Ready(()) => {
                 self.timer = None;
-                let text = format!("the other side took nothing for {:?}", self.limit);
+                let text = format!("the peer has not read any data for {:?}", self.limit);
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
             }
         }

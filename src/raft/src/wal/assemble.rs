@@ -143,7 +143,7 @@ impl Assembler {
 
     fn on_entry(&mut self, data: Bytes, at: RecordLocation<'_>) -> Result<(), WalError> {
         let Some(entry) = parse_entry(data) else {
-            return Err(at.damaged("an entry record holds something else than an entry"));
+            return Err(at.damaged("an entry record holds something other than an entry"));
         };
         let (index, term) = (index_of(&entry), Term(entry.term()));
         if index == LogIndex(0) || term == Term(0) || raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).is_err() {
@@ -173,7 +173,7 @@ impl Assembler {
 
     fn on_state(&mut self, data: Bytes, at: RecordLocation<'_>) -> Result<(), WalError> {
         let Some(state) = parse_state(data) else {
-            return Err(at.damaged("a state record holds something else than a state"));
+            return Err(at.damaged("a state record holds something other than a state"));
         };
         if state.term() < self.hard_state.term() {
             return Err(at.damaged(format!("the term falls from {} to {}", self.hard_state.term(), state.term())));
@@ -193,7 +193,7 @@ impl Assembler {
 
     fn on_snapshot(&mut self, data: Bytes, at: RecordLocation<'_>) -> Result<(), WalError> {
         let Some(snapshot) = parse_snapshot(data) else {
-            return Err(at.damaged("a snapshot record holds something else than a snapshot"));
+            return Err(at.damaged("a snapshot record holds something other than a snapshot"));
         };
         let position = SnapshotPosition::of(&snapshot);
         self.snapshots.push(snapshot);
@@ -252,7 +252,7 @@ impl Assembler {
             }
             if consistent_index > last_kept {
                 return Err(end.damaged(format!(
-                    "the log ends here with entry {last_kept}, but the storage holds entries up to {consistent_index}"
+                    "the log ends here with entry {last_kept}, but the database holds entries up to {consistent_index}"
                 )));
             }
             if self.hard_state.commit() > last_kept.0 {

@@ -125,7 +125,7 @@ pub fn visit_records(rt: &Rt, dir: &Path, mut visit: impl FnMut(LoggedRecord)) -
                 LoggedRecord::HardState(raftpb::HardState { term, vote, commit })
             }),
         };
-        visit(parsed.ok_or_else(|| at.damaged("the record holds something else than its type says"))?);
+        visit(parsed.ok_or_else(|| at.damaged("the record holds something other than its type says"))?);
         Ok(())
     })?;
     judge(&mut reader, &ending)
@@ -138,7 +138,7 @@ pub fn newest_snapshot(rt: &Rt, dir: &Path, at_most: LogIndex) -> Result<Option<
     let (mut reader, ending) = walk_all(rt, dir, |record, at| {
         if record.kind == Some(RecordType::Snapshot) {
             let snapshot = parse_snapshot(record.data)
-                .ok_or_else(|| at.damaged("a snapshot record holds something else than a snapshot"))?;
+                .ok_or_else(|| at.damaged("a snapshot record holds something other than a snapshot"))?;
             newest = newest.max(Some(SnapshotPosition::of(&snapshot)).filter(|position| position.index <= at_most));
         }
         Ok(())

@@ -217,7 +217,7 @@ fn damage_to_the_directory() -> Vec<Case> {
             fs::remove_dir_all(dir.join("member/wal")).unwrap();
             copy_dir(&other.join("member/wal"), &dir.join("member/wal"));
         }),
-        case("a database that is newer than the log", "the storage holds entries up to", move |dir| {
+        case("a database that is newer than the log", "the database holds entries up to", move |dir| {
             fs::copy(database(&other_member(dir, newer)), database(dir)).unwrap();
         }),
         case("an unfinished directory", "is not complete", |dir| {

@@ -48,7 +48,7 @@ pub fn all(program: &str) -> Command {
         .subcommand(
             command("convert", "Turns an etcd data directory into one of Quorate, or back")
                 .long_about(
-                    "Turns the data directory of a stopped etcd (2.x, or 3.4 to 3.7) into one of Quorate, in place, or back. The \
+                    "Turns the data directory of a stopped etcd (2.x, or 3.1 to 3.7) into one of Quorate, in place, or back. The \
                      member keeps its identity, its log, and all data with their history, also the keys of the v2 API. The \
                      original stays beside the new files until you remove it.",
                 )

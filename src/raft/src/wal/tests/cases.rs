@@ -318,7 +318,7 @@ fn a_log_that_ends_before_the_last_entry_in_the_database_is_damaged() {
     drop(wal);
     let short = Wal::open(disk.rt(), dir(), SnapshotPosition::START, LogIndex(4), small());
     let error = short.err().unwrap().to_string();
-    assert!(error.contains("ends here with entry 3, but the storage holds entries up to 4"), "{error}");
+    assert!(error.contains("ends here with entry 3, but the database holds entries up to 4"), "{error}");
     assert!(Wal::open(disk.rt(), dir(), SnapshotPosition::START, LogIndex(3), small()).is_ok());
 }
 
