@@ -160,8 +160,12 @@ impl LogWriter {
     }
 
     /// Writes the commit index before a clean stop, for other tools that read the log.
+    ///
+    /// Writes nothing if a received snapshot still waits for its write: the commit index and the entries lie beyond the
+    /// log's end then. The leader has no confirmation of that snapshot, and sends it again.
     pub async fn write_last(mut self) {
-        if let Some(LogWriteState::Idle(mut wal)) = self.state.take()
+        if self.next.install.is_none()
+            && let Some(LogWriteState::Idle(mut wal)) = self.state.take()
             && let Some(hard_state) = self.next.hard_state.take()
         {
             let batch =
@@ -170,6 +174,55 @@ impl LogWriter {
             if let Ok(Err(error)) = written {
                 tracing::warn!(error = %error, "the last write of the log failed");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use futures_util::FutureExt as _;
+    use quorate_proto::walpb;
+    use quorate_raft::wal::test_disk::TestDisk;
+    use quorate_raft::wal::{SnapshotPosition, WalOptions};
+
+    use super::*;
+
+    /// Stops a writer with `next` still to write, over a log of the entries 1 to 9, of which 8 are committed. Returns the
+    /// commit index that the next start finds.
+    fn commit_after_a_stop(next: NextWrite) -> u64 {
+        let (dir, rt) = (Path::new("/log"), TestDisk::default().rt());
+        let options = WalOptions { segment_bytes: 1 << 16, unsafe_no_fsync: false };
+        let mut wal = Wal::create(rt.clone(), dir, walpb::Metadata::default(), options).unwrap();
+        wal.append(&Batch { hard_state: hard_state(8), entries: (1..=9).map(entry).collect(), sync: true }).unwrap();
+        let mut writer = LogWriter::new(rt.clone(), rt.worker("wal"), Box::new(wal), mpsc::unbounded_channel().0);
+        writer.next = next;
+        writer.write_last().now_or_never().expect("the test's disk runs a job at once");
+        let (_wal, recovered) = Wal::open(rt, dir, SnapshotPosition::START, LogIndex(0), options).unwrap();
+        recovered.hard_state.commit()
+    }
+
+    fn entry(index: u64) -> raftpb::Entry {
+        raftpb::Entry { term: Some(3), index: Some(index), ..raftpb::Entry::default() }
+    }
+
+    fn hard_state(commit: u64) -> Option<raftpb::HardState> {
+        Some(raftpb::HardState { term: Some(3), vote: Some(2), commit: Some(commit) })
+    }
+
+    #[test]
+    fn a_stop_writes_the_last_commit_index() {
+        assert_eq!(commit_after_a_stop(NextWrite { hard_state: hard_state(9), ..NextWrite::default() }), 9);
+    }
+
+    /// Raft accepts a snapshot while a write is under way, and the member stops before the next write begins.
+    #[test]
+    fn a_stop_before_the_write_of_a_snapshot_leaves_a_log_that_can_be_opened() {
+        for entries in [vec![], vec![entry(51)]] {
+            let install = Some(raftpb::SnapshotMetadata { conf_state: None, index: Some(50), term: Some(3) });
+            let next = NextWrite { hard_state: hard_state(50), entries, install, ..NextWrite::default() };
+            assert_eq!(commit_after_a_stop(next), 8);
         }
     }
 }
