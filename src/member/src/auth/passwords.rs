@@ -20,24 +20,38 @@ pub struct Passwords {
     rt: Rt,
     /// bcrypt's cost for new passwords: the binary logarithm of its rounds.
     cost: u32,
-    places: Semaphore,
+    places: Arc<Semaphore>,
     /// Workers without a job. A worker is started when it is first needed.
     idle: Mutex<Vec<Arc<dyn Worker>>>,
 }
 
+/// A worker that a call uses. It returns to the idle ones when the call ends or is cancelled.
+struct BusyWorker<'a> {
+    worker: Arc<dyn Worker>,
+    idle: &'a Mutex<Vec<Arc<dyn Worker>>>,
+}
+
+impl Drop for BusyWorker<'_> {
+    fn drop(&mut self) {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&self.worker));
+    }
+}
+
 impl Passwords {
     pub fn new(rt: &Rt, cost: u32) -> Self {
-        Self { rt: rt.clone(), cost, places: Semaphore::new(rt.reactor_count()), idle: Mutex::default() }
+        Self { rt: rt.clone(), cost, places: Arc::new(Semaphore::new(rt.reactor_count())), idle: Mutex::default() }
     }
 
     /// Runs `job` on a worker.
     async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-        let _place = self.places.acquire().await.map_err(|_closed| Error::Stopped)?;
+        let place = Arc::clone(&self.places).acquire_owned().await.map_err(|_closed| Error::Stopped)?;
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let worker = idle.unwrap_or_else(|| self.rt.worker("passwords"));
-        let done = spawn::run_on(&*worker, job).await;
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(worker);
-        done.map_err(|_gone| Error::Stopped)
+        let busy = BusyWorker { worker, idle: &self.idle };
+        // The job owns the place, because it runs to its end even if the client gives up.
+        let done = spawn::run_on(&*busy.worker, move || (job(), place)).await;
+        drop(busy);
+        done.map(|(result, _place)| result).map_err(|_gone| Error::Stopped)
     }
 
     /// Hashes a new password. Returns the hash in base64, as requests contain it.
@@ -68,5 +82,27 @@ impl Passwords {
         // A stored hash that bcrypt cannot read matches no password.
         let fits = self.run(move || bcrypt::verify(&*password, &hash).unwrap_or(false)).await?;
         if fits { Ok(()) } else { Err(Error::AuthFailed) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use quorate_raft::wal::test_disk::TestDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_cancelled_call_keeps_its_place_until_its_job_has_ended() {
+        let machine = TestDisk::default();
+        let passwords = Passwords::new(&machine.rt(), 4);
+        machine.hold_reports(true);
+        assert_eq!(passwords.run(|| 1).now_or_never(), None);
+        assert_eq!(passwords.run(|| panic!("there is one place")).now_or_never(), None::<Result<(), _>>);
+
+        machine.hold_reports(false);
+        machine.deliver_reports();
+        assert_eq!(passwords.idle.lock().unwrap().len(), 1);
+        assert_eq!(passwords.run(|| 2).now_or_never(), Some(Ok(2)));
     }
 }
