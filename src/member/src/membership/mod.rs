@@ -125,17 +125,21 @@ impl Reconfigurer {
     /// # Errors
     /// See [`Member::promote_member`](crate::Member::promote_member).
     pub async fn promote(&self, token: Option<&str>, id: MemberId) -> Result<Vec<StoredMember>, Error> {
-        match self.promote_here(id).await {
-            Ok(members) => {
-                self.promotions.inc();
-                Ok(members)
-            }
+        match self.promote_and_count(id).await {
             Err(Error::NotLeader) => self.promote_at_leader(token, id).await,
-            Err(error) => {
-                self.promotions_failed.with_label_values(&[refusal_text(error)]).inc();
-                Err(error)
-            }
+            result => result,
         }
+    }
+
+    /// Calls `promote_here`, and counts its result in the metrics if this member leads.
+    async fn promote_and_count(&self, id: MemberId) -> Result<Vec<StoredMember>, Error> {
+        let result = self.promote_here(id).await;
+        match &result {
+            Ok(_) => self.promotions.inc(),
+            Err(Error::NotLeader) => {}
+            Err(error) => self.promotions_failed.with_label_values(&[refusal_text(*error)]).inc(),
+        }
+        result
     }
 
     /// Asks the leader for the promotion until it answers, or until the request's time is over.
@@ -152,7 +156,7 @@ impl Reconfigurer {
             }
             match leader {
                 // This member was elected while it looked for the leader.
-                Some(leader) if leader == self.own => match self.promote_here(id).await {
+                Some(leader) if leader == self.own => match self.promote_and_count(id).await {
                     Err(Error::NotLeader) => {}
                     other => return other,
                 },
