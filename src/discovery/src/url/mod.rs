@@ -86,9 +86,7 @@ impl UrlDiscovery {
     fn new(rt: &Rt, url: &str, proxy: &str, own: Option<String>) -> Result<Self, JoinError> {
         let http = HttpClient::new(rt, proxy).map_err(JoinError::Other)?;
         if !proxy.is_empty() {
-            // A login in the URL must not reach the log.
-            let proxy_url = proxy.rsplit_once('@').map_or(proxy, |(_login, host)| host);
-            tracing::info!(proxy_url, "running proxy with discovery");
+            tracing::info!(proxy_url = requests::without_login(proxy), "running proxy with discovery");
         }
         let directory = TokenDirectory::new(http, url).map_err(JoinError::Other)?;
         Ok(Self { rt: rt.clone(), directory, own, backoff: Backoff::default(), seen: BTreeSet::new() })

@@ -56,7 +56,7 @@ impl HttpClient {
         let tls = TlsDialer::load(rt, &rt.worker("discovery-tls"), &Arc::new(TlsSettings::default()))?;
         let proxy = match proxy {
             "" => None,
-            given => Some(HttpProxy::parse(given).map_err(|why| format!("invalid proxy address \"{given}\": {why}"))?),
+            given => Some(HttpProxy::parse(given).map_err(|why| invalid_proxy(given, &why))?),
         };
         Ok(Self { rt: rt.clone(), tls, proxy })
     }
@@ -142,6 +142,15 @@ impl HttpClient {
 enum Reply {
     Answer(HttpAnswer),
     Moved(Uri),
+}
+
+/// The address of a proxy without its user and password, which must not reach a log.
+pub fn without_login(proxy: &str) -> &str {
+    proxy.rsplit_once('@').map_or(proxy, |(_login, host)| host)
+}
+
+fn invalid_proxy(proxy: &str, why: &str) -> String {
+    format!("invalid proxy address \"{}\": {why}", without_login(proxy))
 }
 
 impl HttpProxy {
@@ -243,6 +252,11 @@ mod tests {
         let (endpoint, login) = proxy("http://ann:secret@p:1").unwrap();
         assert_eq!((endpoint.as_str(), login.unwrap().to_str().unwrap()), ("http://p:1", "Basic YW5uOnNlY3JldA=="));
         assert_eq!(proxy("http://a b").unwrap_err(), "invalid uri character");
+    }
+
+    #[test]
+    fn the_error_for_an_invalid_proxy_has_no_password() {
+        assert_eq!(invalid_proxy("http://ann:secret@a b", "why"), r#"invalid proxy address "a b": why"#);
     }
 
     #[test]
