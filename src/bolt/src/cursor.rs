@@ -1,4 +1,5 @@
-//! Walks through one bucket, from its first pair to its last.
+//! Walks through one bucket, from its first pair to its last. `reader` uses it for the names of the buckets and for the
+//! pairs of each bucket.
 //!
 //! A cursor holds one page of each level of the tree. It verifies these conditions:
 //!

@@ -1,4 +1,4 @@
-//! The errors of reading a file, and of writing one.
+//! The errors of this crate. `reader` and `cursor` return a `ReadError`, and `writer` returns a `WriteError`.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The bytes of pages, elements and metas. All numbers are little-endian.
+//! The bytes of pages, elements and metas. All numbers are little-endian. `reader` and `cursor` parse these bytes, and
+//! `writer` writes them.
 //!
 //! | what | bytes |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! Opens a file: chooses the valid meta, and reads the names of the buckets.
+//! Opens a file: chooses the valid meta, and reads the names of the buckets. The store's import of snapshots and
+//! `quorateutl` read files through it. A file that is shorter than its meta says is refused.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

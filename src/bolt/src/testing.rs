@@ -1,4 +1,4 @@
-//! Helpers for tests and for the fuzzer.
+//! A file in memory, from which tests, the fuzzer and the simulator read bbolt data.
 
 use std::io;
 

@@ -1,4 +1,6 @@
-//! Plans a file and then writes it, in two passes over the same data.
+//! Plans a file and then writes it, in two passes over the same data. The store's export of snapshots and `quorateutl`
+//! write files through it. The writer refuses keys that do not rise, and a file whose root or number of pages differs
+//! from the plan.
 
 use std::collections::VecDeque;
 

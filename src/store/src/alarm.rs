@@ -1,4 +1,5 @@
-//! The alarms: problems for which the cluster refuses certain requests.
+//! The alarms: problems for which the cluster refuses certain requests. `apply` changes them for alarm entries, and
+//! checks them before it applies a request.
 //!
 //! An entry in the log raises an alarm for a member, and another entry clears it. The member itself proposes it, or an
 //! operator. While a NOSPACE alarm is active, requests that add data are refused. While a CORRUPT alarm is active, all

@@ -1,4 +1,5 @@
-//! Opens the redb database on a [`File`] of the runtime. Only this file implements redb's storage trait.
+//! Opens the redb database on a [`File`] of the runtime. Only this file implements redb's storage trait. `open`,
+//! `defragment` and `verify` open their files through it.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,5 @@
-//! The hashes that compactions leave. `HashKV` answers a request for the revision of a compaction with them.
+//! The hashes that compactions leave. `HashKV` answers a request for the revision of a compaction with them. `apply`
+//! records each compaction here, the writer (`store`) adds the computed hashes, and `view` reads them.
 //!
 //! etcd finishes each compaction before it starts the next one. While it deletes rows, it hashes everything that was
 //! written since the compaction before. Here rows are deleted later. By then more compactions may have been applied,

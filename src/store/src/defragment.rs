@@ -1,5 +1,5 @@
 //! Defragmentation copies the database into a new, smaller file, which then replaces the old one. Entries are applied
-//! and flushed meanwhile.
+//! and flushed meanwhile. The writer (`store`) schedules the steps, and `job` runs them.
 //!
 //! 1. The new file is created beside the database. The next start removes a file with this name ([`unfinished`]).
 //! 2. Each job copies one slice of rows, in their order. Between two slices, flushes append rows to the old file; the

@@ -1,4 +1,5 @@
-//! The errors of the store: those that are fatal for the member, and those that a client gets.
+//! The errors of the store: those that are fatal for the member, and those that a client gets. The store's writer
+//! returns a `StoreError`, and reads of a view return a `ReadError`.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! How the writer hands its state to readers on other threads.
+//! How the writer hands its state to readers on other threads. `Store` is the writer, and `StoreReader` is the handle
+//! of the readers.
 //!
 //! The writer changes its *state* in place. A reader needs a *view*, which never changes. A view is cheap to make, but
 //! as long as it is the newest one, the writer must copy everything that it changes. So a view is made only if there

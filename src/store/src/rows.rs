@@ -1,4 +1,5 @@
-//! Finds a row by its revision: in one of at most two pending generations, or in the database.
+//! Finds a row by its revision: in one of at most two pending generations, or in the database. The writer's state and
+//! each view read their values through it.
 //!
 //! Every pending row is newer than every row in the database. So a comparison with the first revision of each
 //! generation tells where the row is.

@@ -1,4 +1,5 @@
-//! The state that entries change. Only the writer has it; readers get views of it.
+//! The state that entries change. Only the writer has it; readers get views of it. `open` builds it, `apply` changes
+//! it, and `store` owns it.
 
 use quorate_proto::raftpb::ConfState;
 use quorate_types::{LogIndex, Term};

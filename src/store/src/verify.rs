@@ -1,4 +1,4 @@
-//! Examines every byte of a database that no member uses.
+//! Examines every byte of a database that no member uses. `quorateutl check` calls it.
 //!
 //! A member reads the index rows at its start, and the other rows only when a client asks for them. So it can run for
 //! months with a damaged row. Here all rows are read and compared with each other.

@@ -1,4 +1,5 @@
-//! A view is the state after one entry, as readers see it.
+//! A view is the state after one entry, as readers see it. The API and the member get views from a `StoreReader`, on
+//! any thread.
 //!
 //! A view consists of the key index, the rows, and the small parts: members, alarms, leases and sizes. Its rows are in
 //! at most two pending generations and in one read transaction of the database. A view never changes. The writer makes

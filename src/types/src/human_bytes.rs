@@ -1,4 +1,5 @@
-//! Rounded sizes for people, as etcd's log shows them beside the exact number: `17 kB`, `2.1 MB`.
+//! Rounded sizes for people, as etcd's log shows them beside the exact number: `17 kB`, `2.1 MB`. Log lines, error
+//! messages and the output of the tools use them.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Ids and counters. Each has its own type, so that the compiler finds mix-ups.
+//! Ids and counters. Each has its own type, so that the compiler finds mix-ups. The store, Raft, the member and the
+//! tools all use these types.
 
 use std::fmt;
 

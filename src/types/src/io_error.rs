@@ -1,4 +1,5 @@
-//! Errors of the operating system, worded as in Go.
+//! Errors of the operating system, worded as in Go. The program, the proxies, discovery and `quoratectl` use these
+//! texts in their messages.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! How log entries change users and roles, and what they answer.
+//! How log entries change users and roles, and what they answer. The store's `apply` calls it for each such entry.
 //!
 //! Questions about users and roles go through the log, too, as in etcd. Most requests need the role `root`. Everyone
 //! may ask about themselves and about their own roles.

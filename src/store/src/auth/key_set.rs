@@ -1,4 +1,4 @@
-//! A set of keys that consists of ranges.
+//! A set of keys that consists of ranges. `rights` keeps two for each user: the readable keys and the writable keys.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,5 @@
-//! Decides which requests a user may make.
+//! Decides which requests a user may make. `apply` calls it for each request in the log, and the API calls it for reads
+//! and watches.
 //!
 //! The checks and their order are etcd's. A member makes them twice: before it answers a read, and when it applies an
 //! entry. There the state is the same on all members, and so is the result.

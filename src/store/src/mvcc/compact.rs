@@ -1,4 +1,5 @@
-//! Deletes the rows that a compaction has made unreadable.
+//! Deletes the rows that a compaction has made unreadable. The writer (`store`) takes one slice of rows from here for
+//! each job.
 //!
 //! Applying a compaction at revision c only sets a bound: from then on, reads below c are refused. The rows are deleted
 //! later, in an order that keeps everything readable after a crash at any point:

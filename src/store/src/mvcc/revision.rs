@@ -1,4 +1,5 @@
-//! The name of a row: the revision of its transaction, and the position of the write in that transaction.
+//! The name of a row: the revision of its transaction, and the position of the write in that transaction. The index,
+//! the pending rows and the database all find a row by this name.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Computes `HashKV` over a snapshot file or the database of a stopped etcd, without importing it.
+//! Computes `HashKV` over a snapshot file or the database of a stopped etcd, without importing it. `quorateutl hashkv`
+//! calls it.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Writes the members as etcd's v2 tree.
+//! Writes the members as etcd's v2 tree. The member's `snapshot_sender` and `quorateutl`'s conversion to etcd get it
+//! through `View::membership_v2_json`.
 //!
 //! Besides the file, a Raft snapshot has a few bytes of data. etcd puts the JSON of its old v2 store there, which now
 //! contains only the members. etcd 3.7 ignores it. etcd 3.5 and 3.6 load it, and crash if that fails. So the JSON must

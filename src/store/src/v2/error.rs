@@ -1,4 +1,5 @@
-//! The errors of the v2 API.
+//! The errors of the v2 API. The v2 store refuses requests with them, and the API (`v2::error` in `src/api`) turns them
+//! into HTTP answers.
 
 use std::fmt;
 

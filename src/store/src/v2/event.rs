@@ -1,4 +1,5 @@
-//! What clients get: nodes, and the events that changed them.
+//! What clients get: nodes, and the events that changed them. The v2 store creates them, and the API (`v2::json` in
+//! `src/api`) writes them as JSON.
 
 /// What a request did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,4 +1,5 @@
-//! The last events, for watches that begin at an earlier index.
+//! The last events, for watches that begin at an earlier index. `state` adds the event of each change, and `watch`
+//! reads them.
 //!
 //! As in etcd, the history covers the last 1,000 indexes of the whole store. Changes of members also take an index, but
 //! have no event here. Events with very large values can shorten the history: all members drop the same ones.

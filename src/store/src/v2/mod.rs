@@ -1,5 +1,6 @@
 //! The v2 store: files and directories, as clients of etcd 2 use them. It exists beside the keys of the v3 API, and
-//! shares nothing with them but the log and the database.
+//! shares nothing with them but the log and the database. The store's `apply` passes it the v2 entries. The member
+//! reads and watches it through `View` and `StoreReader`.
 //!
 //! **Writes** are entries of the log, in the form of etcd's v2 requests. `apply` changes the state for them, and
 //! `removal` removes directories and keys that have expired. Each change has an *index*, and there is one index for all

@@ -1,4 +1,5 @@
-//! Paths of the v2 store, and the keys under which the rows of the database are ordered.
+//! Paths of the v2 store, and the keys under which the rows of the database are ordered. `apply` and `state` clean the
+//! path of each request here, and `nodes` gets the keys of its rows here.
 
 use std::borrow::Cow;
 

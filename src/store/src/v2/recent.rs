@@ -1,4 +1,5 @@
-//! The nodes that were written to the database last. Most reads find their node here, without the database.
+//! The nodes that were written to the database last. Most reads find their node here, without the database. `nodes`
+//! looks here after the pending changes, and adds the changes of each flush.
 //!
 //! Everything here is also in the database. So nothing is lost when nodes are dropped, and a start begins without any.
 //!

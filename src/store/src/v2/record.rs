@@ -1,4 +1,5 @@
-//! What the database holds of the v2 store, as protobuf messages: nodes, events, and the numbers of the store.
+//! What the database holds of the v2 store, as protobuf messages: nodes, events, and the numbers of the store. `tables`
+//! and `snapshot` write and read them.
 //!
 //! Field numbers must not change. Snapshots contain the same messages.
 

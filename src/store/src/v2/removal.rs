@@ -1,4 +1,5 @@
 //! Removes nodes: one that a client deletes, or all whose time has come. A directory goes with its whole content.
+//! `apply` calls it for deletions and for `SYNC` entries.
 //!
 //! That can be a million keys. So it is done in slices, and other tasks run between them. Readers see the state before
 //! the entry until it is complete.

@@ -1,5 +1,5 @@
 //! v2 keys in a snapshot file. They have a bucket of their own, which etcd passes over. It exists only if there was
-//! ever a v2 key.
+//! ever a v2 key. The export and the import of snapshot files (`crate::snapshot`) call this module for that bucket.
 //!
 //! | key | value |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! The v2 store as entries change it, and as readers see it.
+//! The v2 store as entries change it, and as readers see it. The store's state contains a `V2State`, which `apply`
+//! changes, and each view contains a `V2View`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

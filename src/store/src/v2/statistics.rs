@@ -1,4 +1,4 @@
-//! Counts requests, for `/v2/stats/store`.
+//! Counts requests, for `/v2/stats/store`. `apply` and `removal` count writes, and `state` and `admission` count reads.
 //!
 //! The counts are this member's own. They begin at 0 when it starts. A write counts on every member that applies it,
 //! and a read only on the member that answers it.

@@ -1,4 +1,5 @@
-//! The tables of the database for v2 keys. They exist from the first v2 key on.
+//! The tables of the database for v2 keys. They exist from the first v2 key on. Flushes and imports write them through
+//! this module. `open`, `defragment` and `verify` read them through it.
 //!
 //! | table | key | value after the checksum |
 //! |---|---|---|

@@ -1,4 +1,5 @@
-//! Watches of v2 keys.
+//! Watches of v2 keys. Clients begin them through `StoreReader::v2_watch`, and `state` passes in the event of each
+//! change.
 //!
 //! An entry finds the watchers of its event when it is applied. They get the event when the state after the entry is
 //! published, so a client that has heard of a change can also read it. As in etcd, a watcher has room for 100 events.

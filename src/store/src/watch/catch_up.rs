@@ -1,4 +1,5 @@
-//! Sends the history to watchers that start in the past or have fallen behind, until they are in step.
+//! Sends the history to watchers that start in the past or have fallen behind, until they are in step. The hub (`hub`)
+//! calls it in each step.
 //!
 //! A *cursor* reads the history once for a group of watchers that need it from about the same revision on. Each turn of
 //! a cursor reads a few rows from the newest state, and then drops that state. So no old view of the database is kept,

@@ -1,4 +1,5 @@
-//! Reads rows from the newest state of the store and makes the events that watchers want.
+//! Reads rows from the newest state of the store and makes the events that watchers want. `hub` calls it for the
+//! watchers in step, and `catch_up` for each cursor.
 //!
 //! Pending rows come from memory, and others from the database. The rows for watchers in step are usually pending. Rows
 //! that no watcher wants are not copied. A revision is always read completely, because a watcher gets all its events in

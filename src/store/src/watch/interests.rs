@@ -1,4 +1,5 @@
-//! Finds the watchers of a key.
+//! Finds the watchers of a key. The hub keeps one such index for its watchers in step, and each cursor keeps one for
+//! its own watchers. `gather` asks it for each row.
 //!
 //! Watchers of the same key or range share an *interest*. An ordered map has the interests in single keys, and an
 //! interval tree has those in ranges. So the cost of a write depends on the number of watchers that want it, and not on

@@ -1,4 +1,5 @@
-//! A list of values with numbers. The number of a removed value is used again.
+//! A list of values with numbers. The number of a removed value is used again. `hub` numbers its watchers and streams
+//! with it, and `interests` its interests.
 
 /// Values with numbers.
 #[derive(Debug)]

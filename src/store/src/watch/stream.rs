@@ -1,4 +1,5 @@
-//! One stream of a hub: its watches by id, and the queue of answers.
+//! One stream of a hub: its watches by id, and the queue of answers. `hub` fills the queue, and the member takes the
+//! answers from it in the same order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

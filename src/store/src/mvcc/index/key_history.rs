@@ -1,4 +1,5 @@
-//! The history of one key: its newest row in full, and the revisions of its older rows.
+//! The history of one key: its newest row in full, and the revisions of its older rows. The leaves of `tree` hold one
+//! for each key.
 //!
 //! A *generation* of a key begins with a put when the key does not exist, and ends with the next tombstone. The create
 //! revision is that of its first put, and the versions count from 1. Only the newest row needs these numbers, so only

@@ -1,4 +1,5 @@
-//! The keys of one tree node, in one buffer. Copying a node copies this buffer, and updates no reference counts.
+//! The keys of one tree node, in one buffer. Copying a node copies this buffer, and updates no reference counts. `tree`
+//! uses it for the keys of leaves and for the separators of branches.
 //!
 //! A search is slow because it waits for memory, and not because it compares. So each key also has a *head*: the four
 //! bytes after the prefix that all keys of the node share. The heads are stored in the node itself, and few keys of a

@@ -1,4 +1,5 @@
-//! The keys that a request means: one key, or all keys between two bounds.
+//! The keys that a request means: one key, or all keys between two bounds. Ranges, deletes and comparisons pass it to
+//! the scans and counts of `KeyIndex`.
 
 /// A range of keys, from `start` up to its end, which is not included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
