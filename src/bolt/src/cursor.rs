@@ -16,7 +16,8 @@ use crate::error::ReadError;
 use crate::format::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, PageHeader, printable, u32_at, u64_at};
 use crate::reader::BoltFile;
 
-/// A branch of bbolt has at least two children, so its trees are far less deep.
+/// The greatest depth of a tree that is read. A branch of bbolt has at least two children, so real trees are far less
+/// deep.
 const DEPTH_MAX: usize = 64;
 /// The limit for a page with its overflow, because it must fit into memory. bbolt never splits a page with four values,
 /// and with a raised `--max-request-bytes` each value may have half a gigabyte.
@@ -76,7 +77,7 @@ struct PageFrame {
     page: Page,
     /// The next element.
     next: usize,
-    /// The offset from which on keys and values must follow.
+    /// The lowest offset at which the key of the next element may begin.
     data_from: usize,
 }
 
@@ -216,7 +217,8 @@ impl PageFrame {
         Ok((self.data(place, pos, u64::from(key_len))?, child))
     }
 
-    /// The data of the element at offset `place`, after checking their position.
+    /// The key and value of the element at offset `place`. They must lie inside the page, behind those of the element
+    /// before.
     fn data(&mut self, place: usize, pos: u32, len: u64) -> Result<Bytes, String> {
         let from = place as u64 + u64::from(pos);
         let to = from + len;

@@ -11,7 +11,7 @@ use crate::cursor::{BucketCursor, BucketRoot, Entries};
 use crate::error::ReadError;
 use crate::format::{self, BUCKET_BYTES, HEADER_BYTES, META_BYTES, MetaPage, PAGE_BYTES_MAX, PAGE_BYTES_MIN};
 
-/// Far more buckets than any real file has. All their names are in memory.
+/// The most buckets that a file may have, because all their names are kept in memory. Real files have far fewer.
 const BUCKETS_MAX: usize = 1024;
 
 /// An open file. All calls block on the disk.

@@ -1,10 +1,10 @@
 //! The alarms: problems for which the cluster refuses certain requests. `apply` changes them for alarm entries, and
 //! checks them before it applies a request.
 //!
-//! An entry in the log raises an alarm for a member, and another entry clears it. The member itself proposes it, or an
-//! operator. While a NOSPACE alarm is active, requests that add data are refused. While a CORRUPT alarm is active, all
-//! requests in the log about keys and leases are refused. Member ids are not checked, and an alarm of an unknown kind
-//! is stored like the others.
+//! An entry in the log raises an alarm for a member, and another entry clears it. The member itself or an operator
+//! proposes these entries. While a NOSPACE alarm is active, requests that add data are refused. While a CORRUPT alarm
+//! is active, all requests in the log about keys and leases are refused. Member ids are not checked, and an alarm of an
+//! unknown kind is stored like the others.
 
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};

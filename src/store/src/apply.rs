@@ -9,8 +9,8 @@
 //! - A refused entry changes nothing but the applied index.
 //! - No content of an entry causes a panic. Some entries would crash the members of an etcd cluster; here all members
 //!   refuse them.
-//! - An entry that changes state which this version does not have is never skipped: it is an error, and the member
-//!   stops (`unsupported`).
+//! - An entry that changes state which this version does not have is never skipped: it returns
+//!   `StoreError::Unsupported`, and the member stops.
 //!
 //! Refusals are checked in etcd's order: the CORRUPT alarm, the NOSPACE alarm, the rights of the user, then the
 //! request. The quota comes last. A write that exceeds it is applied all the same, so that members stay equal, and is
@@ -102,7 +102,7 @@ pub enum Response {
     Auth {
         /// The current revision of the keys.
         revision: Revision,
-        /// What was asked for.
+        /// The result of the request.
         answer: AuthAnswer,
     },
     /// The answer to a request of the v2 API, also if the v2 store has refused it.

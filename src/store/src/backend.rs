@@ -59,7 +59,7 @@ impl OpenDatabase {
         Arc::clone(&self.readers)
     }
 
-    /// Verifies the checksums of all pages, and repairs the file if it can. Returns false if it had to.
+    /// Verifies the checksums of all pages, and repairs the file if it can. Returns false if the file needed a repair.
     pub(crate) fn check_pages(&mut self) -> Result<bool, StoreError> {
         let database = self.database.as_mut().expect("a database in use is not closed");
         database.check_integrity().map_err(|error| StoreError::database(&self.file, "checking the pages", error))

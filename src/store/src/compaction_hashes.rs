@@ -68,8 +68,8 @@ impl CompactionHashes {
         &self.left
     }
 
-    /// A copy without the due hashes. It stays when a received snapshot replaces the state: the computed hashes are
-    /// about data that all members share, and the rows for the others are gone.
+    /// A copy without the due hashes, which is kept when a received snapshot replaces the state. The computed hashes
+    /// stay valid, because they cover data that all members share. The rows for the due hashes are gone.
     pub(crate) fn without_due(&self) -> Self {
         Self { left: self.left.clone(), due: VecDeque::new() }
     }

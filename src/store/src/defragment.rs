@@ -3,7 +3,7 @@
 //!
 //! 1. The new file is created beside the database. The next start removes a file with this name ([`unfinished`]).
 //! 2. Each job copies one slice of rows, in their order. Between two slices, flushes append rows to the old file; the
-//!    copy reaches them later. It gets to the end, because a slice is larger than what is appended meanwhile. No
+//!    copy reaches them later. The copy reaches the end, because a slice is larger than what is appended meanwhile. No
 //!    compaction deletes rows until the copy is complete.
 //! 3. The job that copies the last row also copies the leases, the v2 keys and all other records in the same
 //!    transaction, including the position in the log. So the copy holds the exact state after one entry, as the old

@@ -176,8 +176,8 @@ pub(crate) fn read_narrow<'a>(key: &RowKey, value: &'a [u8]) -> Option<Narrow<'a
     Some(Narrow { key: rest, live })
 }
 
-/// The record that every transaction writes: the last entry that the file contains, and what else the file must
-/// contain.
+/// The record that every transaction writes: the last entry that the file contains, its revisions, and the rows and
+/// records that the file must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StateRecord {
     pub(crate) applied_index: LogIndex,
@@ -194,7 +194,7 @@ pub(crate) struct StateRecord {
     pub(crate) row_bytes: u64,
     /// The largest value of `row_bytes` since the last defragmentation.
     pub(crate) row_bytes_high: u64,
-    /// The file has the record [`AUTH`]. True if it has v2 keys.
+    /// The file has the record [`AUTH`]. Always true if the file has v2 keys.
     pub(crate) has_auth: bool,
     /// The file has the tables for v2 keys.
     pub(crate) has_v2: bool,

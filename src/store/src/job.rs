@@ -3,8 +3,8 @@
 //!
 //! - A **flush** writes one sealed generation of rows, and everything else that entries up to the same one have
 //!   changed: applied index and term, Raft's configuration, the current revision, the compaction bounds, members,
-//!   alarms and leases. So the file always holds the exact state after one entry, and the log is needed from the next
-//!   entry on.
+//!   alarms, leases, users and v2 keys. So the file always holds the exact state after one entry, and the log is needed
+//!   from the next entry on.
 //! - A **compaction slice** deletes rows. Besides them it changes only the numbers in the state record. Before the
 //!   first slice, other jobs compute the hash that the compaction leaves, also slice by slice. They write nothing.
 //! - A **copy slice** is a part of a defragmentation (`defragment`).
@@ -65,7 +65,7 @@ pub(crate) enum JobWork {
 /// Everything that one flush writes.
 pub(crate) struct Flush {
     pub(crate) rows: GenerationPrefix,
-    /// The number of these rows, and their size in bytes, with the v2 keys that have changed.
+    /// The number of these rows, and their size in bytes. The size includes the v2 keys that have changed.
     pub(crate) totals: RowTotals,
     pub(crate) record: StateRecord,
     pub(crate) conf_state: Arc<ConfState>,
@@ -131,7 +131,7 @@ pub(crate) enum CommittedJobKind {
     },
 }
 
-/// Rows of this size share pages with others.
+/// Rows up to this size share their pages with other rows.
 const SMALL_ROW_BYTES: u64 = 4096;
 
 impl Job {

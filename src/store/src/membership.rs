@@ -119,8 +119,8 @@ impl Membership {
         Self { cluster_version: self.cluster_version, downgrade: self.downgrade, ..Self::restore(members, Vec::new()) }
     }
 
-    /// Returns this membership without the cluster's version. The leader determines a new one. It would never raise a
-    /// version of etcd 2.
+    /// Returns this membership without the cluster's version, so that the leader determines a new one. The leader would
+    /// never raise a version that etcd 2 has set.
     pub(crate) fn without_version(&self) -> Self {
         Self { cluster_version: None, ..self.clone() }
     }

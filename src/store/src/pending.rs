@@ -22,12 +22,13 @@ pub(crate) struct KeyValueRow {
 }
 
 const FIRST_CHUNK_ROWS: usize = if cfg!(test) { 2 } else { 256 };
-/// Enough for 2^31 rows, far more than the limit on pending bytes allows.
+/// The number of chunks in a generation. They hold 2^31 rows, far more than the limit on pending bytes allows.
 const CHUNKS: usize = 24;
 
 type RowChunk = Box<[OnceLock<KeyValueRow>]>;
 
-/// The list. It does not know its own length; each [`GenerationPrefix`] does.
+/// A list of pending rows, in the order of their revisions. It does not know its own length; each [`GenerationPrefix`]
+/// does.
 pub(crate) struct Generation {
     chunks: [OnceLock<RowChunk>; CHUNKS],
 }

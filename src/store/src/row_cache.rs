@@ -27,7 +27,7 @@ const LARGEST_PART: usize = 8;
 /// The revision of a free place. No row has it.
 const NO_ROW: RowRevision = RowRevision::new(i64::MIN, 0);
 
-/// The cache. Views of all ages share it.
+/// The cache of rows that were read from the database. Old and new views share it.
 pub(crate) struct RowCache {
     shards: Box<[Mutex<Shard>]>,
 }

@@ -44,7 +44,7 @@ pub struct Store {
     db_size_bytes: Arc<AtomicU64>,
     /// Users and roles, for readers that need no view. Publications update it.
     auth: Arc<ArcSwap<Auth>>,
-    /// What v2 requests ask before they are served. Publications update it.
+    /// The state that each v2 request checks before it is served. Publications update it.
     v2_admission: Arc<ArcSwap<V2Admission>>,
     /// Index and term of the last entry that is completely applied.
     applied: (LogIndex, Term),
@@ -292,8 +292,8 @@ impl Store {
         self.published.lock().leases.keys(id).map(Bytes::copy_from_slice).collect()
     }
 
-    /// Returns an error unless the user may do this with all keys that are attached to a lease, or to any lease if `id`
-    /// is `None`.
+    /// Returns an error unless the user has this `access` to all keys that are attached to a lease, or to any lease if
+    /// `id` is `None`.
     pub fn check_lease_keys(&self, info: &AuthInfo, access: KeyAccess, id: Option<LeaseId>) -> Result<(), Error> {
         let state = self.published.lock();
         match id {
@@ -646,7 +646,8 @@ impl Store {
                 let took = now - self.jobs.flush_began_at;
                 let pause = (took * PAUSE_FACTOR).max(PAUSE_PER_V2_KEY * self.jobs.sealed_v2_keys).min(PAUSE_MAX);
                 self.jobs.flush_at = now + pause.max(self.options.flush_interval);
-                // Thousands of keys can have changed. Readers do not wait until they are sorted in.
+                // Thousands of v2 keys can have changed. They are added to the recent nodes outside the lock, so that
+                // readers do not wait.
                 let (recent, written) = self.published.lock().v2.take_recent();
                 let recent = recent.with(&written);
                 let mut state = self.published.lock();

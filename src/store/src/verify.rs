@@ -1,7 +1,7 @@
 //! Examines every byte of a database that no member uses. `quorateutl check` calls it.
 //!
-//! A member reads the index rows at its start, and the other rows only when a client asks for them. So it can run for
-//! months with a damaged row. Here all rows are read and compared with each other.
+//! A member reads the table `narrow` at its start, and the rows with the values only when a client asks for them. So it
+//! can run for months with a damaged row. Here all rows are read and compared with each other.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use crate::mvcc::index::KeyMetadata;
 use crate::options::StoreOptions;
 use crate::{backend, tables, v2};
 
-/// More faults than this say nothing new.
+/// The number of faults after which the examination stops. Further faults would tell the operator nothing new.
 const FAULTS_MAX: usize = 20;
 
 /// Verifies all pages and all rows. Returns a sentence for each fault. An error means that the file cannot be read any
@@ -101,7 +101,7 @@ fn fault_of<'a>(key: &RowKey, value: &'a [u8]) -> Result<(bool, KeyValueRef<'a>)
     Ok((tombstone, fields))
 }
 
-/// Compares a row with its short copy.
+/// Compares a row with its copy in the table `narrow`.
 fn fault_between(key: &RowKey, (tombstone, fields): (bool, KeyValueRef<'_>), short: &[u8]) -> Option<String> {
     let Some(short) = format::read_narrow(key, short) else {
         return Some("checksum mismatch in table narrow".to_owned());

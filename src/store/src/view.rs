@@ -235,13 +235,13 @@ impl View {
         self.v2.index
     }
 
-    /// The size that the quota limits: 16 KiB for an empty database, and the largest size of all rows since the last
-    /// defragmentation.
+    /// The size that the quota limits: 16 KiB for an empty database, plus the largest size of all rows since the last
+    /// defragmentation, plus the size of the v2 keys.
     pub fn db_size_bytes(&self) -> u64 {
         self.db_size_bytes
     }
 
-    /// The part of `db_size_bytes` that holds rows.
+    /// The part of `db_size_bytes` that holds rows and v2 keys.
     pub fn db_size_in_use_bytes(&self) -> u64 {
         self.db_size_in_use_bytes
     }
@@ -347,7 +347,7 @@ pub struct Change<'a> {
     pub revision: Revision,
     /// The place in the transaction, from 0.
     pub sub: u32,
-    /// The key was deleted. Then only the key follows.
+    /// True if the key was deleted. Then `key` is the only one of the following fields that is set.
     pub is_deletion: bool,
     /// The key.
     pub key: &'a [u8],
@@ -421,13 +421,12 @@ impl StoreReader {
         state.v2.watch(&state.membership, path, is_recursive, is_stream, since)
     }
 
-    /// The members except `own` of which the replicated state does not say that they can read entries about v2 keys.
-    /// Makes no view.
+    /// The members except `own` that are not known to read entries about v2 keys. Makes no view.
     pub fn v2_unproven(&self, own: MemberId) -> Vec<Member> {
         self.v2_admission.load().unproven(own)
     }
 
-    /// The time by which v2 keys expire, as the last entries have told it. Makes no view.
+    /// The time by which v2 keys expire, as of the last `SYNC` entry. Makes no view.
     pub fn v2_time(&self) -> V2Time {
         self.published.lock().v2.time()
     }

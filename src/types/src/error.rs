@@ -42,7 +42,8 @@ pub enum GrpcCode {
 
 macro_rules! errors {
     ($($(#[$doc:meta])* $variant:ident, $code:ident, $text:literal;)*) => {
-        /// An error that etcd returns to clients. The failed request has changed nothing.
+        /// An error that etcd returns to clients. A refused request has changed nothing. But a write that timed out may
+        /// still be applied, and the write that exceeds the quota is applied although it gets `NoSpace`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Error {
             $($(#[$doc])* $variant,)*

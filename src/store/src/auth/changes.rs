@@ -1,7 +1,7 @@
 //! How log entries change users and roles, and what they answer. The store's `apply` calls it for each such entry.
 //!
-//! Questions about users and roles go through the log, too, as in etcd. Most requests need the role `root`. Everyone
-//! may ask about themselves and about their own roles.
+//! Requests that only read users and roles go through the log, too, as in etcd. Most requests need the role `root`.
+//! Every user may read their own entry and their own roles.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -108,9 +108,9 @@ fn change(
     })
 }
 
-/// Questions.
+/// Requests that only read users and roles.
 impl Auth {
-    /// The member that was asked has checked the password already.
+    /// Decides whether a user may get a token. The member that received the request has checked the password already.
     fn authenticate(&self, username: String, index: LogIndex) -> Result<AuthAnswer, Error> {
         if !self.is_enabled() {
             return Err(Error::AuthNotEnabled);
@@ -146,7 +146,7 @@ impl Auth {
     }
 }
 
-/// Changes.
+/// Requests that change users and roles.
 impl Auth {
     fn enable(&mut self) -> Result<(), Error> {
         if self.is_enabled() {
@@ -366,5 +366,5 @@ fn old_password_hash(username: &str, password: &str, index: LogIndex) -> Result<
     Ok(hash.format_for_version(bcrypt::Version::TwoA).into_bytes())
 }
 
-/// The default cost of etcd.
+/// The bcrypt cost for passwords from old entries. It is etcd's default.
 const OLD_PASSWORD_COST: u32 = 10;

@@ -9,10 +9,10 @@ pub(super) const OPEN_END: &[u8] = &[0];
 
 /// A set of keys, made of ranges.
 ///
-/// Clients may send a range that ends before it begins. It has no keys, so a set could well say that it covers it, or
-/// that it does not. But all members must say the same, because a transaction can have other operations beside that
-/// range. etcd searches a red-black tree, and for such a range the result depends on the tree's shape. So this is the
-/// same tree (Cormen et al., *Introduction to Algorithms*, chapters 13.3 and 14.3), and the ranges must be added in
+/// Clients may send a range that ends before it begins. Such a range has no keys, so both "covered" and "not covered"
+/// would be correct. But all members must give the same answer, because a transaction can have other operations beside
+/// that range. etcd searches a red-black tree, and for such a range the result depends on the tree's shape. So this is
+/// the same tree (Cormen et al., *Introduction to Algorithms*, chapters 13.3 and 14.3), and the ranges must be added in
 /// etcd's order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct KeySet {
@@ -66,16 +66,16 @@ impl Range {
     }
 }
 
-/// What the ranges that overlap a range have in common. They come in the order of their first keys.
+/// The union of the set's ranges that overlap a requested range. They are added in the order of their first keys.
 #[derive(Default)]
 struct Overlap<'a> {
-    /// The first key of all, and the largest end.
+    /// The lowest first key and the largest end of the ranges that were added.
     bounds: Option<(&'a [u8], &'a [u8])>,
     has_gap: bool,
 }
 
 impl KeySet {
-    /// Joins ranges as permissions have them.
+    /// Builds a set from the key and the range end of each permission.
     pub(super) fn of<'a>(ranges: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Self {
         let mut set = Self::default();
         ranges.for_each(|(key, end)| set.insert(Range::of(key, end)));

@@ -3,8 +3,8 @@
 //!
 //! The state changes only through log entries (`changes`), so all members have the same one. Each change raises the
 //! *auth revision*, which has nothing to do with the revision of keys. A request carries the user and the auth revision
-//! of the moment at which a member let it in. If users or roles have changed until the request is applied, it is
-//! refused, and it is refused by all members alike.
+//! of the moment at which a member accepted it. If users or roles change before the request is applied, all members
+//! refuse it.
 //!
 //! - `changes` applies the entries about users and roles.
 //! - `rights` decides who may do what. Members ask it when they apply an entry, and before they answer a read.
@@ -13,7 +13,8 @@
 //! - `record` is the form in the database.
 //!
 //! The rules, the order of checks and the stored messages are etcd's (`server/auth/store.go`,
-//! `server/etcdserver/apply/auth.go`). Passwords are stored as bcrypt hashes, which the member that was asked computes.
+//! `server/etcdserver/apply/auth.go`). Passwords are stored as bcrypt hashes, which the member that received the
+//! request computes.
 
 mod changes;
 mod key_set;
@@ -45,7 +46,7 @@ pub(crate) const REVISION_FIRST: u64 = 1;
 pub struct AuthInfo {
     /// The user's name. Empty if the client has not logged in.
     pub username: String,
-    /// The auth revision when the request was let in. 0 if the client has not logged in.
+    /// The auth revision when a member accepted the request. 0 if the client has not logged in.
     pub revision: u64,
 }
 

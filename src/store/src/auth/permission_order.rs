@@ -6,8 +6,8 @@
 //! only at the first permission with its key. So such lists are sorted here by the same steps: Go's form of
 //! pattern-defeating quicksort, which it has since version 1.19.
 //!
-//! Go changes to heap sort after several unbalanced partitions. A list of this length, which was in order before its
-//! last permission came, never has that many.
+//! Go changes to heap sort after several unbalanced partitions. A list of this length, which was sorted before its last
+//! permission was appended, never has that many.
 
 use std::ops::RangeInclusive;
 

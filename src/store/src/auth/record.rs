@@ -18,7 +18,7 @@ use super::Auth;
 
 const NEVER_ENABLED: u8 = 2;
 
-/// Why a record is no valid state.
+/// The reason why a record of users and roles cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidRecord {
     #[error("cut short")]

@@ -2,7 +2,7 @@
 //! and watches.
 //!
 //! The checks and their order are etcd's. A member makes them twice: before it answers a read, and when it applies an
-//! entry. There the state is the same on all members, and so is the result.
+//! entry. When an entry is applied, the state is the same on all members, and so is the result.
 
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::authpb::{Permission, Role, User};
@@ -24,9 +24,9 @@ pub(super) struct UserRights {
 /// What a request does with keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyAccess {
-    /// It shows them.
+    /// The request reads the keys.
     Read,
-    /// It changes or deletes them, or decides when their lease ends.
+    /// The request changes or deletes the keys, or decides when their lease ends.
     Write,
 }
 
@@ -160,7 +160,7 @@ impl Auth {
         lease_keys(id).iter().try_for_each(|key| self.check_write(info, key))
     }
 
-    /// Returns an error unless the user may do this with all `keys`, which are attached to leases.
+    /// Returns an error unless the user has this `access` to all `keys`, which are attached to leases.
     pub(crate) fn check_attached<'a>(
         &self,
         info: &AuthInfo,
@@ -202,7 +202,7 @@ pub(crate) fn check_entry(auth: &Auth, request: &InternalRaftRequest, lease_keys
     }
 }
 
-/// The user of an entry, and the auth revision at which a member let it in.
+/// The user of an entry, and the auth revision at which a member accepted the request.
 pub(super) fn info_of(request: &InternalRaftRequest) -> AuthInfo {
     let header = request.header.as_ref();
     header

@@ -197,7 +197,7 @@ struct TxnLevel {
     response: TxnResponse,
 }
 
-/// The third step of a transaction. It can be interrupted.
+/// The execution of a transaction whose comparisons and checks are done. It can be interrupted.
 pub(crate) struct TxnExecution {
     path: BranchPath,
     /// The transaction and its nested ones that are being executed, the innermost last.

@@ -10,7 +10,7 @@ use crate::rows::Rows;
 
 const LEFT_OUT: [&str; 3] = [CONSISTENT_INDEX, TERM, STORAGE_VERSION];
 
-/// Computes the hash. Reads every row.
+/// Computes etcd's hash over the whole state. Reads every row.
 pub(crate) fn hash(state: &StateWithoutRows, rows: &Rows) -> Result<u32, StoreError> {
     let mut hash = 0;
     let mut add = |bytes: &[u8]| hash = crc32c::crc32c_append(hash, bytes);

@@ -7,7 +7,7 @@
 //!
 //! With the file, a member sends a Raft message that names the last entry of the snapshot. The file may contain later
 //! entries than the message says: after a crash, an etcd knows only what its log has as committed, and its database may
-//! be ahead of that. Then the file is right (`SnapshotFile::place`).
+//! be ahead of that. Then the position in the file is used (`SnapshotFile::place`).
 //!
 //! Some data of etcd are left out, because nothing depends on them:
 //!
@@ -396,7 +396,7 @@ impl<'a> SnapshotFile<'a> {
         Ok(from)
     }
 
-    /// The last entry in the file, which must be there.
+    /// The index of the last entry in the file. Fails if the file has none.
     fn index(&self, meta: &MetaBucket) -> Result<LogIndex, StoreError> {
         meta.index.ok_or_else(|| self.invalid_key(META, CONSISTENT_INDEX.as_bytes(), "missing"))
     }
@@ -425,7 +425,7 @@ impl<'a> SnapshotFile<'a> {
         Ok(())
     }
 
-    /// The pairs of a bucket. None if the bucket is missing.
+    /// The pairs of a bucket. Empty if the bucket is missing.
     pub(super) fn pairs(&self, bucket: &str) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> {
         let entries = self.reader.bucket(bucket.as_bytes()).map(Bucket::entries);
         entries.into_iter().flatten().map(|pair| pair.map_err(failed))
@@ -478,10 +478,10 @@ impl<'a> SnapshotFile<'a> {
 
     /// The term of the last entry in the file, and Raft's configuration after it.
     ///
-    /// If the message is about the same entry, it has both. If it is about an earlier entry, its configuration may be
-    /// outdated. `confState` in the file may be outdated too: an etcd 3.6 that replays its log writes old
-    /// configurations there, and a restored file still has the configuration of its former cluster. So then the
-    /// configuration follows from the members in the file, as when an etcd 3.7 starts.
+    /// If the Raft message `sent` names the same entry, both come from the message. If it names an earlier entry, its
+    /// configuration may be outdated. `confState` in the file may be outdated too: an etcd 3.6 that replays its log
+    /// writes old configurations there, and a restored file still has the configuration of its former cluster. So then
+    /// the configuration follows from the members in the file, as when an etcd 3.7 starts.
     fn place(
         &self,
         meta: &MetaBucket,

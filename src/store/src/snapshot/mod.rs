@@ -61,7 +61,7 @@ const AUTH: &str = "auth";
 const AUTH_USERS: &str = "authUsers";
 const AUTH_ROLES: &str = "authRoles";
 
-/// The bucket for the keys of the v2 API, behind all others. etcd has none with this name, and passes over it.
+/// The bucket for the keys of the v2 API, behind all others. etcd has none with this name, and ignores it.
 const V2: &str = "quorate_v2";
 
 /// All buckets of etcd, in the order of the file. An etcd that lacks a bucket crashes when it first writes to it.

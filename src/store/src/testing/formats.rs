@@ -1,4 +1,5 @@
-//! Databases of all versions of the format, as earlier programs have left them. They must open for ever, whole.
+//! Databases of all versions of the format, as earlier programs have left them. Every later program must open them with
+//! all their content.
 //!
 //! The files in `fixtures` are compressed databases. When a format is added, this test writes its file with
 //! `UPDATE_GOLDENFILES=1`. It never replaces an existing one.

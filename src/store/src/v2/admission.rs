@@ -1,5 +1,5 @@
-//! What each request of the v2 API needs to know before it is served. [`StoreReader`](crate::StoreReader) answers from
-//! it.
+//! The state that each request of the v2 API checks before it is served: whether clients must log in, and which members
+//! can read v2 entries. [`StoreReader`](crate::StoreReader) answers from it.
 //!
 //! The store publishes it apart from views, and only when it changes. So a request neither waits for the writer's lock
 //! nor makes a view.
@@ -30,7 +30,7 @@ impl V2Admission {
         }
     }
 
-    /// True if [`V2Admission::of`] would make the same again.
+    /// True if [`V2Admission::of`] would return an equal value for this state.
     pub(crate) fn is_current(&self, state: &V2State, membership: &Arc<Membership>) -> bool {
         self.needs_login == state.needs_login
             && Arc::ptr_eq(&self.membership, membership)

@@ -28,7 +28,7 @@ const FIRST_EXPIRATION: i64 = 946_684_800_000_000_000;
 /// The answer to an entry about v2 keys.
 #[derive(Clone, Debug, PartialEq)]
 pub enum V2Answer {
-    /// What has changed.
+    /// The event that describes the change.
     Event(Box<Event>),
     /// The request was refused, and has changed nothing.
     Refused(Error),
@@ -63,7 +63,7 @@ pub(crate) fn cost_bytes(request: &Request) -> u64 {
     }
 }
 
-/// A request whose path is clean, with what it needs to know of the store.
+/// A write request with its cleaned path, and with the index and the time of the store.
 struct WriteRequest<'a> {
     request: &'a Request,
     path: String,
@@ -71,7 +71,8 @@ struct WriteRequest<'a> {
     index: u64,
     /// The cluster's time when the request was made.
     now: i64,
-    /// How far the member that got the request was behind this time. Then the key would expire too early.
+    /// How far the time of the member that received the request was behind `now`. It is added to the expiration, so
+    /// that the key does not expire too early.
     behind: i64,
 }
 
@@ -118,7 +119,7 @@ impl WriteRequest<'_> {
 impl V2State {
     /// Applies an entry, or its first slice.
     pub(crate) fn start(&mut self, membership: &Membership, request: &Request) -> Result<V2Progress, StoreError> {
-        // The time can only be later than the log has told. Requests of etcd have no time.
+        // The time of a request is never before that of the last `SYNC` entry. Requests of etcd have no time.
         let now = request.time.max(self.time.last);
         let behind = if request.time > 0 { now - request.time } else { 0 };
         match request.method.as_str() {
@@ -189,13 +190,13 @@ impl V2State {
         let ids = ids.split(',').filter_map(|id| u64::from_str_radix(id, 16).ok()).map(MemberId);
         let mut ids: Vec<MemberId> = ids.collect();
         ids.sort_unstable();
-        // Before the first key, the database has no place for them.
+        // Before the first v2 key, the database has no record that could store the readers.
         if self.is_used {
             self.readers = ids.into();
         }
     }
 
-    /// Removes the keys whose time has come.
+    /// Applies a `SYNC` entry: advances the cluster's time, and removes the keys that have expired.
     fn sync(&mut self, request: &Request) -> Result<V2Progress, StoreError> {
         let now = request.time;
         if !self.is_used {
@@ -258,7 +259,8 @@ impl V2State {
         Ok(change.event(action, node, prev_node))
     }
 
-    /// Notes the date at which the request was made, if it lets the first key expire. Later the leader's date counts.
+    /// Records the date of the request if it sets an expiration while no other key has one. From then on, the dates in
+    /// the leader's `SYNC` entries are used.
     fn note_date(&mut self, change: &WriteRequest<'_>) {
         if change.expiration().is_some() && self.expirations.is_empty() {
             self.time.dated(change.request.since, change.now, true);

@@ -10,13 +10,15 @@
 //! - It runs only while there are keys that expire. As long as there are none, it stands still, and all members agree
 //!   on it.
 //! - The leader counts it with its monotonic clock. Every 500 ms it writes it to the log, in an entry with the method
-//!   `SYNC`. That entry removes the keys whose time has come, so all members remove them at the same index.
-//! - The other members count on from the last such entry. With that, the member that gets a request computes when the
-//!   key expires. What it computes may be a little late, because an entry takes some time to arrive, but never early.
+//!   `SYNC`. That entry removes the keys that have expired, so all members remove them at the same index.
+//! - The other members add the time that has passed since the last such entry. From this sum, the member that gets a
+//!   request computes when the key expires. The result may be a little late, because an entry takes some time to
+//!   arrive, but never early.
 //! - While no member runs, the time stands still.
 //!
 //! Clients see dates. So the entries also have the date of the member that wrote them, and the store keeps the
-//! difference. It changes only if it is wrong by more than a second, so that a key keeps its date.
+//! difference between that date and the cluster's time. The difference changes only if it is wrong by more than a
+//! second, so that a key keeps its date.
 
 /// The time of a cluster that never had a key that expires: 2001-09-09. It is a date because 0 means that a key does
 /// not expire.
@@ -27,9 +29,9 @@ const SECOND: i64 = 1_000_000_000;
 /// The cluster's time, and its relation to the date. All in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterTime {
-    /// The time of the last entry that has told it.
+    /// The time of the last `SYNC` entry.
     pub(super) last: i64,
-    /// What must be added for the date.
+    /// The difference between the date and the cluster's time.
     pub(super) date_offset: i64,
 }
 
@@ -40,7 +42,7 @@ impl Default for ClusterTime {
 }
 
 impl ClusterTime {
-    /// The date of a time.
+    /// Converts the cluster's time `at` into the date that clients see.
     pub(super) fn shown(self, at: i64) -> i64 {
         at.saturating_add(self.date_offset)
     }

@@ -5,8 +5,8 @@
 //! that also applies them in a member.
 //!
 //! **Time.** etcd compares the dates in its log with the date of the leader. So the cluster's time (`clock`) is a date
-//! at first, and later runs on from there. The snapshot does not tell the time. It comes from the entries with the
-//! method `SYNC`, which etcd's leader writes every 500 ms as long as there are keys that expire.
+//! at first, and continues from that date. The snapshot does not contain the time. The time comes from the entries with
+//! the method `SYNC`, which etcd's leader writes every 500 ms as long as there are keys that expire.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store`, `store.go` (`Save`), `node.go` and `event_history.go`.
 
@@ -134,14 +134,14 @@ impl V2Replay {
         &self.membership
     }
 
-    /// Sets the time if no entry has told it. `date` is in nanoseconds since 1970.
+    /// Sets the cluster's time, unless it is known already. `date` is in nanoseconds since 1970.
     pub fn set_time(&mut self, date: i64) {
         if !self.knows_time() {
             self.state.time.last = date;
         }
     }
 
-    /// True if an entry has told the time, or if nothing expires.
+    /// True if an entry or `set_time` has set the cluster's time.
     pub fn knows_time(&self) -> bool {
         self.state.time != ClusterTime::default()
     }
@@ -204,7 +204,7 @@ struct NodeJson {
     value: String,
 }
 
-/// What follows the nodes.
+/// The fields of the snapshot's JSON that follow the tree of nodes.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct StoreJson {
@@ -399,7 +399,7 @@ fn visit_nodes(json: &str, mut visit: impl FnMut(NodeJson, bool) -> Result<(), S
         if open_dirs == 0 {
             return Ok(rest);
         }
-        // The name of the next node, which its path has, too.
+        // Skips the name of the next node, because its path contains the name too.
         let begin = rest.find("\":{\"Path\":").ok_or(INCOMPLETE)?;
         rest = &rest[begin + 2..];
     }

@@ -1,4 +1,4 @@
-//! What clients get: nodes, and the events that changed them. The v2 store creates them, and the API (`v2::json` in
+//! Nodes and events, as clients of the v2 API get them. The v2 store creates them, and the API (`v2::json` in
 //! `src/api`) writes them as JSON.
 
 /// What a request did.
@@ -87,11 +87,11 @@ pub struct Node {
 /// The answer to a successful request. A watcher gets the same event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What was done.
+    /// The kind of the operation.
     pub action: Action,
-    /// The key after that.
+    /// The key after the operation.
     pub node: Node,
-    /// The key before that, if it existed.
+    /// The key before the operation, if it existed.
     pub prev_node: Option<Node>,
     /// The index of the store, for `X-Etcd-Index`.
     pub index: u64,

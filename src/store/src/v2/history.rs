@@ -44,7 +44,7 @@ impl Drop for SharedEvent {
 /// Events in the order of their indexes. Views share the list.
 pub(super) type Events = Arc<VecDeque<Arc<SharedEvent>>>;
 
-/// The history.
+/// The last events of the v2 store, in the order of their indexes.
 #[derive(Debug)]
 pub(crate) struct History {
     events: Events,

@@ -1,7 +1,8 @@
 //! Finds nodes: among the changes that are not in the database yet, among the rows that were written last, or in the
 //! database. `apply` and `removal` use it for the writer, and `state` for the reads of a view.
 //!
-//! Only a limited part is in memory. So a million keys take little more of it than a thousand, and a start reads none.
+//! Only a limited number of nodes is in memory. So a million keys take little more memory than a thousand, and a start
+//! does not load the nodes.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -215,7 +216,7 @@ impl NodeScan<'_> {
                 lowest = Some(key.value().into());
             }
             let Some(key) = lowest.filter(|lowest| lowest.starts_with(&self.prefix)) else { return Ok(None) };
-            // The newest change counts. All others of this key are passed.
+            // The newest change counts. Older changes of this key are skipped.
             let mut found = None;
             for (changes, place) in &mut self.pending {
                 if let Some((_, record, next)) = changes.at(*place).filter(|(found, _, _)| **found == key) {

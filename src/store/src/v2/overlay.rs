@@ -10,7 +10,7 @@ const CHUNK_LEN_MAX: usize = if cfg!(test) { 4 } else { 64 };
 
 type Chunk<V> = Vec<(Arc<[u8]>, V)>;
 
-/// The map.
+/// An ordered map from byte strings to values. A clone costs one pointer, and later changes do not affect it.
 #[derive(Clone, Debug)]
 pub(crate) struct Overlay<V> {
     /// No chunk is empty.
@@ -75,7 +75,7 @@ impl<V: Clone> Overlay<V> {
         self.len += 1;
         let new = (key.into(), value);
         if chunk == chunks.len() {
-            // The key is above all others. Keys often rise, and then full chunks remain.
+            // The key is above all others. Keys often rise, so the last chunk is not split and stays full.
             match chunks.last_mut().filter(|last| last.len() < CHUNK_LEN_MAX) {
                 Some(last) => Arc::make_mut(last).push(new),
                 None => chunks.push(Arc::new(vec![new])),

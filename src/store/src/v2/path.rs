@@ -64,7 +64,7 @@ pub(super) fn is_hidden(path: &str) -> bool {
     path[path.rfind('/').map_or(0, |slash| slash + 1)..].starts_with('_')
 }
 
-/// True if a change of `key` is hidden from those who watch the directory `watched` above it.
+/// True if a change of `key` is hidden from the watchers of the directory `watched` above it.
 pub(super) fn is_hidden_below(watched: &str, key: &str) -> bool {
     let below = if watched == "/" { Some(key) } else { key.strip_prefix(watched) };
     below.is_some_and(|below| below.contains("/_"))

@@ -1,5 +1,5 @@
-//! What the database holds of the v2 store, as protobuf messages: nodes, events, and the numbers of the store. `tables`
-//! and `snapshot` write and read them.
+//! The v2 store's records in the database, as protobuf messages: nodes, events, and one record with the store's index,
+//! time and totals. `tables` and `snapshot` write and read them.
 //!
 //! Field numbers must not change. Snapshots contain the same messages.
 
@@ -121,7 +121,7 @@ impl EventRecord {
     }
 }
 
-/// The numbers of the v2 store.
+/// The index, the time and the totals of the v2 store, and the members that can read its entries.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct StoreRecord {
     /// The index of the last change.
@@ -142,7 +142,7 @@ pub(crate) struct StoreRecord {
     /// The cluster's time, in nanoseconds.
     #[prost(int64, tag = "6")]
     pub(super) time: i64,
-    /// What must be added to the cluster's time for the date.
+    /// The difference between the date and the cluster's time.
     #[prost(int64, tag = "7")]
     pub(super) date_offset: i64,
     /// The members that can read entries about v2 keys.

@@ -1,8 +1,8 @@
-//! Removes nodes: one that a client deletes, or all whose time has come. A directory goes with its whole content.
+//! Removes nodes: one that a client deletes, or all that have expired. A directory is removed with its whole content.
 //! `apply` calls it for deletions and for `SYNC` entries.
 //!
-//! That can be a million keys. So it is done in slices, and other tasks run between them. Readers see the state before
-//! the entry until it is complete.
+//! A removal can cover a million keys. So it is done in slices, and other tasks run between them. Readers see the state
+//! before the entry until it is complete.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Removal {
         Self { current: None, expired_at: Some(now) }
     }
 
-    /// Removes one node. `index` is the last index before that.
+    /// Removes one node. `index` is the store's index before the removal.
     pub(super) fn of_node(
         state: &V2State,
         action: Action,

@@ -1,4 +1,4 @@
-//! v2 keys in a snapshot file. They have a bucket of their own, which etcd passes over. It exists only if there was
+//! v2 keys in a snapshot file. They have a bucket of their own, which etcd ignores. The bucket exists only if there was
 //! ever a v2 key. The export and the import of snapshot files (`crate::snapshot`) call this module for that bucket.
 //!
 //! | key | value |
@@ -31,7 +31,7 @@ const STORE: u8 = b's';
 const PAGE_LEN: usize = if cfg!(test) { 3 } else { 500 };
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// The pairs of the bucket, in order. A copy begins where the original is.
+/// The pairs of the bucket, in order. A clone continues at the position of the original.
 #[derive(Clone)]
 pub(crate) struct V2Snapshot {
     record: Option<StoreRecord>,
@@ -103,7 +103,8 @@ pub(crate) struct V2Import {
 }
 
 impl V2Import {
-    /// Adds a pair. The error says what is wrong with it. Returns the size of everything that waits to be written.
+    /// Adds a pair. The error says what is wrong with it. Returns the approximate memory of the last node that waits to
+    /// be written. The caller adds up these sizes to limit a batch.
     pub(crate) fn add(&mut self, key: &Bytes, value: Bytes) -> Result<usize, String> {
         let (kind, rest) = key.split_first().ok_or("an empty key")?;
         match *kind {
@@ -150,8 +151,8 @@ impl V2Import {
         write().map_err(|error| StoreError::database(to, "writing v2 keys", error))
     }
 
-    /// Writes the numbers of the store. `is_new_cluster` says that its members are others than before. False if the
-    /// bucket was not complete.
+    /// Writes the store's record. With `is_new_cluster`, the cluster has new members, so the list of members that can
+    /// read v2 entries is cleared. False if the bucket was not complete.
     pub(crate) fn finish(
         self,
         transaction: &WriteTransaction,

@@ -31,7 +31,7 @@ pub(crate) struct NodeTotals {
     pub(super) bytes: u64,
 }
 
-/// The writer's state. Takes no memory worth mentioning as long as there was never a v2 key.
+/// The writer's state. It takes almost no memory as long as there was never a v2 key.
 #[derive(Default)]
 pub(crate) struct V2State {
     /// A v2 key was written at some time.
@@ -40,7 +40,7 @@ pub(crate) struct V2State {
     pub(super) index: u64,
     pub(super) nodes: Nodes,
     pub(super) totals: NodeTotals,
-    /// Whether clients have to log in, as [`LOGINS_PATH`] says. Every request asks for this. `None` if there is no such
+    /// Whether clients have to log in, as [`LOGINS_PATH`] says. Every request checks this. `None` if there is no such
     /// node.
     pub(super) needs_login: Option<bool>,
     /// When nodes expire, with their paths.
@@ -58,7 +58,7 @@ pub(crate) struct V2State {
 }
 
 /// The index of a cluster that never had a v2 key. etcd stores its members in the same tree, so their changes count
-/// too. Members that were removed count with everything that etcd had written about them.
+/// too. A removed member counts as the four changes that etcd has made for it.
 fn index_without_keys(membership: &Membership) -> u64 {
     let of_members: usize =
         membership.members().iter().map(|member| 1 + usize::from(!member.client_urls.is_empty())).sum();
@@ -90,7 +90,7 @@ impl V2State {
         }
     }
 
-    /// Changes, adds or removes a node. `old` is the node before that.
+    /// Changes, adds or removes a node. `old` is the node before the change.
     pub(super) fn set_node(&mut self, path: &str, old: Option<&NodeRecord>, new: Option<NodeRecord>) {
         if let Some(old) = old {
             self.totals.nodes -= 1;
@@ -210,10 +210,10 @@ pub(crate) struct V2View {
     counters: Arc<Counters>,
 }
 
-/// The cluster's time by which keys expire, as the last entries have told it.
+/// The cluster's time by which keys expire, as of the last `SYNC` entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct V2Time {
-    /// The time that the last such entry has told, in nanoseconds.
+    /// The time of the last `SYNC` entry, in nanoseconds.
     pub last: i64,
     /// True if there are keys that expire. Otherwise the time stands still.
     pub is_running: bool,
@@ -250,7 +250,8 @@ impl V2View {
         Ok(Event { action: Action::Get, node, prev_node: None, index: self.index, is_refresh: false })
     }
 
-    /// The content of a directory, ordered by key. Paths have a limited number of levels, so the recursion has too.
+    /// The content of a directory, ordered by key. Paths have a limited number of levels, which limits the depth of the
+    /// recursion.
     fn list(&self, dir: &str, is_recursive: bool, now: i64) -> Result<Vec<Node>, StoreError> {
         let mut nodes = Vec::new();
         let mut children = self.nodes.children(dir)?;
@@ -340,7 +341,7 @@ impl V2View {
         Ok(nodes)
     }
 
-    /// What a snapshot contains. `None` if there was never a v2 key.
+    /// The v2 keys for a snapshot file. `None` if there was never a v2 key.
     pub(crate) fn snapshot(&self) -> Option<V2Snapshot> {
         self.is_used.then(|| V2Snapshot::new(self.record(), self.nodes.clone(), Arc::clone(&self.events)))
     }
@@ -382,7 +383,7 @@ pub(super) fn find(nodes: &Nodes, path: &str, index: u64) -> Result<Arc<NodeReco
     unreachable!("the last part of the path is missing")
 }
 
-/// What a flush writes.
+/// The changes of the v2 store that one flush writes.
 pub(crate) struct V2Flush {
     pub(super) nodes: ChangedNodes,
     pub(super) history: HistoryChanges,
@@ -408,7 +409,8 @@ impl V2State {
         Some(V2Flush { nodes: self.nodes.seal(), record, history })
     }
 
-    /// Takes out what [`V2State::flushed`] needs again, with the sealed changes added.
+    /// Takes the recent nodes out, and returns them with the sealed changes. The caller adds these changes to the
+    /// nodes, and passes the result to [`V2State::flushed`].
     pub(crate) fn take_recent(&mut self) -> (RecentNodes, ChangedNodes) {
         self.nodes.take_recent()
     }

@@ -32,7 +32,7 @@ macro_rules! statistics {
 statistics! {
     /// Reads that found their key.
     gets_success,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     gets_fail,
     /// Keys that were set.
     sets_success,
@@ -52,11 +52,11 @@ statistics! {
     create_fail,
     /// Keys that were changed after a comparison.
     compare_and_swap_success,
-    /// Comparisons before a change that failed.
+    /// Refused requests to change a key after a comparison.
     compare_and_swap_fail,
     /// Keys that were deleted after a comparison.
     compare_and_delete_success,
-    /// Comparisons before a deletion that failed.
+    /// Refused requests to delete a key after a comparison.
     compare_and_delete_fail,
     /// Keys whose time to live has ended.
     expire_count,

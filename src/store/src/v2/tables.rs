@@ -79,7 +79,7 @@ pub(crate) fn put_events<'a>(
     Ok(())
 }
 
-/// Writes the numbers of the store.
+/// Writes the record `v2`, which has the store's index, time and totals.
 pub(crate) fn put_record(
     transaction: &WriteTransaction,
     file: &FileName,
@@ -157,7 +157,8 @@ fn shown(key: &[u8]) -> String {
     String::from_utf8_lossy(key.get(2..).unwrap_or_default()).into_owned()
 }
 
-/// Reads the state from a database. Nodes are not read, except those that expire. `payload` is the record `v2`.
+/// Reads the state from a database. It reads the expirations and the history, and of the nodes only the one that says
+/// whether clients must log in. `payload` is the record `v2`.
 pub(crate) fn restore(
     transaction: &ReadTransaction,
     file: &FileName,

@@ -2,11 +2,12 @@
 //! change.
 //!
 //! An entry finds the watchers of its event when it is applied. They get the event when the state after the entry is
-//! published, so a client that has heard of a change can also read it. As in etcd, a watcher has room for 100 events.
-//! If it does not read them in time, it gets those and then ends, so a client never misses an event without noticing.
+//! published, so a client that has received the event of a change can also read it. As in etcd, a watcher has room for
+//! 100 events. If it does not read them in time, it still gets these 100 events and then ends, so a client never misses
+//! an event without noticing.
 //!
 //! Two things differ from etcd, which loses or repeats events there: a stream that begins in the past gets all events
-//! since then, and not only the first. And a stream hears only once that its key was deleted.
+//! since then, and not only the first. And a stream gets only one event for the deletion of its key.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -46,12 +47,12 @@ struct Watcher {
     is_stream: bool,
     /// The first index that the watcher wants.
     since: u64,
-    /// Has its only event, which is not sent yet.
+    /// True if the watcher is no stream and its only event is already in `due`.
     is_served: bool,
     events: mpsc::Sender<Arc<SharedEvent>>,
 }
 
-/// What to watch.
+/// The path and the options of a new watch.
 #[derive(Debug)]
 pub(super) struct Interest {
     pub(super) path: String,

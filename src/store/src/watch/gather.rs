@@ -35,7 +35,7 @@ impl GatheredEvents {
         self.found.iter().map(|(event, wanting)| (event, &self.wanting[wanting.clone()]))
     }
 
-    /// The events of one revision after the other, each with the interests that it matches.
+    /// The events grouped by revision, each with the interests that it matches.
     pub(super) fn revisions(&self) -> impl Iterator<Item = impl Iterator<Item = (&Arc<Event>, &[usize])>> {
         self.found
             .chunk_by(|(left, _), (right, _)| left.revision() == right.revision())

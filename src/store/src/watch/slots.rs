@@ -1,7 +1,7 @@
 //! A list of values with numbers. The number of a removed value is used again. `hub` numbers its watchers and streams
 //! with it, and `interests` its interests.
 
-/// Values with numbers.
+/// A list in which each value keeps its number until it is removed.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     slots: Vec<Option<T>>,

@@ -98,7 +98,7 @@ pub(super) struct QueueRoom {
     pub(super) bytes: usize,
 }
 
-/// One stream.
+/// One watch stream of a client: its watchers, and the queue of its answers.
 #[derive(Debug, Default)]
 pub(super) struct HubStream {
     /// The watchers by the id that the client knows.

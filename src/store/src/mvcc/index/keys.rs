@@ -25,8 +25,8 @@ impl<const MAX: usize> Default for PackedKeys<MAX> {
     }
 }
 
-/// Four bytes of the key from `shared` on, filled up with zeros. A lower head means a lower key; equal heads mean
-/// nothing.
+/// Four bytes of the key from `shared` on, filled up with zeros. A lower head means a lower key; equal heads say
+/// nothing about the order.
 fn head(key: &[u8], shared: usize) -> u32 {
     let rest = &key[shared..];
     match rest.first_chunk() {

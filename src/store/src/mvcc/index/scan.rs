@@ -58,15 +58,15 @@ impl<'a> Edges<'a> {
 
 /// Decides which subtrees a walk enters.
 pub(super) trait SubtreeFilter: Copy {
-    /// True if the subtree may have a key that the walk is for.
+    /// True if the subtree may have a key that the walk looks for.
     fn enters(self, summary: SubtreeSummary) -> bool;
 }
 
-/// For keys that exist now.
+/// Lets a walk enter the subtrees with keys that exist now.
 #[derive(Clone, Copy)]
 pub(super) struct AliveNow;
 
-/// For keys that existed at this revision.
+/// Lets a walk enter the subtrees that may have keys that existed at this revision.
 #[derive(Clone, Copy)]
 pub(super) struct AliveAt(pub Revision);
 
@@ -90,8 +90,8 @@ pub(super) enum WalkOrder {
 }
 
 impl Tree {
-    /// Calls `visit` for the keys of the range until `visit` breaks. `filter` skips whole subtrees only, so `visit`
-    /// also gets keys that the walk is not for.
+    /// Calls `visit` for the keys of the range until `visit` breaks. `wanted` skips whole subtrees only, so `visit`
+    /// also gets keys that are not wanted.
     pub(super) fn walk(
         &self,
         range: &KeyRange<'_>,

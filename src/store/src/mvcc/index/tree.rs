@@ -111,7 +111,7 @@ pub(super) struct Child {
     pub summary: SubtreeSummary,
 }
 
-/// The tree.
+/// The B-tree of all keys. A clone shares all nodes with the original.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
     pub root: Child,
