@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unsigned_numbers() {
+    fn unsigned_numbers_are_parsed_as_in_go() {
         for (text, expected) in [
             ("0", Ok(0)),
             ("100", Ok(100)),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn signed_numbers() {
+    fn signed_numbers_are_parsed_as_in_go() {
         for (text, expected) in [
             ("-1", Ok(-1)),
             ("+7", Ok(7)),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn booleans() {
+    fn booleans_are_parsed_as_in_go() {
         for word in ["1", "t", "T", "true", "TRUE", "True"] {
             assert_eq!(parse_bool(word), Ok(true));
         }

@@ -219,7 +219,9 @@ fn no_pairs_follow_an_error() {
     image[last_leaf * PAGE + 8] = 9;
     let reader = Reader::open(Box::new(Image(image)), std::path::Path::new("f")).expect("names are whole");
     let mut entries = reader.bucket(b"tree").expect("the tree").entries();
-    let failed = entries.by_ref().position(|pair| pair.is_err()).expect("a damaged leaf");
+    let (failed, error) =
+        entries.by_ref().enumerate().find_map(|(place, pair)| Some((place, pair.err()?))).expect("a damaged leaf");
+    assert!(error.to_string().contains("neither branch nor leaf"), "{error}");
     assert!(failed > 100);
     assert!(entries.next().is_none());
 }

@@ -113,7 +113,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn encodes_as_the_generated_code_does(
+        fn a_row_is_encoded_as_by_the_generated_code(
             key in prop::collection::vec(any::<u8>(), 0..200),
             value in prop::collection::vec(any::<u8>(), 0..200),
             create_revision in number(), mod_revision in number(), version in number(), lease in number(),

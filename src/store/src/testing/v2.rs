@@ -376,7 +376,7 @@ fn a_watcher_that_does_not_read_gets_a_hundred_events_and_ends() {
 }
 
 #[test]
-fn watchers_below_a_removed_directory_and_of_hidden_keys() {
+fn watchers_below_a_removed_directory_get_its_event_and_hidden_keys_are_left_out() {
     let mut bench = bench();
     set(&mut bench, "/a/b/c", "1");
     let watch = |bench: &TestBench, path: &str| bench.store.reader().v2_watch(path, true, true, 0).unwrap();

@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_works_like_a_map_and_copies_do_not_change(changes in prop::collection::vec((0_u8..40, 0_u32..9), 0..200)) {
+        fn the_overlay_works_like_a_map_and_copies_do_not_change(changes in prop::collection::vec((0_u8..40, 0_u32..9), 0..200)) {
             let (mut overlay, mut model) = (Overlay::default(), BTreeMap::new());
             let mut copies = Vec::new();
             for (number, (key, value)) in changes.into_iter().enumerate() {

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_paths() {
+    fn a_path_tells_its_parents_its_levels_and_whether_it_is_hidden() {
         assert_eq!((parent("/a/b"), parent("/a"), parent("/")), ("/a", "/", "/"));
         assert_eq!(with_parents("/a/b/c").collect::<Vec<_>>(), ["/a", "/a/b", "/a/b/c"]);
         assert_eq!(with_parents("/").count(), 0);

@@ -276,7 +276,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn behaves_as_a_sorted_vector(steps in prop::collection::vec((key(), 0..10u8), 1..100)) {
+        fn packed_keys_behave_as_a_sorted_vector(steps in prop::collection::vec((key(), 0..10u8), 1..100)) {
             let (mut packed, mut plain) = (PackedKeys::<40>::default(), Vec::<Vec<u8>>::new());
             for (key, kind) in steps {
                 let found = plain.binary_search(&key);

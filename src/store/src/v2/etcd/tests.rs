@@ -141,7 +141,10 @@ fn a_tree_may_be_deeper_than_a_recursive_parser_allows() {
 fn damaged_snapshots_are_refused() {
     let whole = snapshot(&[node("/1/a", 4, NEVER, "v", None)], NO_EVENTS);
     for len in 0..whole.len() {
-        assert!(V2Replay::from_snapshot(&whole.as_bytes()[..len]).is_err(), "{}", &whole[..len]);
+        let error = V2Replay::from_snapshot(&whole.as_bytes()[..len]).err().expect(&whole[..len]);
+        let cut_short =
+            ["no tree of keys", "the tree of keys is incomplete", "nothing follows the keys", "EOF while parsing"];
+        assert!(cut_short.iter().any(|text| error.contains(text)), "{error}: {}", &whole[..len]);
     }
     let date = whole.replace(NEVER, "yesterday");
     assert!(V2Replay::from_snapshot(date.as_bytes()).err().unwrap().contains("yesterday is not a date"));
