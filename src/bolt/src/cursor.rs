@@ -45,7 +45,7 @@ pub struct Entries {
 }
 
 /// An element of a leaf.
-pub(crate) struct Element {
+pub(crate) struct LeafElement {
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
     pub(crate) is_bucket: bool,
@@ -74,7 +74,7 @@ struct KeyBound {
 
 /// The position in a page.
 struct PageFrame {
-    page: Page,
+    page: TreePage,
     /// The next element.
     next: usize,
     /// The lowest offset at which the key of the next element may begin.
@@ -82,7 +82,7 @@ struct PageFrame {
 }
 
 /// A page with its overflow pages.
-struct Page {
+struct TreePage {
     id: u64,
     is_leaf: bool,
     count: usize,
@@ -122,7 +122,7 @@ impl BucketCursor {
     }
 
     /// Returns the next element of a leaf.
-    pub(crate) fn next_element(&mut self) -> Result<Option<Element>, ReadError> {
+    pub(crate) fn next_element(&mut self) -> Result<Option<LeafElement>, ReadError> {
         if let Some(root) = self.root.take() {
             let page = match root {
                 BucketRoot::Page(id) => self.visit(id, None)?,
@@ -138,7 +138,7 @@ impl BucketCursor {
             } else if frame.page.is_leaf {
                 let (key, value, is_bucket) = frame.leaf_element().map_err(invalid)?;
                 advance(&mut self.bound, &key, false).map_err(invalid)?;
-                return Ok(Some(Element { key, value, is_bucket, page: id }));
+                return Ok(Some(LeafElement { key, value, is_bucket, page: id }));
             } else {
                 let (key, child) = frame.branch_element().map_err(invalid)?;
                 advance(&mut self.bound, &key, true).map_err(invalid)?;
@@ -150,7 +150,7 @@ impl BucketCursor {
     }
 
     /// Reads the page `id`, to which the page `parent` refers.
-    fn visit(&mut self, id: u64, parent: Option<u64>) -> Result<Page, ReadError> {
+    fn visit(&mut self, id: u64, parent: Option<u64>) -> Result<TreePage, ReadError> {
         let named_by = parent.unwrap_or(id);
         if self.frames.len() == DEPTH_MAX {
             return Err(self.pages.invalid(named_by, format!("the tree is deeper than {DEPTH_MAX} pages")));
@@ -185,7 +185,7 @@ fn advance(bound: &mut Option<KeyBound>, key: &Bytes, or_equal: bool) -> Result<
 }
 
 impl PageFrame {
-    fn new(page: Page) -> Self {
+    fn new(page: TreePage) -> Self {
         Self { next: 0, data_from: HEADER_BYTES + page.count * ELEMENT_BYTES, page }
     }
 
@@ -250,7 +250,7 @@ impl PageReader {
     }
 
     /// Reads a page of a tree. `id` must be inside the file.
-    fn read(&mut self, id: u64) -> Result<Page, ReadError> {
+    fn read(&mut self, id: u64) -> Result<TreePage, ReadError> {
         let page_bytes = self.opened.page_bytes as u64;
         let at = id * page_bytes;
         let mut bytes = self.bytes(id, at, page_bytes)?;
@@ -271,7 +271,7 @@ impl PageReader {
     }
 
     /// Parses the page of an inline bucket, which has no number of its own.
-    fn inline(&self, within: u64, bytes: Bytes) -> Result<Page, ReadError> {
+    fn inline(&self, within: u64, bytes: Bytes) -> Result<TreePage, ReadError> {
         let Some(header) = bytes.first_chunk() else {
             return Err(self.invalid(within, "an inline bucket is cut short"));
         };
@@ -282,7 +282,7 @@ impl PageReader {
         self.parse(within, header, bytes)
     }
 
-    fn parse(&self, id: u64, header: PageHeader, bytes: Bytes) -> Result<Page, ReadError> {
+    fn parse(&self, id: u64, header: PageHeader, bytes: Bytes) -> Result<TreePage, ReadError> {
         let is_leaf = match header.flags {
             LEAF => true,
             BRANCH if header.count > 0 => false,
@@ -293,7 +293,7 @@ impl PageReader {
         if HEADER_BYTES + count * ELEMENT_BYTES > bytes.len() {
             return Err(self.invalid(id, format!("{count} elements do not fit into {} bytes", bytes.len())));
         }
-        Ok(Page { id, is_leaf, count, bytes })
+        Ok(TreePage { id, is_leaf, count, bytes })
     }
 
     /// Reads `len` bytes at offset `at`. They must be inside the file.

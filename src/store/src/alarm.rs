@@ -13,7 +13,7 @@ use crate::sync::Arc;
 
 /// The active alarms, ordered by member and kind.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Alarms {
+pub(crate) struct ActiveAlarms {
     raised: Arc<Vec<AlarmMember>>,
 }
 
@@ -21,7 +21,7 @@ fn order(alarm: &AlarmMember) -> (u64, i32) {
     (alarm.member_id, alarm.alarm)
 }
 
-impl Alarms {
+impl ActiveAlarms {
     /// The alarms as they were stored, in any order.
     pub(crate) fn restore(mut raised: Vec<AlarmMember>) -> Self {
         raised.sort_unstable_by_key(order);

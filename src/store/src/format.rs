@@ -142,7 +142,7 @@ pub(crate) fn encoded_len(value: &[u8]) -> usize {
 
 /// The content of a narrow row.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Narrow<'a> {
+pub(crate) struct NarrowRow<'a> {
     pub(crate) key: &'a [u8],
     /// `None` for a tombstone.
     pub(crate) live: Option<KeyMetadata>,
@@ -163,7 +163,7 @@ pub(crate) fn write_narrow(row: &KeyValueRow, fields: &KeyValueRef<'_>, key: &Ro
 }
 
 /// Verifies and parses a value of the table `narrow`. `None` if it is damaged.
-pub(crate) fn read_narrow<'a>(key: &RowKey, value: &'a [u8]) -> Option<Narrow<'a>> {
+pub(crate) fn read_narrow<'a>(key: &RowKey, value: &'a [u8]) -> Option<NarrowRow<'a>> {
     let (flags, mut rest) = open(NARROW_TABLE, key, value)?.split_first()?;
     let live = match *flags {
         TOMBSTONE => None,
@@ -173,7 +173,7 @@ pub(crate) fn read_narrow<'a>(key: &RowKey, value: &'a [u8]) -> Option<Narrow<'a
         }
         _ => return None,
     };
-    Some(Narrow { key: rest, live })
+    Some(NarrowRow { key: rest, live })
 }
 
 /// The record that every transaction writes: the last entry that the file contains, its revisions, and the rows and

@@ -15,7 +15,7 @@ use quorate_runtime::{mark, tunable};
 use quorate_types::LeaseId;
 use redb::{Database, WriteTransaction};
 
-use crate::alarm::Alarms;
+use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
 use crate::backend::OpenDatabase;
 use crate::defragment::{CopyStep, DatabaseCopy};
@@ -70,7 +70,7 @@ pub(crate) struct Flush {
     pub(crate) record: StateRecord,
     pub(crate) conf_state: Arc<ConfState>,
     pub(crate) membership: Arc<Membership>,
-    pub(crate) alarms: Alarms,
+    pub(crate) alarms: ActiveAlarms,
     /// Users and roles, if they have changed.
     pub(crate) auth: Option<Arc<Auth>>,
     /// The leases that have changed; `None` for a revoked lease.

@@ -82,14 +82,14 @@ impl LeaseSnapshot {
 
 /// The writer's leases, with the keys that are attached to them.
 #[derive(Default)]
-pub(crate) struct Leases {
+pub(crate) struct LeaseTable {
     grants: LeaseSnapshot,
     attached: BTreeMap<LeaseId, BTreeSet<Box<[u8]>>>,
     /// The leases that have changed since the last flush.
     dirty: BTreeSet<LeaseId>,
 }
 
-impl Leases {
+impl LeaseTable {
     /// Adds a lease that was read from the database.
     pub(crate) fn restore(&mut self, id: LeaseId, grant: Grant) {
         self.grants.shard_mut(id).insert(id, grant);

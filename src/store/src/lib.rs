@@ -87,7 +87,7 @@ pub use operations::Operations;
 pub use options::StoreOptions;
 pub use replicated::Replicated;
 pub use snapshot::{
-    Imported, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped, hash_kv_of_file,
+    ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped, hash_kv_of_file,
     import_received, import_restored, import_snapshot, import_stopped, position_of_stopped,
 };
 pub use store::{Compacted, Defragmented, Finished, Retired, Store};
@@ -105,3 +105,7 @@ pub type Progress = ApplyProgress;
 /// The former name of [`StoreReader`].
 #[deprecated(note = "renamed to `StoreReader`")]
 pub type Reader = StoreReader;
+
+/// The former name of `ImportOutcome`.
+#[deprecated(note = "renamed to `ImportOutcome`")]
+pub type Imported = ImportOutcome;

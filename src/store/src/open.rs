@@ -21,13 +21,13 @@ use quorate_runtime::disk::{Disk, OpenMode, parent_dir};
 use quorate_types::{LeaseId, Revision};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 
-use crate::alarm::Alarms;
+use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
 use crate::backend::{OpenDatabase, open_database};
 use crate::defragment;
 use crate::error::{FileName, StoreError, guarded};
 use crate::format::{self, FORMAT, StateRecord};
-use crate::lease::{Grant, Leases};
+use crate::lease::{Grant, LeaseTable};
 use crate::membership::Membership;
 use crate::mvcc::index::{IndexBuilder, IndexRow, KeyIndex, KeyRange};
 use crate::operations::Operations;
@@ -53,7 +53,7 @@ pub(crate) fn create(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions
     create_with(disk, path, options, |database, file| {
         let transaction = tables::begin(database, file)?;
         tables::create_tables(&transaction, file)?;
-        let (conf_state, membership, alarms) = (ConfState::default(), Membership::default(), Alarms::default());
+        let (conf_state, membership, alarms) = (ConfState::default(), Membership::default(), ActiveAlarms::default());
         tables::put_state(&transaction, file, &StateRecord::EMPTY, &conf_state, &membership, &alarms)?;
         tables::commit(transaction, file)
     })
@@ -138,8 +138,8 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
             rows: Rows::new(durable),
             leases,
             alarms: match bug!("alarms-forgotten-at-restart") {
-                true => Alarms::default(),
-                false => Alarms::restore(alarms.alarms),
+                true => ActiveAlarms::default(),
+                false => ActiveAlarms::restore(alarms.alarms),
             },
             membership: Arc::new(membership),
             auth: Arc::new(auth),
@@ -155,7 +155,7 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
 }
 
 /// Attaches each live key to its lease. The database does not store attachments.
-fn attach(index: &KeyIndex, leases: &mut Leases) {
+fn attach(index: &KeyIndex, leases: &mut LeaseTable) {
     index.scan(&KeyRange::all(), |key, current| {
         if current.lease != LeaseId::NONE {
             leases.moved(key, LeaseId::NONE, current.lease);
@@ -210,8 +210,8 @@ impl DatabaseReader<'_> {
         Ok(record)
     }
 
-    fn leases(&self) -> Result<Leases, StoreError> {
-        let mut leases = Leases::default();
+    fn leases(&self) -> Result<LeaseTable, StoreError> {
+        let mut leases = LeaseTable::default();
         let table = self.transaction.open_table(LEASE).map_err(|error| self.failed(error))?;
         for entry in table.iter().map_err(|error| self.failed(error))? {
             let (key, value) = entry.map_err(|error| self.failed(error))?;

@@ -4,10 +4,10 @@
 use quorate_proto::raftpb::ConfState;
 use quorate_types::{LogIndex, Term};
 
-use crate::alarm::Alarms;
+use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
 use crate::compaction_hashes::CompactionHashes;
-use crate::lease::Leases;
+use crate::lease::LeaseTable;
 use crate::membership::Membership;
 use crate::mvcc::KeySnapshot;
 use crate::mvcc::index::KeyIndex;
@@ -30,8 +30,8 @@ pub(crate) struct StoreState {
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) index: KeyIndex,
     pub(crate) rows: Rows,
-    pub(crate) leases: Leases,
-    pub(crate) alarms: Alarms,
+    pub(crate) leases: LeaseTable,
+    pub(crate) alarms: ActiveAlarms,
     pub(crate) membership: Arc<Membership>,
     pub(crate) auth: Arc<Auth>,
     /// Users or roles have changed since the last flush.

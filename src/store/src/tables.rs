@@ -11,7 +11,7 @@ use quorate_proto::raftpb::ConfState;
 use quorate_types::LeaseId;
 use redb::{Database, Table, TableDefinition, WriteTransaction};
 
-use crate::alarm::Alarms;
+use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
 use crate::error::{FileName, StoreError};
 use crate::format::{self, KEY_TABLE, LEASE_TABLE, META_TABLE, NARROW_TABLE, RowKey, StateRecord};
@@ -112,7 +112,7 @@ pub(crate) fn put_state(
     record: &StateRecord,
     conf_state: &ConfState,
     membership: &Membership,
-    alarms: &Alarms,
+    alarms: &ActiveAlarms,
 ) -> Result<(), StoreError> {
     let alarms = AlarmResponse { header: None, alarms: alarms.all().to_vec() };
     let membership = serde_json::to_vec(membership).expect("strings and numbers become JSON");

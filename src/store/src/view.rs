@@ -19,7 +19,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::raftpb::ConfState;
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Revision, Term};
 
-use crate::alarm::Alarms;
+use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
 use crate::compaction_hashes::CompactionHashes;
 use crate::error::{ReadError, StoreError};
@@ -49,7 +49,7 @@ pub struct View {
     index: KeyIndex,
     rows: Rows,
     leases: LeaseSnapshot,
-    alarms: Alarms,
+    alarms: ActiveAlarms,
     membership: Arc<Membership>,
     auth: Arc<Auth>,
     conf_state: Arc<ConfState>,

@@ -16,20 +16,20 @@ pub(super) const OPEN_END: &[u8] = &[0];
 /// etcd's order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct KeySet {
-    nodes: Vec<Node>,
+    nodes: Vec<RangeNode>,
     root: Option<usize>,
 }
 
 /// A range of keys. An empty end means that there is no upper limit, so empty bytes count as the largest ones.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Range {
+struct KeySpan {
     begin: Bytes,
     end: Bytes,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Node {
-    range: Range,
+struct RangeNode {
+    range: KeySpan,
     /// The largest end in this subtree.
     end_max: Bytes,
     parent: Option<usize>,
@@ -42,7 +42,7 @@ fn is_less(one: &[u8], other: &[u8]) -> bool {
     !one.is_empty() && (other.is_empty() || one < other)
 }
 
-impl Range {
+impl KeySpan {
     /// Reads a range as requests and permissions have it: an empty end stands for a single key, and [`OPEN_END`] for no
     /// upper limit.
     fn of(key: &[u8], range_end: &[u8]) -> Self {
@@ -78,14 +78,14 @@ impl KeySet {
     /// Builds a set from the key and the range end of each permission.
     pub(super) fn of<'a>(ranges: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Self {
         let mut set = Self::default();
-        ranges.for_each(|(key, end)| set.insert(Range::of(key, end)));
+        ranges.for_each(|(key, end)| set.insert(KeySpan::of(key, end)));
         set.measure(set.root);
         set
     }
 
     /// True if the set has all keys of a request's range.
     pub(super) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let wanted = Range::of(key, range_end);
+        let wanted = KeySpan::of(key, range_end);
         if range_end.is_empty() {
             return self.overlaps(&wanted);
         }
@@ -95,7 +95,7 @@ impl KeySet {
         !overlap.has_gap && !is_less(end, &wanted.end) && !is_less(&wanted.begin, begin)
     }
 
-    fn overlaps(&self, wanted: &Range) -> bool {
+    fn overlaps(&self, wanted: &KeySpan) -> bool {
         let mut at = self.root;
         while let Some(node) = at.map(|at| &self.nodes[at]) {
             if wanted.side_of(&node.range.begin, &node.range.end).is_eq() {
@@ -108,13 +108,13 @@ impl KeySet {
     }
 
     /// Adds the overlapping ranges of a subtree, up to the first gap.
-    fn visit<'a>(&'a self, at: Option<usize>, wanted: &Range, overlap: &mut Overlap<'a>) {
+    fn visit<'a>(&'a self, at: Option<usize>, wanted: &KeySpan, overlap: &mut Overlap<'a>) {
         let Some(node) = at.map(|at| &self.nodes[at]) else { return };
         let (begin, end): (&[u8], &[u8]) = (&node.range.begin, &node.range.end);
         let side = wanted.side_of(begin, end);
         // This is where a range that ends before it begins can be missed.
         let may_be_below = || {
-            let subtree = Range { begin: node.range.begin.clone(), end: node.end_max.clone() };
+            let subtree = KeySpan { begin: node.range.begin.clone(), end: node.end_max.clone() };
             subtree.side_of(&wanted.begin, &wanted.end).is_eq()
         };
         if overlap.has_gap || (side.is_gt() && !may_be_below()) {
@@ -136,8 +136,8 @@ impl KeySet {
         }
     }
 
-    fn insert(&mut self, range: Range) {
-        let is_before = |other: &Range| {
+    fn insert(&mut self, range: KeySpan) {
+        let is_before = |other: &KeySpan| {
             is_less(&range.begin, &other.begin) || (range.begin == other.begin && is_less(&range.end, &other.end))
         };
         let (mut parent, mut at, mut is_left) = (None, self.root, false);
@@ -147,7 +147,7 @@ impl KeySet {
             at = if is_left { self.nodes[node].left } else { self.nodes[node].right };
         }
         let added = self.nodes.len();
-        self.nodes.push(Node { range, end_max: Bytes::new(), parent, left: None, right: None, is_red: true });
+        self.nodes.push(RangeNode { range, end_max: Bytes::new(), parent, left: None, right: None, is_red: true });
         match parent {
             None => self.root = Some(added),
             Some(parent) if is_left => self.nodes[parent].left = Some(added),

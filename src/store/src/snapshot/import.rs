@@ -42,7 +42,7 @@ use super::{
     CONSISTENT_INDEX, ConfStateJson, DOWNGRADE, FINISHED_COMPACT, KEY, LEASE, MEMBERS, MEMBERS_REMOVED, META,
     SCHEDULED_COMPACT, STORAGE_VERSION, SnapshotRowKey, TERM, V2,
 };
-use crate::alarm::Alarms;
+use crate::alarm::ActiveAlarms;
 use crate::auth::{self, Auth};
 use crate::error::{FileName, StoreError};
 use crate::format::{ROW_OVERHEAD_BYTES, StateRecord};
@@ -61,7 +61,7 @@ const BATCH_BYTES: usize = if cfg!(test) { 200 } else { 16 << 20 };
 
 /// The position and the revision of an imported snapshot.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Imported {
+pub struct ImportOutcome {
     /// The last entry that the database contains.
     pub index: LogIndex,
     /// The term of that entry.
@@ -81,8 +81,8 @@ pub fn import_snapshot(
     bolt_file: &Path,
     new_database: &Path,
     options: &StoreOptions,
-) -> Result<Imported, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &Purpose::Copy, options)
+) -> Result<ImportOutcome, StoreError> {
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Copy, options)
 }
 
 /// Builds a database from a snapshot file that came with a Raft message, as [`import_snapshot`] does. `sent` is the
@@ -93,8 +93,8 @@ pub fn import_received(
     new_database: &Path,
     sent: &SnapshotMetadata,
     options: &StoreOptions,
-) -> Result<Imported, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &Purpose::Received(sent), options)
+) -> Result<ImportOutcome, StoreError> {
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Received(sent), options)
 }
 
 /// The start of a new cluster from a snapshot.
@@ -119,8 +119,8 @@ pub fn import_restored(
     new_database: &Path,
     restoration: &Restoration,
     options: &StoreOptions,
-) -> Result<Imported, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &Purpose::Restored(restoration), options)
+) -> Result<ImportOutcome, StoreError> {
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Restored(restoration), options)
 }
 
 /// The last entry that the database of a stopped etcd contains.
@@ -151,8 +151,8 @@ pub fn import_stopped(
     term: Term,
     v2: Option<&V2Keys>,
     options: &StoreOptions,
-) -> Result<Imported, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &Purpose::Stopped { term, v2 }, options)
+) -> Result<ImportOutcome, StoreError> {
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Stopped { term, v2 }, options)
 }
 
 /// Builds the database of a stopped etcd 2: with its members, and with the keys of the v2 API if there are any. `last`
@@ -164,7 +164,7 @@ pub fn create_stopped(
     membership: &Membership,
     v2: Option<&V2Keys>,
     options: &StoreOptions,
-) -> Result<Imported, StoreError> {
+) -> Result<ImportOutcome, StoreError> {
     let (membership, conf_state) = (membership.without_version(), conf_state_of(membership));
     open::create_with(&**rt, new_database, options, |database, to| {
         let transaction = tables::begin(database, to)?;
@@ -177,14 +177,14 @@ pub fn create_stopped(
             v2.flush.write(&transaction, to)?;
             tables::put_auth(&transaction, to, &Auth::default())?;
         }
-        tables::put_state(&transaction, to, &record, &conf_state, &membership, &Alarms::default())?;
+        tables::put_state(&transaction, to, &record, &conf_state, &membership, &ActiveAlarms::default())?;
         tables::commit(transaction, to)?;
-        Ok(Imported { index, term, conf_state, revision: Revision(record.revision) })
+        Ok(ImportOutcome { index, term, conf_state, revision: Revision(record.revision) })
     })
 }
 
 /// What a file is imported for.
-enum Purpose<'a> {
+enum ImportPurpose<'a> {
     /// The state as it is in the file.
     Copy,
     /// The file came with a Raft message that has this metadata.
@@ -202,35 +202,35 @@ pub(crate) fn import_on(
     new_database: &Path,
     sent: Option<&SnapshotMetadata>,
     options: &StoreOptions,
-) -> Result<Imported, StoreError> {
-    import_for(disk, bolt_file, new_database, &sent.map_or(Purpose::Copy, Purpose::Received), options)
+) -> Result<ImportOutcome, StoreError> {
+    import_for(disk, bolt_file, new_database, &sent.map_or(ImportPurpose::Copy, ImportPurpose::Received), options)
 }
 
 fn import_for(
     disk: &(dyn Disk + '_),
     bolt_file: &Path,
     new_database: &Path,
-    purpose: &Purpose<'_>,
+    purpose: &ImportPurpose<'_>,
     options: &StoreOptions,
-) -> Result<Imported, StoreError> {
+) -> Result<ImportOutcome, StoreError> {
     let from = SnapshotFile::open(disk, bolt_file)?;
     let mut meta = from.meta()?;
     let mut membership = from.membership()?;
-    let sent = if let Purpose::Received(sent) = purpose { Some(*sent) } else { None };
+    let sent = if let ImportPurpose::Received(sent) = purpose { Some(*sent) } else { None };
     let (index, term, conf_state) = match purpose {
-        Purpose::Restored(restoration) => {
+        ImportPurpose::Restored(restoration) => {
             membership = membership.of_new_cluster(restoration.members.clone());
             (restoration.index, restoration.term, conf_state_of(&membership))
         }
-        Purpose::Stopped { term, .. } => {
+        ImportPurpose::Stopped { term, .. } => {
             let (_, conf_state) = from.place(&meta, &membership, None)?;
             (meta.index.unwrap_or_default(), *term, conf_state)
         }
-        Purpose::Received(sent) if bug!("entries-of-a-snapshot-applied-twice") => {
+        ImportPurpose::Received(sent) if bug!("entries-of-a-snapshot-applied-twice") => {
             let (_, conf_state) = from.place(&meta, &membership, Some(sent))?;
             (LogIndex(sent.index()), Term(sent.term()), conf_state)
         }
-        Purpose::Copy | Purpose::Received(_) => {
+        ImportPurpose::Copy | ImportPurpose::Received(_) => {
             let index = from.index(&meta)?;
             let (term, conf_state) = from.place(&meta, &membership, sent)?;
             (index, term, conf_state)
@@ -245,7 +245,7 @@ fn import_for(
         from.copy_leases(database, to)?;
         let forgets_bumps = sent.is_some() && bug!("row-of-a-bumped-revision-dropped");
         let mut rows = from.copy_rows(database, to, |row| forgets_bumps && row.encoded.is_empty())?;
-        if let Purpose::Restored(Restoration { revision_bump: bump @ 1.., .. }) = purpose {
+        if let ImportPurpose::Restored(Restoration { revision_bump: bump @ 1.., .. }) = purpose {
             let bumped = i64::try_from(*bump).ok().and_then(|bump| rows.newest.checked_add(bump));
             let bumped =
                 bumped.ok_or_else(|| from.invalid(KEY, format!("revision {} plus {bump}: too large", rows.newest)))?;
@@ -253,13 +253,13 @@ fn import_for(
             meta.compact_scheduled = bumped;
         }
         let has_v2 = match purpose {
-            Purpose::Stopped { v2: Some(v2), .. } => {
+            ImportPurpose::Stopped { v2: Some(v2), .. } => {
                 let transaction = begin_unfinished(database, to)?;
                 v2.flush.write(&transaction, to)?;
                 tables::commit(transaction, to)?;
                 true
             }
-            _ => from.copy_v2(database, to, matches!(purpose, Purpose::Restored(_)))?,
+            _ => from.copy_v2(database, to, matches!(purpose, ImportPurpose::Restored(_)))?,
         };
         let record = StateRecord {
             applied_index: index,
@@ -279,7 +279,7 @@ fn import_for(
         }
         tables::put_state(&transaction, to, &record, &conf_state, &membership, &alarms)?;
         tables::commit(transaction, to)?;
-        Ok(Imported { index, term, conf_state, revision: Revision(record.revision) })
+        Ok(ImportOutcome { index, term, conf_state, revision: Revision(record.revision) })
     })
 }
 
@@ -371,17 +371,17 @@ fn shown(key: &[u8]) -> String {
 }
 
 /// A user or a role.
-trait Named: Message + Default {
+trait UserOrRole: Message + Default {
     fn name(&self) -> &Bytes;
 }
 
-impl Named for User {
+impl UserOrRole for User {
     fn name(&self) -> &Bytes {
         &self.name
     }
 }
 
-impl Named for Role {
+impl UserOrRole for Role {
     fn name(&self) -> &Bytes {
         &self.name
     }
@@ -553,7 +553,7 @@ impl<'a> SnapshotFile<'a> {
         Ok(membership)
     }
 
-    fn alarms(&self) -> Result<Alarms, StoreError> {
+    fn alarms(&self) -> Result<ActiveAlarms, StoreError> {
         let mut alarms = Vec::new();
         for pair in self.pairs(ALARM) {
             let (key, value) = pair?;
@@ -563,7 +563,7 @@ impl<'a> SnapshotFile<'a> {
             }
             alarms.push(alarm);
         }
-        Ok(Alarms::restore(alarms))
+        Ok(ActiveAlarms::restore(alarms))
     }
 
     fn auth(&self) -> Result<Auth, StoreError> {
@@ -588,7 +588,7 @@ impl<'a> SnapshotFile<'a> {
     }
 
     /// The users or the roles, by their names.
-    fn named<T: Named>(&self, bucket: &str) -> Result<BTreeMap<String, T>, StoreError> {
+    fn named<T: UserOrRole>(&self, bucket: &str) -> Result<BTreeMap<String, T>, StoreError> {
         let mut all = BTreeMap::new();
         for pair in self.pairs(bucket) {
             let (key, value) = pair?;

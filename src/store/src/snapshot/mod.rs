@@ -44,7 +44,7 @@ pub(crate) use self::hash::hash;
 #[cfg(test)]
 pub(crate) use self::import::import_on;
 pub use self::import::{
-    Imported, Restoration, StoppedPosition, create_stopped, import_received, import_restored, import_snapshot,
+    ImportOutcome, Restoration, StoppedPosition, create_stopped, import_received, import_restored, import_snapshot,
     import_stopped, position_of_stopped,
 };
 pub(crate) use self::v2::membership_v2_json;

@@ -113,7 +113,7 @@ impl Etcd {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum CompactionStep {
     Write(Vec<(&'static str, Option<u8>)>),
     /// Compacts at a revision between the last compaction (0) and the current revision (255).
     Compact(u8),
@@ -125,18 +125,18 @@ enum Step {
     Install,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = CompactionStep> {
     let write = (prop::sample::select(&KEYS[..]), prop::option::weighted(0.6, any::<u8>()));
     prop_oneof![
         12 => prop::collection::vec(write, 1..4).prop_map(|mut writes| {
             let mut seen = BTreeSet::new();
             writes.retain(|(key, _)| seen.insert(*key));
-            Step::Write(writes)
+            CompactionStep::Write(writes)
         }),
-        4 => any::<u8>().prop_map(Step::Compact),
-        10 => Just(Step::Job),
-        1 => Just(Step::Restart),
-        1 => Just(Step::Install),
+        4 => any::<u8>().prop_map(CompactionStep::Compact),
+        10 => Just(CompactionStep::Job),
+        1 => Just(CompactionStep::Restart),
+        1 => Just(CompactionStep::Install),
     ]
 }
 
@@ -167,13 +167,13 @@ fn one_job(bench: &mut TestBench) {
     }
 }
 
-fn run(bench: &mut TestBench, etcd: &mut Etcd, step: &Step) {
+fn run(bench: &mut TestBench, etcd: &mut Etcd, step: &CompactionStep) {
     match step {
-        Step::Write(writes) => {
+        CompactionStep::Write(writes) => {
             bench.apply(entry(|request| request.txn = Some(txn(writes)))).result.expect("no alarm is active");
             etcd.write(writes);
         }
-        Step::Compact(part) => {
+        CompactionStep::Compact(part) => {
             let first = etcd.compacted.max(0) + 1;
             let revision = first + (etcd.revision - first) * i64::from(*part) / 255;
             if revision > etcd.revision {
@@ -183,8 +183,8 @@ fn run(bench: &mut TestBench, etcd: &mut Etcd, step: &Step) {
             bench.apply(entry(|entry| entry.compaction = Some(request))).result.expect("not compacted yet");
             etcd.compact(revision);
         }
-        Step::Job => one_job(bench),
-        Step::Restart => {
+        CompactionStep::Job => one_job(bench),
+        CompactionStep::Restart => {
             while bench.store.durable_index() < bench.store.applied().0 {
                 one_job(bench);
             }
@@ -194,7 +194,7 @@ fn run(bench: &mut TestBench, etcd: &mut Etcd, step: &Step) {
             // After a restart, neither the store nor etcd has any hashes.
             etcd.remembered.clear();
         }
-        Step::Install => {
+        CompactionStep::Install => {
             let view = bench.store.reader().view();
             let successor = super::snapshots::copy_of(&view, bench.options.clone(), bench.now);
             // The hashes that were still due are lost.

@@ -19,7 +19,7 @@ use crate::{
 
 /// One step of a history.
 #[derive(Clone, Debug)]
-enum Step {
+enum HistoryStep {
     /// Applies an entry. If it is not published, a later step publishes it.
     Apply {
         request: Box<InternalRaftRequest>,
@@ -171,20 +171,21 @@ pub(super) fn request() -> impl Strategy<Value = Box<InternalRaftRequest>> {
     .prop_map(Box::new)
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = HistoryStep> {
     let reads = txn_of(range().prop_map(request_op::Request::RequestRange).boxed());
     prop_oneof![
         20 => (request(), 0..5u8, any::<bool>())
-            .prop_map(|(request, publish, look)| Step::Apply { request, publish: publish > 0, look }),
-        8 => range().prop_map(Step::Range),
-        2 => reads.prop_map(Step::ReadTxn),
-        1 => Just(Step::Hold),
-        2 => Just(Step::Jobs),
-        2 => Just(Step::TakeJob),
-        2 => Just(Step::FinishJob),
-        1 => Just(Step::Defragment),
-        1 => Just(Step::Reopen),
-        1 => (0..40u64, any::<u64>()).prop_map(|(after_operations, seed)| Step::Crash { after_operations, seed }),
+            .prop_map(|(request, publish, look)| HistoryStep::Apply { request, publish: publish > 0, look }),
+        8 => range().prop_map(HistoryStep::Range),
+        2 => reads.prop_map(HistoryStep::ReadTxn),
+        1 => Just(HistoryStep::Hold),
+        2 => Just(HistoryStep::Jobs),
+        2 => Just(HistoryStep::TakeJob),
+        2 => Just(HistoryStep::FinishJob),
+        1 => Just(HistoryStep::Defragment),
+        1 => Just(HistoryStep::Reopen),
+        1 => (0..40u64, any::<u64>())
+            .prop_map(|(after_operations, seed)| HistoryStep::Crash { after_operations, seed }),
     ]
 }
 
@@ -226,9 +227,9 @@ impl ComparedStore {
         self.bench.as_mut().expect("a store between two steps")
     }
 
-    fn run(&mut self, step: Step) {
+    fn run(&mut self, step: HistoryStep) {
         match step {
-            Step::Apply { request, publish, look } => {
+            HistoryStep::Apply { request, publish, look } => {
                 let (before, was_shown) = (self.model.clone(), self.is_shown());
                 let ApplyOutcome { result, over_quota } =
                     self.bench().apply_unpublished(Command::Request(request.clone()));
@@ -247,20 +248,20 @@ impl ComparedStore {
                     return;
                 }
             }
-            Step::Range(request) => {
+            HistoryStep::Range(request) => {
                 let view = self.view();
                 assert_eq!(refused(view.range(&request)), self.published.range(&request), "{request:?}");
             }
-            Step::ReadTxn(request) => {
+            HistoryStep::ReadTxn(request) => {
                 assert!(is_read_only(&request));
                 let view = self.view();
                 assert_eq!(refused(view.read_txn(&request)), self.published.read_txn(&request), "{request:?}");
             }
-            Step::Hold => {
+            HistoryStep::Hold => {
                 let view = self.view();
                 self.held.push((view, self.published.clone()));
             }
-            Step::Jobs => {
+            HistoryStep::Jobs => {
                 self.finish_job();
                 let finished = self.bench().run_jobs().expect("a healthy disk");
                 self.note(&finished);
@@ -271,7 +272,7 @@ impl ComparedStore {
                 assert!(view.db_size_bytes() >= view.db_size_in_use_bytes());
                 self.defragmented();
             }
-            Step::TakeJob => {
+            HistoryStep::TakeJob => {
                 if self.job.is_none()
                     && let Some(at) = self.bench().store.next_job_at()
                 {
@@ -280,14 +281,14 @@ impl ComparedStore {
                     self.job = self.bench().store.take_job(now);
                 }
             }
-            Step::FinishJob => self.finish_job(),
-            Step::Defragment => {
+            HistoryStep::FinishJob => self.finish_job(),
+            HistoryStep::Defragment => {
                 self.defragmented();
                 if !self.bench().store.is_defragmenting() {
                     self.bench().store.defragment();
                 }
             }
-            Step::Reopen => {
+            HistoryStep::Reopen => {
                 self.finish_job();
                 self.held.clear();
                 let before = self.bench().store.replicated();
@@ -295,7 +296,7 @@ impl ComparedStore {
                 self.recover(bench);
                 assert_eq!(self.bench().store.replicated(), before);
             }
-            Step::Crash { after_operations, seed } => self.crash(after_operations, seed),
+            HistoryStep::Crash { after_operations, seed } => self.crash(after_operations, seed),
         }
         self.compare_all();
     }
@@ -429,7 +430,7 @@ proptest! {
         for step in steps {
             history.run(step);
         }
-        history.run(Step::Jobs);
+        history.run(HistoryStep::Jobs);
     }
 }
 

@@ -23,7 +23,7 @@ use super::disk::{Dice, MemoryDisk};
 use super::histories::request;
 use super::{FILE, TestBench, entry};
 use crate::snapshot::import_on;
-use crate::{AuthInfo, Command, HashKv, Imported, ReadError, Store, StoreError, StoreOptions, View};
+use crate::{AuthInfo, Command, HashKv, ImportOutcome, ReadError, Store, StoreError, StoreOptions, View};
 
 const SNAPSHOT: &str = "member/snap/0000000000000007.snap.db";
 const COPY: &str = "member/snap/copy";
@@ -51,7 +51,7 @@ pub(super) fn put_file(disk: &MemoryDisk, path: &str, contents: Vec<u8>) {
     disk.set_contents(Path::new(path), contents);
 }
 
-pub(super) fn import(disk: &MemoryDisk, file: Vec<u8>) -> Result<(Imported, Store), StoreError> {
+pub(super) fn import(disk: &MemoryDisk, file: Vec<u8>) -> Result<(ImportOutcome, Store), StoreError> {
     put_file(disk, SNAPSHOT, file);
     let imported = import_on(disk, Path::new(SNAPSHOT), Path::new(COPY), None, &options())?;
     Ok((imported, Store::open_on(disk, Path::new(COPY), options())?))
@@ -109,7 +109,7 @@ fn check_alike(copy: &View, original: &View) {
 
 /// One step of a history.
 #[derive(Clone, Debug)]
-enum Step {
+enum SnapshotStep {
     Request(Box<InternalRaftRequest>),
     AddMember(u64),
     RemoveMember(u64),
@@ -117,7 +117,7 @@ enum Step {
     OneJob,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = SnapshotStep> {
     let small = prop_oneof![
         (1..3i32, 1..5u64, 1..3i32).prop_map(|(action, member_id, alarm)| InternalRaftRequest {
             // Unknown kinds of alarms, because an active NOSPACE or CORRUPT alarm would refuse most other requests. The
@@ -139,30 +139,30 @@ fn step() -> impl Strategy<Value = Step> {
         }),
     ];
     prop_oneof![
-        30 => request().prop_map(Step::Request),
-        3 => small.prop_map(|request| Step::Request(Box::new(request))),
-        1 => (1..200u64).prop_map(Step::AddMember),
-        1 => (1..200u64).prop_map(Step::RemoveMember),
-        1 => Just(Step::Jobs),
-        4 => Just(Step::OneJob),
+        30 => request().prop_map(SnapshotStep::Request),
+        3 => small.prop_map(|request| SnapshotStep::Request(Box::new(request))),
+        1 => (1..200u64).prop_map(SnapshotStep::AddMember),
+        1 => (1..200u64).prop_map(SnapshotStep::RemoveMember),
+        1 => Just(SnapshotStep::Jobs),
+        4 => Just(SnapshotStep::OneJob),
     ]
 }
 
-fn run(bench: &mut TestBench, step: Step) {
+fn run(bench: &mut TestBench, step: SnapshotStep) {
     let conf_change = |kind, id: u64| {
         let context = format!(r#"{{"id":{id},"peerURLs":["http://m{id}:2380"],"name":"m{id}"}}"#);
         ConfChange { r#type: Some(kind), node_id: Some(id), context: Some(context.into()), ..ConfChange::default() }
     };
     let change = match step {
-        Step::Request(request) => {
+        SnapshotStep::Request(request) => {
             bench.apply(Command::Request(request));
             return;
         }
-        Step::Jobs => {
+        SnapshotStep::Jobs => {
             bench.run_jobs().expect("a healthy disk");
             return;
         }
-        Step::OneJob => {
+        SnapshotStep::OneJob => {
             if let Some(at) = bench.store.next_job_at() {
                 bench.now = bench.now.max(at);
                 if let Some(job) = bench.store.take_job(bench.now) {
@@ -171,8 +171,8 @@ fn run(bench: &mut TestBench, step: Step) {
             }
             return;
         }
-        Step::AddMember(id) => conf_change(0, id),
-        Step::RemoveMember(id) => conf_change(1, id),
+        SnapshotStep::AddMember(id) => conf_change(0, id),
+        SnapshotStep::RemoveMember(id) => conf_change(1, id),
     };
     let mut conf_state = ConfState { auto_leave: Some(false), ..ConfState::clone(&bench.store.conf_state()) };
     if let Err(error) = bench.store.check_conf_change(&change) {
@@ -361,7 +361,7 @@ meta
 type SnapshotEdit = Box<dyn FnOnce(&mut SnapshotContents)>;
 
 /// Imports a valid snapshot after `change` has edited it.
-fn changed(change: impl FnOnce(&mut SnapshotContents)) -> Result<(Imported, Store), StoreError> {
+fn changed(change: impl FnOnce(&mut SnapshotContents)) -> Result<(ImportOutcome, Store), StoreError> {
     let mut found = contents(&exported(&filled().store.reader().view()));
     change(&mut found);
     found.sort();
@@ -580,7 +580,7 @@ fn received(
     index: u64,
     term: u64,
     change: impl FnOnce(&mut SnapshotContents),
-) -> Result<(Imported, Store), StoreError> {
+) -> Result<(ImportOutcome, Store), StoreError> {
     let mut found = contents(&exported(&filled().store.reader().view()));
     change(&mut found);
     found.iter_mut().for_each(|(_, pairs)| pairs.sort());

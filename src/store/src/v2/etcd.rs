@@ -20,7 +20,7 @@ use super::apply::V2Answer;
 use super::clock::ClusterTime;
 use super::error::ErrorCode;
 use super::event::{Action, Event, Node};
-use super::history::History;
+use super::history::V2History;
 use super::path;
 use super::record::NodeRecord;
 use super::state::{V2Flush, V2State};
@@ -263,7 +263,7 @@ struct EventNodeJson {
 
 impl HistoryJson {
     /// The events about keys of clients and about users. An event that cannot be read shortens the history.
-    fn read(self, current_index: u64) -> History {
+    fn read(self, current_index: u64) -> V2History {
         let mut from = self.start_index.max(1);
         let Self { queue: QueueJson { events, size, front }, .. } = self;
         let mut events = events.unwrap_or_default();
@@ -280,7 +280,7 @@ impl HistoryJson {
                 }
             }
         }
-        let mut history = History::restore(Vec::new(), from, 0);
+        let mut history = V2History::restore(Vec::new(), from, 0);
         for event in read {
             let index = event.index;
             history.push(event, index);

@@ -46,7 +46,7 @@ pub(super) type Events = Arc<VecDeque<Arc<SharedEvent>>>;
 
 /// The last events of the v2 store, in the order of their indexes.
 #[derive(Debug)]
-pub(crate) struct History {
+pub(crate) struct V2History {
     events: Events,
     bytes: usize,
     /// All events from this index on are here, unless they are older than [`HISTORY_LEN`].
@@ -65,13 +65,13 @@ pub(crate) struct HistoryChanges {
     pub(super) from: u64,
 }
 
-impl Default for History {
+impl Default for V2History {
     fn default() -> Self {
         Self { events: Events::default(), bytes: 0, from: 1, new_from: 1, total_bytes: Arc::default() }
     }
 }
 
-impl History {
+impl V2History {
     /// The history as the database has it.
     pub(super) fn restore(events: Vec<Event>, from: u64, index: u64) -> Self {
         let mut history = Self { from, ..Self::default() };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use redb::{AccessGuard, Range, ReadOnlyTable};
 
-use super::overlay::{Overlay, Place};
+use super::overlay::{OverlayMap, OverlayPosition};
 use super::path;
 use super::recent::RecentNodes;
 use super::record::NodeRecord;
@@ -26,7 +26,7 @@ pub(super) fn weight_bytes(path: &str, record: &NodeRecord) -> u64 {
 }
 
 /// Changed nodes by the keys of their rows; `None` for a removed node.
-pub(crate) type ChangedNodes = Overlay<Option<Arc<NodeRecord>>>;
+pub(crate) type ChangedNodes = OverlayMap<Option<Arc<NodeRecord>>>;
 
 /// The nodes in the database, as one read transaction sees them.
 pub(crate) struct DurableNodes {
@@ -194,7 +194,7 @@ type KeyedNode = (Arc<[u8]>, Arc<NodeRecord>);
 pub(super) struct NodeScan<'a> {
     prefix: Vec<u8>,
     /// Newest first.
-    pending: Vec<(&'a ChangedNodes, Place)>,
+    pending: Vec<(&'a ChangedNodes, OverlayPosition)>,
     durable: Option<DurableScan<'a>>,
 }
 

@@ -12,13 +12,13 @@ type Chunk<V> = Vec<(Arc<[u8]>, V)>;
 
 /// An ordered map from byte strings to values. A clone costs one pointer, and later changes do not affect it.
 #[derive(Clone, Debug)]
-pub(crate) struct Overlay<V> {
+pub(crate) struct OverlayMap<V> {
     /// No chunk is empty.
     chunks: Arc<Vec<Arc<Chunk<V>>>>,
     len: usize,
 }
 
-impl<V> Default for Overlay<V> {
+impl<V> Default for OverlayMap<V> {
     fn default() -> Self {
         Self { chunks: Arc::default(), len: 0 }
     }
@@ -26,12 +26,12 @@ impl<V> Default for Overlay<V> {
 
 /// The position of an entry. Stays valid as long as the map does not change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct OverlayPosition {
     chunk: usize,
     entry: usize,
 }
 
-impl<V: Clone> Overlay<V> {
+impl<V: Clone> OverlayMap<V> {
     pub(super) fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -41,19 +41,19 @@ impl<V: Clone> Overlay<V> {
     }
 
     /// The place of the first entry whose key is not below `key`.
-    pub(super) fn place_of(&self, key: &[u8]) -> Place {
+    pub(super) fn place_of(&self, key: &[u8]) -> OverlayPosition {
         let chunk = self.chunks.partition_point(|chunk| chunk.last().is_some_and(|(last, _)| &**last < key));
         let entry = self.chunks.get(chunk).map_or(0, |chunk| chunk.partition_point(|(found, _)| &**found < key));
-        Place { chunk, entry }
+        OverlayPosition { chunk, entry }
     }
 
     /// The entry at a place, and the next place. `None` at the end.
-    pub(super) fn at(&self, place: Place) -> Option<(&Arc<[u8]>, &V, Place)> {
+    pub(super) fn at(&self, place: OverlayPosition) -> Option<(&Arc<[u8]>, &V, OverlayPosition)> {
         let chunk = self.chunks.get(place.chunk)?;
         let (key, value) = &chunk[place.entry];
         let next = match place.entry + 1 < chunk.len() {
-            true => Place { entry: place.entry + 1, ..place },
-            false => Place { chunk: place.chunk + 1, entry: 0 },
+            true => OverlayPosition { entry: place.entry + 1, ..place },
+            false => OverlayPosition { chunk: place.chunk + 1, entry: 0 },
         };
         Some((key, value, next))
     }
@@ -65,7 +65,7 @@ impl<V: Clone> Overlay<V> {
 
     /// Adds or replaces an entry. Returns the old value.
     pub(super) fn insert(&mut self, key: impl AsRef<[u8]> + Into<Arc<[u8]>>, value: V) -> Option<V> {
-        let Place { chunk, entry } = self.place_of(key.as_ref());
+        let OverlayPosition { chunk, entry } = self.place_of(key.as_ref());
         let chunks = Arc::make_mut(&mut self.chunks);
         if let Some(found) = chunks.get_mut(chunk)
             && *found[entry].0 == *key.as_ref()
@@ -107,8 +107,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_overlay_works_like_a_map_and_copies_do_not_change(changes in prop::collection::vec((0_u8..40, 0_u32..9), 0..200)) {
-            let (mut overlay, mut model) = (Overlay::default(), BTreeMap::new());
+        fn the_overlay_works_like_a_map_and_copies_do_not_change(
+            changes in prop::collection::vec((0_u8..40, 0_u32..9), 0..200),
+        ) {
+            let (mut overlay, mut model) = (OverlayMap::default(), BTreeMap::new());
             let mut copies = Vec::new();
             for (number, (key, value)) in changes.into_iter().enumerate() {
                 let key = [key];

@@ -10,14 +10,14 @@ use quorate_types::MemberId;
 use super::clock::ClusterTime;
 use super::error::{Error, ErrorCode};
 use super::event::{Action, Event, Node};
-use super::history::{Events, History, HistoryChanges};
+use super::history::{Events, HistoryChanges, V2History};
 use super::nodes::{ChangedNodes, DurableNodes, Nodes, weight_bytes};
 use super::path;
 use super::recent::RecentNodes;
 use super::record::{EventRecord, NodeRecord, StoreRecord};
 use super::snapshot::V2Snapshot;
 use super::statistics::{Counters, Statistics, count};
-use super::watch::{self, Interest, V2Watcher, Watchers};
+use super::watch::{self, V2WatchRequest, V2Watcher, Watchers};
 use crate::error::StoreError;
 use crate::membership::Membership;
 
@@ -46,7 +46,7 @@ pub(crate) struct V2State {
     /// When nodes expire, with their paths.
     pub(super) expirations: BTreeSet<(i64, String)>,
     pub(super) time: ClusterTime,
-    pub(super) history: History,
+    pub(super) history: V2History,
     /// The members that can read entries about v2 keys, in order.
     pub(super) readers: Arc<[MemberId]>,
     pub(super) counters: Arc<Counters>,
@@ -143,7 +143,7 @@ impl V2State {
     ) -> Result<V2Watcher, Error> {
         let index = self.index(membership);
         let since = Some(since).filter(|since| *since > 0);
-        let interest = Interest { path: path::clean(path).into(), is_recursive, is_stream, since };
+        let interest = V2WatchRequest { path: path::clean(path).into(), is_recursive, is_stream, since };
         let published = self.published.filter(|_| self.is_used).unwrap_or(index);
         watch::begin(&self.watchers, &self.history, interest, published, index)
     }
@@ -269,10 +269,10 @@ impl V2View {
 
 /// Everything of the v2 store that members agree on.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct V2Content(Content);
+pub struct V2Content(StoreContent);
 
 #[derive(Clone, Debug, Default, PartialEq)]
-enum Content {
+enum StoreContent {
     /// There was never a v2 key.
     #[default]
     Unused,
@@ -285,15 +285,15 @@ enum Content {
 impl V2Content {
     /// False if the disk has failed. Then the content cannot be compared with that of others.
     pub fn is_readable(&self) -> bool {
-        self.0 != Content::Unreadable
+        self.0 != StoreContent::Unreadable
     }
 
     /// A short text that differs if the content differs.
     pub fn digest(&self) -> String {
         let (record, nodes, events) = match &self.0 {
-            Content::Unused => return "none".to_owned(),
-            Content::Used(record, nodes, events) => (record, nodes, events),
-            Content::Unreadable => return "unreadable".to_owned(),
+            StoreContent::Unused => return "none".to_owned(),
+            StoreContent::Used(record, nodes, events) => (record, nodes, events),
+            StoreContent::Unreadable => return "unreadable".to_owned(),
         };
         let nodes = nodes.iter().fold(0, |sum, (path, record)| {
             crc32c::crc32c_append(crc32c::crc32c_append(sum, path.as_bytes()), &record.encode_to_vec())
@@ -330,7 +330,10 @@ impl V2View {
             return V2Content::default();
         }
         let events = || self.events.iter().map(|event| event.event.clone()).collect();
-        V2Content(self.read_nodes().map_or(Content::Unreadable, |nodes| Content::Used(self.record(), nodes, events())))
+        V2Content(
+            self.read_nodes()
+                .map_or(StoreContent::Unreadable, |nodes| StoreContent::Used(self.record(), nodes, events())),
+        )
     }
 
     fn read_nodes(&self) -> Result<Vec<(String, NodeRecord)>, StoreError> {

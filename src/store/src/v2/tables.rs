@@ -17,7 +17,7 @@ use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinitio
 
 use super::clock::ClusterTime;
 use super::event::Event;
-use super::history::History;
+use super::history::V2History;
 use super::nodes::{DurableNodes, Nodes, weight_bytes};
 use super::path;
 use super::record::{EventRecord, NodeRecord, StoreRecord};
@@ -205,7 +205,7 @@ pub(crate) fn restore(
         totals: NodeTotals { nodes: record.nodes, bytes: record.node_bytes },
         expirations,
         time: ClusterTime { last: record.time, date_offset: record.date_offset },
-        history: History::restore(events, record.history_from, record.index),
+        history: V2History::restore(events, record.history_from, record.index),
         readers: record.readers().into(),
         ..V2State::default()
     };

@@ -18,7 +18,7 @@ use quorate_runtime::{bug, mark, tunable};
 
 use super::error::{Error, ErrorCode};
 use super::event::Event;
-use super::history::{History, SharedEvent};
+use super::history::{SharedEvent, V2History};
 use super::path;
 
 /// The events that can wait for one watcher.
@@ -33,7 +33,7 @@ const EVENT_BYTES_MAX: usize = 128 << 20;
 /// All watchers of this member.
 #[derive(Debug, Default)]
 pub(crate) struct Watchers {
-    by_path: BTreeMap<String, BTreeMap<u64, Watcher>>,
+    by_path: BTreeMap<String, BTreeMap<u64, RegisteredWatcher>>,
     count: usize,
     next_id: u64,
     /// Events that go out when the state is published, each with the path and the id of the watcher.
@@ -41,7 +41,7 @@ pub(crate) struct Watchers {
 }
 
 #[derive(Debug)]
-struct Watcher {
+struct RegisteredWatcher {
     is_recursive: bool,
     /// A watcher that is no stream ends after its first event.
     is_stream: bool,
@@ -54,7 +54,7 @@ struct Watcher {
 
 /// The path and the options of a new watch.
 #[derive(Debug)]
-pub(super) struct Interest {
+pub(super) struct V2WatchRequest {
     pub(super) path: String,
     pub(super) is_recursive: bool,
     pub(super) is_stream: bool,
@@ -101,12 +101,12 @@ pub(super) fn lock(watchers: &Mutex<Watchers>) -> MutexGuard<'_, Watchers> {
 /// sent when they are published.
 pub(super) fn begin(
     watchers: &Arc<Mutex<Watchers>>,
-    history: &History,
-    interest: Interest,
+    history: &V2History,
+    interest: V2WatchRequest,
     published: u64,
     index: u64,
 ) -> Result<V2Watcher, Error> {
-    let Interest { path, is_recursive, is_stream, since } = interest;
+    let V2WatchRequest { path, is_recursive, is_stream, since } = interest;
     let (since, start) = (since.unwrap_or(published + 1), history.start(index));
     if since < start {
         mark!("v2_watch_below_the_history");
@@ -121,7 +121,7 @@ pub(super) fn begin(
     let id = all.next_id;
     all.next_id += 1;
     all.count += 1;
-    let watcher = Watcher { is_recursive, is_stream, since, is_served: false, events };
+    let watcher = RegisteredWatcher { is_recursive, is_stream, since, is_served: false, events };
     all.by_path.entry(path.clone()).or_default().insert(id, watcher);
     for event in history.matching(&path, is_recursive, since).take(if is_stream { usize::MAX } else { 1 }) {
         if event.event.index > published {
@@ -161,9 +161,10 @@ impl Watchers {
         }
     }
 
-    fn find_at(&mut self, path: &str, event: &Arc<SharedEvent>, wants: impl Fn(&Watcher) -> bool) {
+    fn find_at(&mut self, path: &str, event: &Arc<SharedEvent>, wants: impl Fn(&RegisteredWatcher) -> bool) {
         let Some(watchers) = self.by_path.get(path) else { return };
-        let wants = |watcher: &Watcher| !watcher.is_served && event.event.index >= watcher.since && wants(watcher);
+        let wants =
+            |watcher: &RegisteredWatcher| !watcher.is_served && event.event.index >= watcher.since && wants(watcher);
         let ids: Vec<u64> = watchers.iter().filter(|(_, watcher)| wants(watcher)).map(|(id, _)| *id).collect();
         for id in ids {
             self.add_due(path, id, event);

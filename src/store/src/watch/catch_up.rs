@@ -21,7 +21,7 @@ use quorate_runtime::{bug, mark, tunable};
 
 use super::event::{Event, Events};
 use super::gather::gather;
-use super::hub::{WatchHub, Watcher, WatcherState};
+use super::hub::{HubWatcher, WatchHub, WatcherState};
 use super::interests::{Interests, WatchedKeys};
 use crate::error::StoreError;
 use crate::view::{RecentRows, StoreReader};
@@ -140,7 +140,7 @@ impl WatchHub {
             };
             for (next_revision, watcher) in group {
                 self.waiting.remove(&(next_revision, watcher));
-                let Watcher { keys, with_previous, state, .. } = &mut self.watchers[watcher];
+                let HubWatcher { keys, with_previous, state, .. } = &mut self.watchers[watcher];
                 *state = WatcherState::CatchingUp;
                 cursor.interests.add(keys, watcher, *with_previous);
                 cursor.watchers.insert(watcher, EventBatch::default());
@@ -250,7 +250,7 @@ impl WatchHub {
 
     /// Removes a watcher from the cursor. The caller must then give it another state.
     fn leave(&mut self, cursor: &mut HistoryCursor, watcher: usize) {
-        let Watcher { keys, with_previous, .. } = &self.watchers[watcher];
+        let HubWatcher { keys, with_previous, .. } = &self.watchers[watcher];
         cursor.interests.remove(keys, watcher, *with_previous);
         cursor.watchers.remove(&watcher);
     }

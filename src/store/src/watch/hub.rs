@@ -116,7 +116,7 @@ pub(super) enum WatcherState {
 }
 
 #[derive(Debug)]
-pub(super) struct Watcher {
+pub(super) struct HubWatcher {
     pub(super) stream: StreamId,
     pub(super) id: i64,
     pub(super) keys: WatchedKeys,
@@ -135,7 +135,7 @@ pub(super) struct Watcher {
     pub(super) state: WatcherState,
 }
 
-impl Watcher {
+impl HubWatcher {
     pub(super) fn passes(&self, event: &Event) -> bool {
         if event.is_delete() { !self.no_delete } else { !self.no_put }
     }
@@ -147,7 +147,7 @@ pub struct WatchHub {
     pub(super) limits: WatchLimits,
     /// Every watcher in step was sent all events up to this revision.
     pub(super) revision: i64,
-    pub(super) watchers: Slots<Watcher>,
+    pub(super) watchers: Slots<HubWatcher>,
     pub(super) streams: Slots<HubStream>,
     pub(super) in_step: Interests,
     /// The watchers that wait for a cursor, ordered by their next revision.
@@ -220,7 +220,7 @@ impl WatchHub {
         };
         let starts_in_past = (1..=revision).contains(&asked.start_revision);
         let keys = keys.detached();
-        let watcher = self.watchers.insert(Watcher {
+        let watcher = self.watchers.insert(HubWatcher {
             stream,
             id: watch_id,
             keys,
@@ -438,7 +438,7 @@ impl WatchHub {
         self.lists = lists;
         for watcher in stalled {
             mark!("watcher_in_step_stalls");
-            let Watcher { keys, with_previous, .. } = &self.watchers[watcher];
+            let HubWatcher { keys, with_previous, .. } = &self.watchers[watcher];
             self.in_step.remove(keys, watcher, *with_previous);
             self.slow += 1;
             self.stall(watcher);
@@ -456,7 +456,7 @@ impl WatchHub {
         if !self.has_room(watcher) {
             return false;
         }
-        let Watcher { stream, id, with_previous, fragment, .. } = *to;
+        let HubWatcher { stream, id, with_previous, fragment, .. } = *to;
         self.pending_events += events.len();
         self.push(stream, WatchAnswer::Events { watch_id: id, revision, events, with_previous, fragment });
         true
@@ -482,7 +482,7 @@ impl WatchHub {
 
     /// Puts a watcher in step: from now on it is sent each revision at once.
     pub(super) fn add_in_step(&mut self, watcher: usize) {
-        let Watcher { keys, with_previous, state, .. } = &mut self.watchers[watcher];
+        let HubWatcher { keys, with_previous, state, .. } = &mut self.watchers[watcher];
         *state = WatcherState::InStep;
         self.in_step.add(keys, watcher, *with_previous);
     }
@@ -507,7 +507,7 @@ impl WatchHub {
             self.stall(watcher);
             return;
         }
-        let Watcher { stream, id, state, .. } = &mut self.watchers[watcher];
+        let HubWatcher { stream, id, state, .. } = &mut self.watchers[watcher];
         *state = WatcherState::Compacted;
         let (stream, watch_id) = (*stream, *id);
         self.slow -= 1;
@@ -516,7 +516,7 @@ impl WatchHub {
 
     /// Removes a watcher. Its stream must no longer refer to it.
     fn remove(&mut self, watcher: usize) {
-        let Watcher { stream, keys, next_revision, with_previous, state, .. } = self.watchers.remove(watcher);
+        let HubWatcher { stream, keys, next_revision, with_previous, state, .. } = self.watchers.remove(watcher);
         match state {
             WatcherState::InStep => self.in_step.remove(&keys, watcher, with_previous),
             WatcherState::Waiting => {

@@ -15,7 +15,7 @@ use super::KeyIndex;
 use super::key_history::{KeyHistory, KeyMetadata};
 use super::keys;
 use super::tree::{
-    BRANCH_LEN_SPLIT_MIN, Branch, Child, Leaf, Tree, TreeNode, branch_len_max, key_bytes_max, leaf_len_max,
+    BRANCH_LEN_SPLIT_MIN, Branch, ChildNode, IndexTree, Leaf, TreeNode, branch_len_max, key_bytes_max, leaf_len_max,
 };
 use crate::mvcc::revision::RowRevision;
 
@@ -66,7 +66,7 @@ impl IndexBuilder {
 
     /// Builds the index from the added rows.
     pub fn finish(self) -> KeyIndex {
-        let mut leaves = Layer::default();
+        let mut leaves = TreeLevel::default();
         let (mut leaf, mut leaf_separator) = (Leaf::default(), Box::default());
         let mut rows = self.sorted().into_iter().map(|place| &self.rows[place.row as usize]).peekable();
         while let Some(first) = rows.next() {
@@ -149,27 +149,27 @@ fn close(leaf: &mut Leaf) -> Leaf {
 
 /// The nodes of one level of the tree, from left to right.
 #[derive(Default)]
-struct Layer {
-    nodes: Vec<LaidNode>,
+struct TreeLevel {
+    nodes: Vec<LevelNode>,
 }
 
 /// A complete node.
-struct LaidNode {
-    child: Child,
+struct LevelNode {
+    child: ChildNode,
     /// The separator between this node and its left neighbour. Not used for the first node.
     separator: Box<[u8]>,
 }
 
-impl Layer {
+impl TreeLevel {
     fn push(&mut self, node: TreeNode, separator: Box<[u8]>) {
-        self.nodes.push(LaidNode { child: Child::new(node), separator });
+        self.nodes.push(LevelNode { child: ChildNode::new(node), separator });
     }
 
     /// The branches above these nodes.
     fn branches(self) -> Self {
         let mut branches = Self::default();
         let (mut branch, mut branch_separator) = (Branch::default(), Box::default());
-        for LaidNode { child, separator } in self.nodes {
+        for LevelNode { child, separator } in self.nodes {
             let is_full = branch.children.len() >= branch_len_max()
                 || branch.children.len() + 1 >= BRANCH_LEN_SPLIT_MIN
                     && branch.separators.bytes_len() + separator.len() > key_bytes_max();
@@ -188,10 +188,10 @@ impl Layer {
     }
 
     /// Adds levels of branches until there is one root.
-    fn into_tree(mut self) -> Tree {
+    fn into_tree(mut self) -> IndexTree {
         while self.nodes.len() > 1 {
             self = self.branches();
         }
-        self.nodes.pop().map_or_else(Tree::default, |root| Tree { root: root.child })
+        self.nodes.pop().map_or_else(IndexTree::default, |root| IndexTree { root: root.child })
     }
 }

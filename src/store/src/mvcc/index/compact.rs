@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorate_types::Revision;
 
-use super::tree::{Child, Leaf, LeafEdit, SubtreeSummary, Tree, TreeNode};
+use super::tree::{ChildNode, IndexTree, Leaf, LeafEdit, SubtreeSummary, TreeNode};
 use crate::mvcc::revision::RowRevision;
 
 /// The result of one slice of a compaction.
@@ -43,7 +43,7 @@ enum LeafProgress {
     Paused(Arc<[u8]>),
 }
 
-pub(super) fn compact(tree: &mut Tree, at: Revision, from: Option<Arc<[u8]>>, budget: usize) -> CompactSlice {
+pub(super) fn compact(tree: &mut IndexTree, at: Revision, from: Option<Arc<[u8]>>, budget: usize) -> CompactSlice {
     let mut budget = SliceBudget { left: budget.max(1) };
     let mut dropped = Vec::new();
     let mut from = from.map_or_else(Vec::new, |from| from.to_vec());
@@ -67,7 +67,12 @@ pub(super) fn compact(tree: &mut Tree, at: Revision, from: Option<Arc<[u8]>>, bu
 
 /// Searches for the first key from `from` on that has rows to remove. This key is not charged to the budget here, but
 /// when it is changed.
-fn find<'a>(child: &'a Child, from: Option<&[u8]>, at: Revision, budget: &mut SliceBudget) -> Option<SearchResult<'a>> {
+fn find<'a>(
+    child: &'a ChildNode,
+    from: Option<&[u8]>,
+    at: Revision,
+    budget: &mut SliceBudget,
+) -> Option<SearchResult<'a>> {
     if child.summary.stale == 0 {
         return None;
     }

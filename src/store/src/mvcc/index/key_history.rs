@@ -34,7 +34,7 @@ pub struct KeyState {
 
 /// The effect of a put on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Put {
+pub struct PutEffect {
     /// The create revision of the key, to be stored in the row.
     pub create: i64,
     /// The version of the key, to be stored in the row.
@@ -123,11 +123,11 @@ impl KeyHistory {
     }
 
     /// Adds a row with a value.
-    pub(super) fn put(&mut self, row: RowRevision, lease: LeaseId) -> Put {
+    pub(super) fn put(&mut self, row: RowRevision, lease: LeaseId) -> PutEffect {
         let previous = self.newest();
         let (create, version) = previous.map_or((row.main, 1), |old| (old.create, old.version + 1));
         self.write(row, Some(KeyMetadata { create, version, lease }));
-        Put { create, version, previous }
+        PutEffect { create, version, previous }
     }
 
     /// Adds a row. `written` is `None` for a tombstone.
@@ -249,7 +249,7 @@ mod tests {
         history.write(RowRevision::new(8, 0), None);
         assert_eq!(history.newest(), None);
         let put = history.put(RowRevision::new(8, 1), LeaseId::NONE);
-        assert_eq!(put, Put { create: 8, version: 1, previous: None });
+        assert_eq!(put, PutEffect { create: 8, version: 1, previous: None });
     }
 
     #[test]
@@ -344,7 +344,10 @@ mod tests {
     fn a_key_can_be_created_again_after_a_lone_tombstone() {
         let mut history = key("5t");
         assert_eq!(history.newest(), None);
-        assert_eq!(history.put(RowRevision::new(9, 0), LeaseId::NONE), Put { create: 9, version: 1, previous: None });
+        assert_eq!(
+            history.put(RowRevision::new(9, 0), LeaseId::NONE),
+            PutEffect { create: 9, version: 1, previous: None }
+        );
         assert_eq!(history.get_at(Revision(5)), None);
         assert_eq!(history.droppable(Revision(5)), 0);
         assert_eq!(history.droppable(Revision(6)), 1);

@@ -37,16 +37,16 @@ use quorate_types::{LeaseId, Revision};
 pub use self::build::{IndexBuilder, IndexRow};
 pub use self::compact::CompactSlice;
 use self::key_history::KeyHistory;
-pub use self::key_history::{KeyMetadata, KeyState, Put};
+pub use self::key_history::{KeyMetadata, KeyState, PutEffect};
 pub use self::range::KeyRange;
 use self::scan::{AliveAt, AliveNow, WalkOrder};
-use self::tree::{SubtreeSummary, Tree};
+use self::tree::{IndexTree, SubtreeSummary};
 use super::revision::RowRevision;
 
 /// The key index. A clone is a snapshot: it takes constant time, and later changes do not affect it.
 #[derive(Clone, Debug, Default)]
 pub struct KeyIndex {
-    tree: Tree,
+    tree: IndexTree,
 }
 
 impl KeyIndex {
@@ -58,7 +58,7 @@ impl KeyIndex {
     }
 
     /// Records row `at` with a new value of `key`. `at` must be above all rows of this key.
-    pub fn put(&mut self, key: &[u8], at: RowRevision, lease: LeaseId) -> Put {
+    pub fn put(&mut self, key: &[u8], at: RowRevision, lease: LeaseId) -> PutEffect {
         self.tree.edit(key, |edit| match edit.found {
             Ok(index) => {
                 let history = &mut edit.leaf.histories[index];
@@ -73,7 +73,7 @@ impl KeyIndex {
                 let history = KeyHistory::born(at, lease);
                 edit.summary.add(SubtreeSummary::of_history(&history));
                 edit.leaf.insert(index, key, history);
-                Put { create: at.main, version: 1, previous: None }
+                PutEffect { create: at.main, version: 1, previous: None }
             }
         })
     }
@@ -183,3 +183,7 @@ pub type Version = KeyState;
 /// The former name of [`KeyMetadata`].
 #[deprecated(note = "renamed to `KeyMetadata`")]
 pub type Written = KeyMetadata;
+
+/// The former name of `PutEffect`.
+#[deprecated(note = "renamed to `PutEffect`")]
+pub type Put = PutEffect;

@@ -10,7 +10,7 @@ use quorate_types::Revision;
 
 use super::key_history::KeyHistory;
 use super::range::{KeyRange, RangeEnd};
-use super::tree::{Branch, Child, Leaf, SubtreeSummary, Tree, TreeNode};
+use super::tree::{Branch, ChildNode, IndexTree, Leaf, SubtreeSummary, TreeNode};
 
 /// The bounds of a walk inside one subtree. `None` if the whole subtree is on the inner side of that bound.
 #[derive(Clone, Copy)]
@@ -89,7 +89,7 @@ pub(super) enum WalkOrder {
     Falling,
 }
 
-impl Tree {
+impl IndexTree {
     /// Calls `visit` for the keys of the range until `visit` breaks. `wanted` skips whole subtrees only, so `visit`
     /// also gets keys that are not wanted.
     pub(super) fn walk(
@@ -188,7 +188,7 @@ fn walk(
     }
 }
 
-fn count_at(child: &Child, edges: Edges<'_>, at: Revision) -> u64 {
+fn count_at(child: &ChildNode, edges: Edges<'_>, at: Revision) -> u64 {
     if edges.cover_all() && child.summary.newest <= at.0 {
         return child.summary.live;
     }
@@ -204,10 +204,10 @@ fn count_at(child: &Child, edges: Edges<'_>, at: Revision) -> u64 {
     }
 }
 
-/// The iterator that [`Tree::histories`] returns.
+/// The iterator that [`IndexTree::histories`] returns.
 pub(super) struct HistoryIter<'a> {
     /// The remaining children of each branch on the way to the current leaf.
-    nodes: Vec<std::slice::Iter<'a, Child>>,
+    nodes: Vec<std::slice::Iter<'a, ChildNode>>,
     leaf: std::slice::Iter<'a, KeyHistory>,
 }
 

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use quorate_types::{LeaseId, Revision};
 
 use super::tree::{LEAF_LEN_MAX, TreeNode};
-use super::{IndexRow, KeyIndex, KeyMetadata, KeyRange, KeyState, Put};
+use super::{IndexRow, KeyIndex, KeyMetadata, KeyRange, KeyState, PutEffect};
 use crate::mvcc::revision::RowRevision;
 
 /// The simple model.
@@ -34,11 +34,11 @@ impl Model {
         version(rows.iter().rev().find(|row| row.0.main <= at)?).map(|version| version.row)
     }
 
-    fn put(&mut self, key: &[u8], row: RowRevision, lease: LeaseId) -> Put {
+    fn put(&mut self, key: &[u8], row: RowRevision, lease: LeaseId) -> PutEffect {
         let previous = self.get(key);
         let (create, version) = previous.map_or((row.main, 1), |old| (old.create, old.version + 1));
         self.keys.entry(key.into()).or_default().push((row, Some(KeyMetadata { create, version, lease })));
-        Put { create, version, previous }
+        PutEffect { create, version, previous }
     }
 
     fn delete(&mut self, key: &[u8], row: RowRevision) -> Option<KeyState> {
@@ -139,7 +139,7 @@ fn sequential_key(number: u16) -> Vec<u8> {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum IndexStep {
     /// The writes of one transaction: a key, and whether it is put or deleted.
     Txn(Vec<(u16, bool)>),
     /// Puts of neighbouring keys, each in its own transaction.
@@ -154,16 +154,17 @@ enum Step {
     Slice { budget: usize },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = IndexStep> {
     prop_oneof![
-        6 => prop::collection::vec((0..400u16, prop::bool::weighted(0.7)), 1..12).prop_map(Step::Txn),
+        6 => prop::collection::vec((0..400u16, prop::bool::weighted(0.7)), 1..12).prop_map(IndexStep::Txn),
         // With few keys, histories are long, and a transaction writes the same key several times.
-        3 => prop::collection::vec((0..6u16, prop::bool::weighted(0.6)), 1..6).prop_map(Step::Txn),
-        2 => (0..300u16, 1..40u16, any::<bool>()).prop_map(|(first, len, rising)| Step::Run { first, len, rising }),
-        1 => (0..400u16, 0..400u16).prop_map(|(start, end)| Step::DeleteRange(start, end)),
-        1 => Just(Step::Snapshot),
-        2 => (0..30u8).prop_map(|back| Step::Compact { back }),
-        4 => (0..40usize).prop_map(|budget| Step::Slice { budget }),
+        3 => prop::collection::vec((0..6u16, prop::bool::weighted(0.6)), 1..6).prop_map(IndexStep::Txn),
+        2 => (0..300u16, 1..40u16, any::<bool>())
+            .prop_map(|(first, len, rising)| IndexStep::Run { first, len, rising }),
+        1 => (0..400u16, 0..400u16).prop_map(|(start, end)| IndexStep::DeleteRange(start, end)),
+        1 => Just(IndexStep::Snapshot),
+        2 => (0..30u8).prop_map(|back| IndexStep::Compact { back }),
+        4 => (0..40usize).prop_map(|budget| IndexStep::Slice { budget }),
     ]
 }
 
@@ -215,16 +216,16 @@ impl IndexAndModel {
         }
     }
 
-    fn apply(&mut self, step: Step) {
+    fn apply(&mut self, step: IndexStep) {
         match step {
-            Step::Txn(writes) => self.write(writes.into_iter().map(|(number, is_put)| (key(number), is_put))),
-            Step::Run { first, len, rising } => {
+            IndexStep::Txn(writes) => self.write(writes.into_iter().map(|(number, is_put)| (key(number), is_put))),
+            IndexStep::Run { first, len, rising } => {
                 for number in 0..len {
                     let number = first + if rising { number } else { len - 1 - number };
                     self.write([(sequential_key(number), true)]);
                 }
             }
-            Step::DeleteRange(start, end) => {
+            IndexStep::DeleteRange(start, end) => {
                 let mut keys = Vec::new();
                 let (start, end) = (key(start), key(end));
                 self.index.scan(&KeyRange::from_request(&start, &end), |key, _| {
@@ -233,13 +234,13 @@ impl IndexAndModel {
                 });
                 self.write(keys);
             }
-            Step::Compact { back } if self.compaction.is_none() => {
+            IndexStep::Compact { back } if self.compaction.is_none() => {
                 let at = (self.model.current - i64::from(back)).max(self.model.compacted);
                 let expected = self.model.compact(at).into_iter();
                 self.compaction = Some(ModelCompaction { at: Revision(at), next: None, expected });
             }
-            Step::Slice { budget } => self.slice(budget),
-            Step::Compact { .. } | Step::Snapshot => {}
+            IndexStep::Slice { budget } => self.slice(budget),
+            IndexStep::Compact { .. } | IndexStep::Snapshot => {}
         }
     }
 }
@@ -256,7 +257,7 @@ proptest! {
         let mut pair = IndexAndModel::default();
         let mut snapshots = Vec::new();
         for step in steps {
-            let is_snapshot = matches!(step, Step::Snapshot);
+            let is_snapshot = matches!(step, IndexStep::Snapshot);
             pair.apply(step);
             pair.index.check_invariants();
             if is_snapshot {

@@ -10,7 +10,7 @@
 //! with a neighbour if one of the two is small and one node can hold both. Empty nodes are removed. Key lengths vary,
 //! so there is also a limit for the key bytes of a node.
 //!
-//! Invariants, checked by [`Tree::check_invariants`]:
+//! Invariants, checked by [`IndexTree::check_invariants`]:
 //! - All leaves have the same depth. Only the root may be an empty leaf. A root that is a branch has at least two
 //!   children.
 //! - Keys rise. Separator `i` is above all keys of child `i`, and not above any key of child `i + 1`.
@@ -101,24 +101,24 @@ pub(super) struct Leaf {
 pub(super) struct Branch {
     /// One fewer than `children`.
     pub separators: PackedKeys<BRANCH_LEN_MAX>,
-    pub children: Vec<Child>,
+    pub children: Vec<ChildNode>,
 }
 
 /// A child node with its summary. So counting need not read the node itself.
 #[derive(Clone, Debug)]
-pub(super) struct Child {
+pub(super) struct ChildNode {
     pub node: Arc<TreeNode>,
     pub summary: SubtreeSummary,
 }
 
 /// The B-tree of all keys. A clone shares all nodes with the original.
 #[derive(Clone, Debug)]
-pub(super) struct Tree {
-    pub root: Child,
+pub(super) struct IndexTree {
+    pub root: ChildNode,
 }
 
 /// The effect of a change on a node.
-struct Edited<R> {
+struct EditOutcome<R> {
     value: R,
     /// The node has lost keys or children, so it may be small or empty now.
     has_shrunk: bool,
@@ -128,7 +128,7 @@ struct Edited<R> {
 /// The right part of a node that was split.
 struct Split {
     separator: Box<[u8]>,
-    right: Child,
+    right: ChildNode,
 }
 
 /// A leaf that is being changed.
@@ -156,13 +156,13 @@ impl JoinIf {
     }
 }
 
-impl Default for Tree {
+impl Default for IndexTree {
     fn default() -> Self {
-        Self { root: Child::new(TreeNode::Leaf(Leaf::default())) }
+        Self { root: ChildNode::new(TreeNode::Leaf(Leaf::default())) }
     }
 }
 
-impl Tree {
+impl IndexTree {
     pub(super) fn get(&self, key: &[u8]) -> Option<&KeyHistory> {
         let mut node = &self.root.node;
         loop {
@@ -175,11 +175,11 @@ impl Tree {
 
     /// Calls `change` with the leaf that contains `key`, or into which `key` belongs.
     pub(super) fn edit<R>(&mut self, key: &[u8], change: impl FnOnce(LeafEdit<'_>) -> R) -> R {
-        let Edited { value, has_shrunk, split } = edit(&mut self.root, key, change);
+        let EditOutcome { value, has_shrunk, split } = edit(&mut self.root, key, change);
         if let Some(Split { separator, right }) = split {
             let mut branch = Branch { separators: PackedKeys::default(), children: vec![self.root.clone(), right] };
             branch.separators.push(&separator);
-            self.root = Child::new(TreeNode::Branch(branch));
+            self.root = ChildNode::new(TreeNode::Branch(branch));
         }
         if has_shrunk {
             while let TreeNode::Branch(branch) = &*self.root.node {
@@ -203,7 +203,7 @@ impl Tree {
     }
 }
 
-impl Child {
+impl ChildNode {
     pub(super) fn new(node: TreeNode) -> Self {
         Self { summary: node.summary(), node: Arc::new(node) }
     }
@@ -264,8 +264,8 @@ fn own(node: &mut Arc<TreeNode>, room: usize) -> &mut TreeNode {
     Arc::get_mut(node).expect("a node that was just copied is not shared")
 }
 
-fn edit<R>(child: &mut Child, key: &[u8], change: impl FnOnce(LeafEdit<'_>) -> R) -> Edited<R> {
-    let Child { node, summary } = child;
+fn edit<R>(child: &mut ChildNode, key: &[u8], change: impl FnOnce(LeafEdit<'_>) -> R) -> EditOutcome<R> {
+    let ChildNode { node, summary } = child;
     // The search comes before the copy, because only an insert needs spare places in it.
     let found = match &**node {
         TreeNode::Leaf(leaf) => leaf.keys.search(key),
@@ -280,7 +280,7 @@ fn edit<R>(child: &mut Child, key: &[u8], change: impl FnOnce(LeafEdit<'_>) -> R
             if split.is_some() {
                 *summary = node.summary();
             }
-            Edited { value, has_shrunk, split }
+            EditOutcome { value, has_shrunk, split }
         }
         TreeNode::Branch(branch) => {
             let index = found.unwrap_or_else(|index| index);
@@ -304,7 +304,7 @@ fn edit<R>(child: &mut Child, key: &[u8], change: impl FnOnce(LeafEdit<'_>) -> R
                 summary.stale = summary.stale - before.stale + after.stale;
                 summary.newest = summary.newest.max(after.newest);
             }
-            Edited { value: below.value, has_shrunk, split }
+            EditOutcome { value: below.value, has_shrunk, split }
         }
     }
 }
@@ -337,7 +337,7 @@ impl Leaf {
         let right = Self { keys: self.keys.split_off(point), histories: self.histories.split_off(point) };
         let last = self.keys.last().expect("a split leaves keys on the left");
         let separator = keys::separator(last, right.keys.get(0)).into();
-        Some(Split { separator, right: Child::new(TreeNode::Leaf(right)) })
+        Some(Split { separator, right: ChildNode::new(TreeNode::Leaf(right)) })
     }
 }
 
@@ -362,7 +362,7 @@ impl Branch {
         let point = split_point(len, branch_len_max(), grown, &self.separators);
         let right = Self { separators: self.separators.split_off(point), children: self.children.split_off(point) };
         let separator = self.separators.remove(point - 1);
-        Some(Split { separator, right: Child::new(TreeNode::Branch(right)) })
+        Some(Split { separator, right: ChildNode::new(TreeNode::Branch(right)) })
     }
 
     /// Call this after child `index` was split. A split at the end of a node makes a small node. Many such splits in
@@ -393,7 +393,8 @@ impl Branch {
 
     /// Joins child `left` with the next child, if there is one, if `wanted` applies, and if one node can hold both.
     fn join_if(&mut self, left: usize, wanted: JoinIf) -> bool {
-        let Some([Child { node: one, .. }, Child { node: other, .. }]) = self.children.get(left..left + 2) else {
+        let Some([ChildNode { node: one, .. }, ChildNode { node: other, .. }]) = self.children.get(left..left + 2)
+        else {
             return false;
         };
         if !wanted.applies(one, other) || !fit_together(one, self.separators.get(left), other, key_bytes_max()) {
@@ -431,7 +432,7 @@ fn fit_together(left: &TreeNode, separator: &[u8], right: &TreeNode, key_bytes_m
 }
 
 /// Checks the invariants of a node and returns its depth. Its keys must not be below `low`, and must be below `high`.
-fn check(child: &Child, low: Option<&[u8]>, high: Option<&[u8]>, is_root: bool) -> usize {
+fn check(child: &ChildNode, low: Option<&[u8]>, high: Option<&[u8]>, is_root: bool) -> usize {
     let node = &*child.node;
     assert!(node.len() <= node.len_max(), "a node is over its limit");
     assert!(is_root || node.len() > 0, "an empty node was not removed");

@@ -22,7 +22,7 @@ use crate::watch::{NewWatch, StreamId, WatchAnswer, WatchHub, WatchLimits};
 use crate::{Command, StoreOptions};
 
 #[derive(Clone, Debug)]
-enum Step {
+enum HubTestStep {
     /// One transaction. A key without a value is deleted.
     Write(Vec<(u8, Option<u8>)>),
     DeleteRange(u8, Vec<u8>),
@@ -84,21 +84,21 @@ fn asked() -> impl Strategy<Value = WatchOptions> {
     )
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = HubTestStep> {
     prop_oneof![
-        12 => writes().prop_map(Step::Write),
-        2 => (key(), range_end()).prop_map(|(key, end)| Step::DeleteRange(key, end)),
-        2 => (0..12i64).prop_map(Step::Compact),
-        1 => Just(Step::Jobs),
-        1 => (writes(), any::<bool>()).prop_map(|(writes, compacts)| Step::Install(writes, compacts)),
-        1 => Just(Step::Open),
-        1 => (0..4usize).prop_map(Step::Close),
-        6 => (0..4usize, asked()).prop_map(|(stream, asked)| Step::Create(stream, asked)),
-        1 => (0..4usize, 0..5i64).prop_map(|(stream, id)| Step::Cancel(stream, id)),
-        3 => (0..4usize).prop_map(Step::Progress),
-        2 => (0..4usize).prop_map(Step::Tick),
-        6 => (1..4usize).prop_map(Step::Work),
-        5 => (0..4usize, 1..9usize).prop_map(|(stream, count)| Step::Take(stream, count)),
+        12 => writes().prop_map(HubTestStep::Write),
+        2 => (key(), range_end()).prop_map(|(key, end)| HubTestStep::DeleteRange(key, end)),
+        2 => (0..12i64).prop_map(HubTestStep::Compact),
+        1 => Just(HubTestStep::Jobs),
+        1 => (writes(), any::<bool>()).prop_map(|(writes, compacts)| HubTestStep::Install(writes, compacts)),
+        1 => Just(HubTestStep::Open),
+        1 => (0..4usize).prop_map(HubTestStep::Close),
+        6 => (0..4usize, asked()).prop_map(|(stream, asked)| HubTestStep::Create(stream, asked)),
+        1 => (0..4usize, 0..5i64).prop_map(|(stream, id)| HubTestStep::Cancel(stream, id)),
+        3 => (0..4usize).prop_map(HubTestStep::Progress),
+        2 => (0..4usize).prop_map(HubTestStep::Tick),
+        6 => (1..4usize).prop_map(HubTestStep::Work),
+        5 => (0..4usize, 1..9usize).prop_map(|(stream, count)| HubTestStep::Take(stream, count)),
     ]
 }
 
@@ -238,14 +238,14 @@ impl HubTest {
         self.history.write(&writes);
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: HubTestStep) {
         let reader = self.bench.store.reader();
         match step {
-            Step::Write(writes) => {
+            HubTestStep::Write(writes) => {
                 self.note_writes(&writes);
                 self.apply(Self::transaction(&writes));
             }
-            Step::DeleteRange(key, range_end) => {
+            HubTestStep::DeleteRange(key, range_end) => {
                 let range = KeyRange::from_request(std::slice::from_ref(&key), &range_end);
                 let keys: Vec<_> = self
                     .history
@@ -262,7 +262,7 @@ impl HubTest {
                 };
                 self.apply(entry(|request| request.delete_range = Some(delete)));
             }
-            Step::Compact(below) => {
+            HubTestStep::Compact(below) => {
                 let revision = self.history.revision - below;
                 if revision > self.compacted.max(0) {
                     self.compacted = revision;
@@ -270,36 +270,36 @@ impl HubTest {
                     self.apply(entry(|request| request.compaction = Some(compaction)));
                 }
             }
-            Step::Jobs => {
+            HubTestStep::Jobs => {
                 self.bench.run_jobs().unwrap();
             }
-            Step::Install(writes, compacts) => self.install(&writes, compacts),
-            Step::Open if self.clients.len() < 4 => {
+            HubTestStep::Install(writes, compacts) => self.install(&writes, compacts),
+            HubTestStep::Open if self.clients.len() < 4 => {
                 let id = self.hub.open();
                 self.clients.push(TestClient { id, watches: BTreeMap::new(), asked: Vec::new(), cancels: Vec::new() });
             }
-            Step::Open => {}
-            Step::Work(steps) => {
+            HubTestStep::Open => {}
+            HubTestStep::Work(steps) => {
                 for _ in 0..steps {
                     self.hub.step(&reader).unwrap();
                 }
             }
-            Step::Close(client) if client < self.clients.len() => {
+            HubTestStep::Close(client) if client < self.clients.len() => {
                 let client = self.clients.remove(client);
                 self.hub.close(client.id);
             }
-            Step::Create(client, asked) if client < self.clients.len() => self.create(client, asked),
-            Step::Cancel(client, id) if client < self.clients.len() => {
+            HubTestStep::Create(client, asked) if client < self.clients.len() => self.create(client, asked),
+            HubTestStep::Cancel(client, id) if client < self.clients.len() => {
                 self.clients[client].cancels.push(id);
                 self.hub.cancel(&reader, self.clients[client].id, id);
             }
-            Step::Progress(client) if client < self.clients.len() => {
+            HubTestStep::Progress(client) if client < self.clients.len() => {
                 self.hub.request_progress(&reader, self.clients[client].id).unwrap();
             }
-            Step::Tick(client) if client < self.clients.len() => {
+            HubTestStep::Tick(client) if client < self.clients.len() => {
                 self.hub.tell_progress(&reader, self.clients[client].id).unwrap();
             }
-            Step::Take(client, count) if client < self.clients.len() => self.take(client, count),
+            HubTestStep::Take(client, count) if client < self.clients.len() => self.take(client, count),
             _ => {}
         }
         self.hub.check_invariants();
@@ -469,7 +469,7 @@ proptest! {
     #[test]
     fn every_watch_gets_its_events_completely_and_in_order(limits in limits(), steps in prop::collection::vec(step(), 1..160)) {
         let mut world = HubTest::new(limits);
-        world.step(Step::Open);
+        world.step(HubTestStep::Open);
         steps.into_iter().for_each(|step| world.step(step));
         world.finish();
     }
