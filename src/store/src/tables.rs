@@ -1,5 +1,5 @@
-//! The tables of the database, and the functions that write to them. Jobs (`job`, `defragment`) call them, and so does
-//! the creation of a database (`open`, `snapshot::import`).
+//! The tables of the database, and the functions that write to them. Jobs (`job`, `defragment`) call these functions,
+//! and so does the creation of a database (`open`, `snapshot::import`).
 //!
 //! All transactions that use [`begin`] commit durably, and with redb's quick repair: redb saves its allocator state
 //! with each commit, and commits in two phases. So after a crash the file opens at once, and a half-written commit is

@@ -1,5 +1,5 @@
-//! Durations in the format of Go's `time` package: `1m30s`, `100ms`, `2h0m0s`. Flags are parsed with it, and log lines
-//! and the tools print durations with it.
+//! Durations in the format of Go's `time` package: `1m30s`, `100ms`, `2h0m0s`. Flags have this format, and so have the
+//! durations in log lines and in the output of the tools.
 
 use std::fmt;
 

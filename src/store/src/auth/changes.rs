@@ -1,4 +1,5 @@
-//! How log entries change users and roles, and what they answer. The store's `apply` calls it for each such entry.
+//! How log entries change users and roles, and what they answer. The store's `apply` calls this module for each such
+//! entry.
 //!
 //! Requests that only read users and roles go through the log, too, as in etcd. Most requests need the role `root`.
 //! Every user may read their own entry and their own roles.

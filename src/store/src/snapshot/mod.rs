@@ -1,5 +1,5 @@
-//! Exports the whole state as a snapshot file, and imports such a file. The member uses it for snapshots between peers
-//! and for backups, and `quorateutl` to restore and convert data.
+//! Exports the whole state as a snapshot file, and imports such a file. The member uses this module for snapshots
+//! between peers and for backups, and `quorateutl` to restore and convert data.
 //!
 //! The file has the format of etcd's own database: bbolt, with ten buckets, and one that only this program reads. So
 //! members of etcd can use our snapshots, and we can use theirs. etcd's tools can read the snapshots that an operator

@@ -1,5 +1,5 @@
 //! What entries about v2 keys change. The checks have etcd's order, and a refused request changes nothing. The store's
-//! `apply` calls it in a member, and `etcd` calls it to replay the log of an etcd.
+//! `apply` calls this module in a member, and the module `etcd` calls it to replay the log of an etcd.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store/store.go` and `etcdserver/apply_v2.go`.
 

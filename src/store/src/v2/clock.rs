@@ -1,5 +1,5 @@
-//! The time by which v2 keys expire. `apply` sets it from the entries, and the member (`v2::clock` in `src/member`)
-//! counts it between them.
+//! The time by which v2 keys expire. `v2::apply` sets this time from `SYNC` entries, and the member (`v2::clock` in
+//! `src/member`) counts it between two of them.
 //!
 //! etcd writes dates into the log: the member that gets a request computes when the key expires, by its own clock, and
 //! the leader's clock decides when that date is reached. If the two clocks differ, or if one of them is set, keys

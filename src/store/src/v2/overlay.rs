@@ -1,4 +1,5 @@
-//! An ordered map whose copies cost one pointer. It holds the rows that are not in the database yet. `nodes` uses it.
+//! An ordered map whose copies cost one pointer. It holds the rows that are not in the database yet. `nodes` keeps the
+//! changed nodes in it.
 //!
 //! The entries are in chunks, ordered by key. Copies share the chunks. A change after a copy replaces the chunk that it
 //! changes, and the list of chunks. So readers keep their state, and the writer never waits for them.

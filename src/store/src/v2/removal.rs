@@ -1,5 +1,5 @@
 //! Removes nodes: one that a client deletes, or all that have expired. A directory is removed with its whole content.
-//! `apply` calls it for deletions and for `SYNC` entries.
+//! `apply` calls this module for deletions and for `SYNC` entries.
 //!
 //! A removal can cover a million keys. So it is done in slices, and other tasks run between them. Readers see the state
 //! before the entry until it is complete.
