@@ -1,4 +1,4 @@
-//! Runs the command that a user has given to `watch`, `lock` or `elect`.
+//! Runs a user's command as a child process. `watch`, `lock`, `elect` and the v2 command `exec-watch` call it.
 
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;

@@ -1,4 +1,5 @@
-//! How a command fails: its exit status and its text.
+//! How a command fails: its exit status and its text. Commands return a `Failure`, and `crate::run` prints it and ends
+//! with its status.
 
 use std::process::ExitCode;
 

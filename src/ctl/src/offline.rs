@@ -1,5 +1,5 @@
 //! `snapshot status` and `snapshot restore`. etcdctl had them up to version 3.5, and many guides and scripts use them.
-//! They work on files, so quorateutl does them.
+//! They work on files, so `crate::run` passes them on to `quorateutl` through this module.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;

@@ -1,4 +1,5 @@
-//! The global options: they apply to all commands, and can also be set by `ETCDCTL_*` variables.
+//! The global options: they apply to all commands, and can also be set by `ETCDCTL_*` variables. Each command that
+//! needs a server reads them before it connects. A flag and its variable must not both be set.
 
 use std::env;
 use std::time::Duration;

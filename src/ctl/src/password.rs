@@ -1,4 +1,5 @@
-//! Reads passwords from the terminal without showing them.
+//! Reads passwords from the terminal without showing them. The global options and the `user` commands of both APIs ask
+//! for passwords with it.
 
 use std::io::{self, BufRead, Read};
 

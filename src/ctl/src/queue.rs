@@ -1,4 +1,4 @@
-//! A queue of clients under a common prefix, by which locks and elections work.
+//! A queue of clients under a common prefix. The commands `lock` and `elect` wait in it for their turn.
 //!
 //! Each client has a session: a lease that it renews. It puts a key with this lease under the prefix. The client whose
 //! key is the oldest holds the lock or leads. The others wait until all older keys are gone. If a client vanishes, its

@@ -1,4 +1,4 @@
-//! Standard output.
+//! Writes to standard output, and ends the process if that fails. The commands of both APIs print through it.
 
 use std::io::{self, ErrorKind, Write};
 

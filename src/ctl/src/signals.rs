@@ -1,4 +1,5 @@
-//! SIGINT and SIGTERM for commands that must clean up: `lock` and `elect`.
+//! Catches SIGINT and SIGTERM for commands that must clean up before they end: `lock`, `elect`, `snapshot save` and
+//! `check perf`.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,5 @@
-//! Keys, values and ids as texts, by Go's rules.
+//! Quotes and parses keys, values and ids by Go's rules, and computes the end of a prefix's range. The commands read
+//! their arguments with it, and `output` quotes keys with it.
 
 use std::fmt::Write;
 use std::num::{IntErrorKind, ParseIntError};

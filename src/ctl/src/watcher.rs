@@ -1,4 +1,5 @@
-//! A watch that survives broken connections.
+//! A watch that survives broken connections. The commands `watch`, `elect` and `make-mirror` use it, and `queue` waits
+//! with it for the deletion of a key.
 
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};

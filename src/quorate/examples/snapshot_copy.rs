@@ -1,4 +1,5 @@
-//! Converts an etcd snapshot into a database, and the database back into a snapshot.
+//! Converts an etcd snapshot into a database, and the database back into a snapshot. The tests in `interop/bolt` and
+//! `interop/mixed` run it.
 //!
 //! `snapshot_copy SNAPSHOT DATABASE COPY`; neither DATABASE nor COPY may exist. `snapshot_copy DATABASE COPY` exports
 //! the database of a member that is not running.

@@ -1,4 +1,5 @@
-//! Turns the settings into the configuration of a member and its listeners.
+//! Turns the settings into the configuration of a member and its listeners. `main` calls it once, before it touches the
+//! data directory.
 //!
 //! First come etcd's checks, in etcd's order and with etcd's texts. Then [`build`] refuses every setting that needs a
 //! feature which this version lacks. One error names all of them, so that an operator never believes to

@@ -1,4 +1,4 @@
-//! Inspects the data directory before a member starts on it.
+//! Inspects the data directory. `main` calls it before it starts a member or a proxy on that directory.
 //!
 //! A directory that belongs to etcd is refused, with advice on how to migrate. It must stay exactly as it is, so this
 //! module only reads, and not even a lock file is created. Later the member itself locks the directory and opens its

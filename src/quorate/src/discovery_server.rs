@@ -1,4 +1,5 @@
-//! The command `quorate discovery`: runs a discovery server. `quorate-discovery` has the server itself.
+//! The command `quorate discovery`: runs a discovery server. `quorate-discovery` has the server itself. `main` calls
+//! this module if the first argument is `discovery`.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Metrics of Go's runtime, with constant values.
+//! Metrics of Go's runtime, with constant values. `server_metrics` registers them.
 //!
 //! Quorate has no Go runtime, but dashboards for etcd query these names. Those for which this process has a true value
 //! are in `process`.

@@ -1,4 +1,5 @@
-//! What a supervisor such as systemd sees of the process: when it serves, and how it ends.
+//! Tells a supervisor such as systemd when the process serves, and describes how the process ends. The member (`run`),
+//! the proxies and the discovery server report their readiness here, and return an `ExitReason` to `main`.
 
 use sd_notify::NotifyState;
 

@@ -1,4 +1,4 @@
-//! Binds the URLs on which a member or a proxy listens.
+//! Binds the URLs on which a member or a proxy listens. `run` and `proxies::v2` call it at their start.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Resource usage of this process: metrics with the names that dashboards expect, and variables for `/debug/vars`.
+//! `server_metrics` registers the metrics, and `main` gives the variables to the API.
 //!
 //! All values are read from `/proc` on request. On systems without it they are 0.
 

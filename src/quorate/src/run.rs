@@ -1,4 +1,5 @@
-//! Runs a member from its listeners to its end.
+//! Runs a member, from binding its listeners until it has stopped. `main` calls it once the configuration and the data
+//! directory have passed their checks.
 //!
 //! 1. All listeners are bound first. So if a port is taken, the program ends before it writes anything.
 //! 2. If the flags ask for discovery, the member finds the other founders of its cluster.

@@ -1,5 +1,6 @@
 //! Metrics that the program adds to those of the member and the API: resource usage, feature gates (etcd
-//! `server/etcdserver/metrics.go`), and the names of Go's runtime.
+//! `server/etcdserver/metrics.go`), and the names of Go's runtime. `run`, the gRPC proxy and the proxy for plain HTTP
+//! register them.
 
 use prometheus::{IntGaugeVec, Opts, Registry};
 

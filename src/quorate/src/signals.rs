@@ -1,5 +1,5 @@
-//! SIGTERM and SIGINT. The first one starts a clean stop. After it the process dies of the same signal, as its parent
-//! expects.
+//! Catches SIGTERM and SIGINT. The member (`run`), the proxies and the discovery server wait for the first signal, and
+//! then stop cleanly. After that, `main` lets the process die of the same signal, as its parent expects.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;

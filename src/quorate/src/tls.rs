@@ -1,5 +1,6 @@
 //! TLS of the listeners and of connections to peers: etcd's flags, checks and log lines. The protocol itself is in
-//! `quorate-tls`.
+//! `quorate-tls`. `config` reads and checks the flags with this module. `run` and `proxies::v2` get the TLS servers of
+//! their listeners from it.
 
 use std::path::Path;
 use std::sync::Arc;

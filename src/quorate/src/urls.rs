@@ -1,4 +1,4 @@
-//! etcd's checks of the URLs in its flags.
+//! etcd's checks of the URLs in its flags. `config` makes them before a listener is bound.
 
 use std::net::IpAddr;
 

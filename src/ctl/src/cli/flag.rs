@@ -1,4 +1,6 @@
-//! Flags: their definitions, and the values that a command line or the environment gives them.
+//! Flags: their definitions, and the values that a command line or the environment gives them. Commands declare their
+//! flags with these types, and `words` fills in the values. Each value is checked when it is set, so reading it cannot
+//! fail.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

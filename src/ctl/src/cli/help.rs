@@ -1,4 +1,5 @@
-//! Help texts, in the form of etcdctl's.
+//! Formats help texts as etcdctl does. `cli` prints them for `--help` and after a wrong flag. The command `help` and
+//! the server's proxy commands print them too.
 
 use std::fmt::Write;
 

@@ -7,6 +7,9 @@
 //! - [`flag`] has the types of flags, and [`words`] separates flags from arguments.
 //! - [`execute`] finds the command, parses its flags and runs it.
 //! - [`help`] formats the texts, and [`completion`] answers the shell.
+//!
+//! `crate::run` passes each command line of the v3 API to this module. The server parses its commands `gateway` and
+//! `grpc-proxy` with it too.
 
 pub mod completion;
 pub mod flag;

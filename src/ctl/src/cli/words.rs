@@ -2,6 +2,8 @@
 //!
 //! Flags may stand anywhere. `--` ends them. A flag that is no switch takes the next word as its value, even if that
 //! begins with a dash.
+//!
+//! `cli` calls it for the command line, and `txn` and `watch -i` call it for lines of standard input.
 
 use bytes::Bytes;
 use quorate_types::Quoted;

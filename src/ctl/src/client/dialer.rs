@@ -1,4 +1,5 @@
-//! Connects to servers.
+//! Connects to one of the user's endpoints, with TLS if needed. Each attempt has a time limit. The client (`client`)
+//! calls it whenever it has no open connection. The v2 client uses only `load`, to read its certificates.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Why a call has failed, in the words of etcd's Go client.
+//! Why a call has failed, in the words of etcd's Go client. `client` returns this error, and the commands turn it into
+//! a `Failure`.
 
 use quorate_types::Error;
 use tonic::{Code, Status};

@@ -1,4 +1,5 @@
-//! A client for one cluster: it finds a server that answers, logs in, repeats what may be repeated, and keeps time.
+//! A gRPC client for one cluster. It finds a server that answers, logs in, repeats calls where that is safe, and
+//! enforces time limits. The commands in `commands` make their calls through it.
 //!
 //! The rules are those of etcd's Go client:
 //!

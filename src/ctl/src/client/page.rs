@@ -1,4 +1,5 @@
-//! Reads a page over HTTP. Metrics have no gRPC call.
+//! Reads a page over HTTP. `check datascale` reads `/metrics` with it, through the dialer, because metrics have no gRPC
+//! call.
 
 use std::io;
 

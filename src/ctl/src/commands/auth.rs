@@ -1,4 +1,5 @@
-//! The command `auth`: switches authentication on and off, and shows whether it is on.
+//! The command `auth`: switches authentication on and off, and shows whether it is on. `quoratectl` runs it through the
+//! command table in `commands`.
 
 use quorate_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,

@@ -1,4 +1,5 @@
-//! The command `compaction`: removes old revisions of all keys.
+//! The command `compaction`: removes old revisions of all keys. `quoratectl` runs it through the command table in
+//! `commands`.
 
 use quorate_proto::etcdserverpb::CompactionRequest;
 

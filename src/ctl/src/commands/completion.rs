@@ -1,4 +1,5 @@
-//! The command `completion`: prints a completion script for a shell.
+//! The command `completion`: prints a completion script for a shell. `quoratectl` runs it through the command table in
+//! `commands`.
 
 use crate::cli::completion::{SCRIPTS, script};
 use crate::cli::{Body, Command, Invocation, wrong_usage};

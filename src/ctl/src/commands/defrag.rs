@@ -1,4 +1,5 @@
-//! The command `defrag`: lets members give free space in their databases back to the disk.
+//! The command `defrag`: lets members give free space in their databases back to the disk. `quoratectl` runs it through
+//! the command table in `commands`.
 
 use quorate_proto::etcdserverpb::DefragmentRequest;
 use quorate_types::GoDuration;

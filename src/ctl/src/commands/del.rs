@@ -1,4 +1,5 @@
-//! The command `del`: deletes keys.
+//! The command `del`: deletes keys. `quoratectl` runs it through the command table in `commands`. `txn` builds such
+//! requests with it too.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The command `downgrade`: checks, enables and cancels a downgrade of the cluster.
+//! The command `downgrade`: checks, enables and cancels a downgrade of the cluster. `quoratectl` runs it through the
+//! command table in `commands`.
 
 use quorate_proto::etcdserverpb::DowngradeRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;

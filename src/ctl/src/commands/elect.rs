@@ -1,4 +1,5 @@
-//! The command `elect`: campaigns in an election, or follows its leaders.
+//! The command `elect`: campaigns in an election, or follows its leaders. `quoratectl` runs it through the command
+//! table in `commands`.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};

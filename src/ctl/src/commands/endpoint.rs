@@ -1,4 +1,5 @@
-//! The command `endpoint`: shows the health, the status and the hash of members.
+//! The command `endpoint`: shows the health, the status and the hash of members. `quoratectl` runs it through the
+//! command table in `commands`.
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::{HashKvRequest, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};

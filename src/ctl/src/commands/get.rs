@@ -1,4 +1,5 @@
-//! The command `get`: prints keys and their values.
+//! The command `get`: prints keys and their values. `quoratectl` runs it through the command table in `commands`. `txn`
+//! builds such requests with it too.
 
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};

@@ -1,4 +1,5 @@
-//! The commands `help`, `options` and `version`.
+//! The commands `help`, `options` and `version`: print texts about the program, and need no server. `quoratectl` runs
+//! them through the command table in `commands`.
 
 use crate::cli::help::{flags, help, usage};
 use crate::cli::{Body, Command, Invocation, find};

@@ -1,4 +1,5 @@
-//! The command `lease`: grants, revokes, renews and shows leases.
+//! The command `lease`: grants, revokes, renews and shows leases. `quoratectl` runs it through the command table in
+//! `commands`. `queue` renews its sessions with it.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The command `lock`: holds a lock until a signal comes, or while a program runs.
+//! The command `lock`: holds a lock until a signal comes, or while a program runs. `quoratectl` runs it through the
+//! command table in `commands`.
 
 use bytes::Bytes;
 use quorate_runtime::select;

@@ -1,4 +1,5 @@
-//! `make-mirror`: copies all keys to another cluster, and then each change.
+//! The command `make-mirror`: copies all keys to another cluster, and then each change. `quoratectl` runs it through
+//! the command table in `commands`.
 
 use std::time::Duration;
 

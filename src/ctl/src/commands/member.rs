@@ -1,4 +1,5 @@
-//! The command `member`: lists, adds, removes, updates and promotes members.
+//! The command `member`: lists, adds, removes, updates and promotes members. `quoratectl` runs it through the command
+//! table in `commands`.
 
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberRemoveRequest,

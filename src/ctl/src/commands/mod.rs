@@ -1,4 +1,5 @@
-//! All commands, one file for each group.
+//! The command table of the v3 API (`ROOT`), with one file for each command or group of commands. `crate::run` looks up
+//! the command line in it.
 
 mod alarm;
 mod auth;

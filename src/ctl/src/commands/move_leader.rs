@@ -1,4 +1,5 @@
-//! The command `move-leader`: makes another member the leader.
+//! The command `move-leader`: makes another member the leader. `quoratectl` runs it through the command table in
+//! `commands`.
 
 use quorate_proto::etcdserverpb::MoveLeaderRequest;
 

@@ -1,4 +1,5 @@
-//! The command `put`: stores a value.
+//! The command `put`: stores a value. `quoratectl` runs it through the command table in `commands`. `txn` builds such
+//! requests with it too.
 
 use std::io::{self, Read};
 

@@ -1,4 +1,5 @@
-//! The command `role`: changes and shows roles and their permissions.
+//! The command `role`: changes and shows roles and their permissions. `quoratectl` runs it through the command table in
+//! `commands`.
 
 use bytes::Bytes;
 use quorate_proto::authpb::Permission;

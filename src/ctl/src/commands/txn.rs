@@ -1,4 +1,5 @@
-//! `txn`: a transaction from standard input.
+//! The command `txn`: reads a transaction from standard input, and sends it. `quoratectl` runs it through the command
+//! table in `commands`.
 //!
 //! The input has three parts, each of which ends with an empty line: comparisons, requests if all of them hold, and
 //! requests if one does not.

@@ -1,4 +1,5 @@
-//! The command `user`: changes and shows users, their passwords and their roles.
+//! The command `user`: changes and shows users, their passwords and their roles. `quoratectl` runs it through the
+//! command table in `commands`.
 
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb::{

@@ -1,4 +1,4 @@
-//! Answers about users and roles.
+//! Formats answers about users, roles and authentication, for the commands `user`, `role` and `auth`.
 
 use prost::Message;
 use quorate_proto::authpb::Permission;

@@ -1,4 +1,4 @@
-//! Answers about members, alarms and versions.
+//! Formats the answers of the commands `member`, `alarm`, `move-leader` and `downgrade`.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{

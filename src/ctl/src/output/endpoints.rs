@@ -1,4 +1,4 @@
-//! Answers of several endpoints, each with its address.
+//! Formats the answers of several endpoints, each with its address, for the command `endpoint`.
 
 use quorate_proto::etcdserverpb::{DowngradeInfo, HashKvResponse, StatusResponse};
 use quorate_types::HumanBytes;

@@ -1,4 +1,4 @@
-//! Answers with keys and values.
+//! Formats answers with keys and values, for the commands `get`, `put`, `del`, `txn`, `watch`, `lock` and `elect`.
 
 use bytes::Bytes;
 use prost::Message;

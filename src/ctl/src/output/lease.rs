@@ -1,4 +1,5 @@
-//! Answers about leases. In JSON the fields of their headers stand beside the others.
+//! Formats the answers of the command `lease`. In JSON, the fields of the header are not nested: they stand beside the
+//! other fields.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{

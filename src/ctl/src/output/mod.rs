@@ -1,7 +1,7 @@
 //! The forms of output: for people, as fields, JSON, protobuf or a table.
 //!
 //! Each answer of a server implements [`Answer`], in the file of its service. [`Printer`] prints it in the chosen form,
-//! with the same bytes as etcdctl.
+//! with the same bytes as etcdctl. The commands in `commands` get the printer from the global options.
 
 mod auth;
 mod cluster;

@@ -1,4 +1,5 @@
-//! The form `table`, with etcdctl's frame: headings in the middle, cells at the right.
+//! The form `table`, with etcdctl's frame: headings in the middle, cells at the right. The answers of `member list` and
+//! `endpoint` use it.
 
 use std::fmt;
 

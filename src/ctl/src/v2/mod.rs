@@ -1,6 +1,7 @@
 //! etcd's v2 API: the commands that etcdctl has with `ETCDCTL_API=2`, in versions up to 3.5.
 //!
-//! [`is_wanted`] decides whether a command line belongs here. Then [`run`] does what `crate::run` does for the v3 API:
+//! `crate::run` asks [`is_wanted`] whether a command line belongs here. Then [`run`] does what `crate::run` does for
+//! the v3 API:
 //!
 //! 1. `cli` finds the command, and separates its flags from its arguments. The rules for flags are others than in v3.
 //! 2. `options` reads the global options.

@@ -1,4 +1,5 @@
-//! The global options of the v2 commands. They stand before the command, and some can also be set by variables.
+//! The global options of the v2 commands. They stand before the command, and some can also be set by variables. Each v2
+//! command that needs a server reads them before it connects.
 
 use std::env;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The forms in which an event is printed.
+//! Prints an answer about a key in the form that `--output` names. The v2 commands for keys and directories call it.
 
 use super::client::keys::{Event, Node};
 use super::options::Form;

@@ -1,4 +1,4 @@
-//! What [`build`] makes of command lines: configurations, and errors in etcd's words.
+//! Tests the configurations that [`build`] makes of command lines, and that its errors have etcd's texts.
 
 use super::*;
 use crate::flags::{self, Invocation};

@@ -1,4 +1,5 @@
-//! Reads the settings from the command line, from variables, or from a configuration file.
+//! Reads the settings from the command line, from variables, or from a configuration file. `main` calls it, and passes
+//! the settings to `log` and `config`.
 //!
 //! 1. [`go_rules`] parses the command line by Go's rules, and brings it into clap's strictest form.
 //! 2. A clap command, built from the [`table`] of flags, parses each value ([`value`]) and knows the help texts.

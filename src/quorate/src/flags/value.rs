@@ -1,4 +1,6 @@
 //! Types and values of flags. Each type accepts what Go's or etcd's flag type accepts, and has the same error texts.
+//! The flag table gives each flag a type. Values from the command line, from variables and from the configuration file
+//! are parsed by that type.
 
 use std::collections::BTreeMap;
 

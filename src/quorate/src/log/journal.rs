@@ -1,4 +1,5 @@
-//! Sends log lines to systemd's journal, one datagram for each.
+//! Sends log lines to systemd's journal, one datagram for each. `log` opens this output for
+//! `--log-outputs=systemd/journal`.
 //!
 //! As in etcd, an entry has the whole line as its message, the level as its priority, and the first part of the caller
 //! as its `PACKAGE`. A line that cannot be sent, for example because it is too long for a datagram, goes to standard

@@ -1,4 +1,5 @@
 //! Reads jemalloc's heap profile: a text file with the stacks of all sampled allocations that were not freed yet.
+//! `profile` calls it for each request for a heap profile.
 //!
 //! This module parses the file itself. The crates for that switch off prost's limit of nesting in the whole program,
 //! and that limit protects the stack from hostile requests.

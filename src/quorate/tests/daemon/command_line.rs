@@ -1,4 +1,4 @@
-//! Runs that end before a member starts: flags, variables, checks, and refused data directories.
+//! Tests runs of the program that end before a member starts: flags, variables, checks, and refused data directories.
 
 use std::fs;
 use std::path::Path;

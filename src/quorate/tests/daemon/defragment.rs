@@ -1,4 +1,4 @@
-//! Defragmentation at start (`--bootstrap-defrag-threshold-megabytes`).
+//! Tests the defragmentation at start (`--bootstrap-defrag-threshold-megabytes`).
 
 use std::fs;
 use std::path::Path;

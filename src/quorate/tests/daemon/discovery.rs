@@ -1,4 +1,4 @@
-//! Members that find each other. Their peer URLs are unix sockets, so no test needs a certain port.
+//! Tests that founding members find each other. Their peer URLs are unix sockets, so no test needs a certain port.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, UdpSocket};

@@ -1,4 +1,5 @@
-//! Helpers that start the program, read its output, and send requests to it.
+//! Helpers that start the program, read its output, and send requests to it. All other files of this test program use
+//! them.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

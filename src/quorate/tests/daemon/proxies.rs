@@ -1,4 +1,4 @@
-//! The commands and the flag that run a proxy in place of a member.
+//! Tests the commands and the flag that run a proxy in place of a member.
 
 use std::fs;
 use std::net::TcpListener;

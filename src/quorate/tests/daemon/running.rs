@@ -1,4 +1,4 @@
-//! A member from its start to its end.
+//! Tests a member's process from its start to its end: listeners, signals, log, configuration file and profiles.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -1,4 +1,5 @@
-//! `check datascale`: how much memory do keys need?
+//! The command `check datascale`: puts many keys, and measures how much memory the server needs for them. `quoratectl`
+//! runs it through the group `check`.
 
 use std::cell::Cell;
 

@@ -1,4 +1,5 @@
-//! The load of a check: clients that put keys with random names, and what they measure.
+//! Generates the load of `check perf` and `check datascale`: clients put keys with random names, and record durations
+//! and errors.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

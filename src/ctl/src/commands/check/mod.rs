@@ -1,4 +1,6 @@
-//! `check`: puts load on a cluster, and tells whether it copes with it.
+//! The command `check`: puts load on a cluster, and reports whether the cluster copes. A check deletes its keys
+//! afterwards, so it refuses a prefix that has keys already. `quoratectl` runs it through the command table in
+//! `commands`.
 
 mod datascale;
 mod load;

@@ -1,4 +1,5 @@
-//! `check perf`: are puts fast enough?
+//! The command `check perf`: puts keys at a fixed rate for a minute, and judges throughput and latency. `quoratectl`
+//! runs it through the group `check`.
 
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //! They differ from those of the v3 commands: `-ttl 5` is the same as `--ttl 5`, letters cannot be joined, and the
 //! words after the first argument are no flags. A command moves its flags to the front first, so that they may follow
 //! its arguments.
+//!
+//! The v2 commands declare their flags with these types, and `v2::cli` parses them.
 
 use std::collections::BTreeMap;
 

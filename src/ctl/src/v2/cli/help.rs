@@ -1,4 +1,4 @@
-//! Help texts, in the form of etcdctl's for the v2 API.
+//! Formats help texts as etcdctl does for the v2 API. `v2::cli` prints them on request, and after a wrong flag.
 
 use super::flag::{Flag, Kind};
 use super::{Body, Command};

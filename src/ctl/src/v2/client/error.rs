@@ -1,4 +1,5 @@
-//! Why a call has failed, in the words of etcd's Go client for the v2 API.
+//! Why a call has failed, in the words of etcd's Go client for the v2 API. `v2::client` returns these errors, and the
+//! v2 commands print them through `v2::failure`.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! One request over HTTP/1.1.
+//! Sends one request to one server over HTTP/1.1, and reads the answer. `v2::client` calls it for each server that it
+//! tries.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

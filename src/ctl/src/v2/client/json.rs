@@ -1,4 +1,4 @@
-//! Reads answers in JSON.
+//! Parses answers in JSON, with the error texts of Go. The v2 calls for members, users and roles use it.
 
 use serde::de::DeserializeOwned;
 

@@ -1,4 +1,5 @@
-//! Calls for keys and directories, and their answers.
+//! The v2 client's calls for keys and directories, and their answers. The v2 commands that read, write or watch keys
+//! make them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer};

@@ -1,4 +1,5 @@
-//! The members of a cluster.
+//! The v2 client's calls for the members of a cluster and their health. The v2 commands `member` and `cluster-health`
+//! make them, and the client itself learns the members' URLs with them.
 
 use quorate_runtime::clock::{Elapsed, timeout};
 use quorate_types::Quoted;

@@ -1,4 +1,4 @@
-//! The client with servers that answer a fixed text.
+//! Tests repetitions, time limits and redirections of the v2 client, against servers that answer with a fixed text.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! URLs of servers and keys, written as in Go's `net/url`.
+//! Parses the URLs of servers, and writes paths and queries as Go's `net/url` does. `v2::options` parses the endpoints
+//! with it, and `v2::client` builds the target of each request.
 
 use std::fmt::{self, Write};
 

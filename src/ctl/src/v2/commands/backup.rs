@@ -1,4 +1,5 @@
-//! The command `backup`: copies the data directory of a member, so that a new cluster can start from it.
+//! The command `backup`: copies the data directory of a member, so that a new cluster can start from it. `quoratectl`
+//! runs it through the command table in `v2::commands`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! The command `cluster-health`: asks each member whether it is healthy.
+//! The command `cluster-health`: asks each member whether it is healthy. `quoratectl` runs it through the command table
+//! in `v2::commands`.
 
 use std::time::Duration;
 

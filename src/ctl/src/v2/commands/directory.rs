@@ -1,4 +1,5 @@
-//! The commands `mkdir`, `setdir` and `updatedir`: create directories and change their time to live.
+//! The commands `mkdir`, `setdir` and `updatedir`: create directories and change their time to live. `quoratectl` runs
+//! them through the command table in `v2::commands`.
 
 use super::{TTL, answered, key, with_client};
 use crate::failure::Failure;

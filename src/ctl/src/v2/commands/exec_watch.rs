@@ -1,4 +1,5 @@
-//! The command `exec-watch`: runs a program for each change of a key.
+//! The command `exec-watch`: runs a program for each change of a key. `quoratectl` runs it through the command table in
+//! `v2::commands`.
 
 use quorate_runtime::Rt;
 

@@ -1,4 +1,5 @@
-//! The commands `get` and `ls`: print a value, and the keys of a directory.
+//! The commands `get` and `ls`: print a value, and the keys of a directory. `quoratectl` runs them through the command
+//! table in `v2::commands`.
 
 use super::{answered, key, with_client};
 use crate::failure::Failure;

@@ -1,4 +1,5 @@
-//! The command `member` for the v2 API: lists, adds, removes and updates members.
+//! The command `member` for the v2 API: lists, adds, removes and updates members. `quoratectl` runs it through the
+//! command table in `v2::commands`.
 
 use quorate_types::{Quoted, Url};
 

@@ -1,4 +1,5 @@
-//! The commands `rm` and `rmdir`: remove keys and directories.
+//! The commands `rm` and `rmdir`: remove keys and directories. `quoratectl` runs them through the command table in
+//! `v2::commands`.
 
 use super::{answered, key, with_client};
 use crate::failure::Failure;

@@ -1,4 +1,5 @@
-//! The commands `set`, `update` and `mk`: store a value, always or only if the key exists or is new.
+//! The commands `set`, `update` and `mk`: store a value, always or only if the key exists or is new. `quoratectl` runs
+//! them through the command table in `v2::commands`.
 
 use std::io::{self, Read};
 

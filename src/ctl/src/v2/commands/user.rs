@@ -1,4 +1,5 @@
-//! The command `user` for the v2 API: changes and shows users, their passwords and their roles.
+//! The command `user` for the v2 API: changes and shows users, their passwords and their roles. `quoratectl` runs it
+//! through the command table in `v2::commands`.
 
 use super::{no_arguments, only_argument, with_admin, with_client};
 use crate::failure::Failure;

@@ -1,4 +1,5 @@
-//! The command `watch` for the v2 API: prints the changes of a key.
+//! The command `watch` for the v2 API: prints the changes of a key. `quoratectl` runs it through the command table in
+//! `v2::commands`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
