@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_uses_something() {
+    fn the_usage_of_this_process_has_plausible_values() {
         let usage = ProcessUsage::read();
         assert!(usage.resident_bytes > 1e6 && usage.virtual_bytes >= usage.resident_bytes, "{usage:?}");
         assert!(usage.files_open >= 3.0 && usage.files_max >= usage.files_open, "{usage:?}");

@@ -29,7 +29,7 @@ fn forms(answer: &dyn Answer, hex: bool) -> [String; 3] {
 }
 
 #[test]
-fn keys() {
+fn keys_are_printed_as_text_or_as_hex() {
     let answer = RangeResponse { header: HEADER, kvs: vec![pair("1\n")], more: false, count: 1 };
     let found = Found { answer, values_only: false };
     let [simple, fields, json] = forms(&found, false);
@@ -51,7 +51,7 @@ fn keys() {
 }
 
 #[test]
-fn transactions() {
+fn a_transaction_prints_its_outcome_and_each_answer() {
     let put = PutResponse { header: None, prev_kv: pair("old") };
     let responses = vec![ResponseOp { response: Some(Response::ResponsePut(put)) }];
     let [simple, _, json] = forms(&Txn(TxnResponse { header: HEADER, succeeded: true, responses }), false);
@@ -60,7 +60,7 @@ fn transactions() {
 }
 
 #[test]
-fn watches() {
+fn a_watch_event_is_printed_with_the_previous_pair() {
     let deleted = Event { r#type: 1, kv: pair(""), prev_kv: pair("old") };
     let answer = WatchResponse { header: HEADER, events: vec![deleted], ..WatchResponse::default() };
     let [simple, fields, json] = forms(&Watched(answer), false);
@@ -71,7 +71,7 @@ fn watches() {
 }
 
 #[test]
-fn members() {
+fn members_are_printed_with_their_ids_in_hex() {
     let urls = |port| vec![format!("http://10.0.0.1:{port}")];
     let member =
         Member { id: 16, name: "m1".into(), peer_ur_ls: urls(2380), client_ur_ls: urls(2379), is_learner: false };
@@ -85,7 +85,7 @@ fn members() {
 }
 
 #[test]
-fn leases() {
+fn a_lease_prints_its_remaining_time_or_that_it_has_expired() {
     let keys = vec!["a".into(), "b".into()];
     let answer = LeaseTimeToLiveResponse { header: HEADER, id: 0x1234, ttl: 9, granted_ttl: 10, keys };
     let [simple, _, json] = forms(&Remaining { answer, with_keys: true }, false);
@@ -97,7 +97,7 @@ fn leases() {
 }
 
 #[test]
-fn roles() {
+fn a_role_lists_the_ranges_that_it_may_read_and_write() {
     let permission = |perm_type, key: &'static str, range_end: &'static str| Permission {
         perm_type,
         key: key.into(),

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn help_and_version() {
+    fn help_and_version_are_recognized_and_help_omits_hidden_flags() {
         assert!(matches!(read(&words(&["--name=x", "-h", "--zz"])), Ok(Invocation::Help)));
         assert!(matches!(read(&words(&["--version"])), Ok(Invocation::Version)));
         assert!(matches!(read(&words(&["--version", "--version=false"])), Ok(Invocation::Run(_))));

@@ -28,7 +28,7 @@ pub enum YamlNode {
     Mapping(BTreeMap<String, YamlNode>),
 }
 
-/// A value without parts.
+/// A value that is neither a list nor a mapping, both as written and as etcd reads it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scalar {
     /// The text in the file, without quotes.
@@ -408,7 +408,7 @@ mod tests {
             assert_eq!(value(given), Scalar { text: text.to_owned(), resolved: ScalarValue::Text });
         }
         assert_eq!(value("!!int '7'").resolved, ScalarValue::Int(7));
-        assert!(read(b"key: !!int x\n").unwrap_err().starts_with("line 1: "));
+        assert_eq!(read(b"key: !!int x\n").unwrap_err(), "line 1: cannot decode `x` as a !!int");
     }
 
     #[test]

@@ -72,7 +72,7 @@ fn proxies_tell_that_they_are_ready_and_die_of_their_signal() {
 }
 
 #[test]
-fn a_grpc_proxy_serves_profiles_if_it_shall() {
+fn a_grpc_proxy_serves_profiles_only_with_their_flag() {
     let dir = tempfile::tempdir().unwrap();
     let (_member, address) = silent_member();
     let endpoints = format!("--endpoints={address}");
@@ -103,7 +103,7 @@ fn a_grpc_proxy_logs_messages_without_values() {
 }
 
 #[test]
-fn the_directory_of_a_proxy_forces_the_proxy() {
+fn the_directory_of_a_proxy_starts_the_proxy_without_its_flag() {
     let dir = tempfile::tempdir().unwrap();
     let (_member, address) = silent_member();
     fs::create_dir_all(dir.path().join("data/proxy")).unwrap();
