@@ -20,14 +20,14 @@ use crate::text::quoted;
 /// The exit status if a signal has killed the command.
 const KILLED: u8 = 255;
 
-/// A command that runs.
+/// A user's command that runs as a child process.
 pub struct Child {
     pid: Pid,
     ended: BoxFuture<'static, Result<(), Failure>>,
 }
 
 impl Child {
-    /// Starts the command `words` with additional variables. Other tasks go on meanwhile.
+    /// Starts the command `words` with additional environment variables. Other tasks go on while it runs.
     pub fn start(rt: &Rt, words: &[Bytes], variables: &[(&str, String)]) -> Result<Self, Failure> {
         let text = |word: &Bytes| OsString::from(OsStr::from_bytes(word));
         let program = &words[0];
@@ -42,7 +42,7 @@ impl Child {
         let pid = Pid::from_child(&child);
         let worker = rt.worker("command");
         let ended = Box::pin(async move {
-            // This does not free the process id yet. So `stop` cannot hit another process.
+            // `NOWAIT` does not free the process id yet. So `stop` cannot hit another process.
             let waited =
                 run_on(&*worker, move || waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
             if waited.await.is_err() {
@@ -72,7 +72,7 @@ impl Child {
     }
 }
 
-/// Runs the command `words` with additional variables.
+/// Runs the command `words` with additional environment variables, and waits for its end.
 ///
 /// # Errors
 /// The command's exit status with Go's text for it.

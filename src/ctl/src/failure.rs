@@ -9,7 +9,7 @@ use std::process::ExitCode;
 pub enum Exit {
     /// The server refused the request, or did not answer.
     Error = 1,
-    /// The login failed, or a call about leases.
+    /// The login failed, or a call about leases failed.
     BadConnection = 2,
     /// Standard input was not valid (`txn`, `watch -i`).
     InvalidInput = 3,
@@ -24,11 +24,11 @@ pub enum Exit {
 /// Why a command did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// To be printed as `Error: TEXT`.
+    /// An exit status with a text that is still to be printed, as `Error: TEXT`.
     Text(Exit, String),
     /// The command has printed everything itself. It ends with this status.
     Printed(u8),
-    /// A command that this one has started failed with this status.
+    /// A child process failed with this exit status. The text is Go's description of that status.
     Child(u8, String),
 }
 

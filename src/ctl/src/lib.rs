@@ -4,7 +4,7 @@
 //! `quoratectl` or `etcdctl`. A command goes through these steps:
 //!
 //! 1. `cli` finds it in `commands::ROOT`, and separates its flags from its arguments.
-//! 2. Its file in `commands` makes a request of them. Wrong arguments end here, before anything is sent.
+//! 2. Its file in `commands` builds a request from them. Wrong arguments end here, before anything is sent.
 //! 3. `options` reads the global options, also from the environment.
 //! 4. `client` finds a server and makes the call.
 //! 5. `output` prints the answer in the form that the user has chosen.

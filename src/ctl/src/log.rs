@@ -5,7 +5,7 @@ use jiff::Timestamp;
 
 use crate::output::json::quoted;
 
-/// Writes a line.
+/// Writes a log line with the current time.
 pub fn line(level: &str, message: &str, fields: &[(&str, &str)]) {
     let fields: String = fields.iter().map(|(name, value)| format!(",\"{name}\":{}", quoted(value))).collect();
     let time = Timestamp::now();

@@ -11,7 +11,7 @@ use crate::cli::Found;
 use crate::cli::words::plain_positions;
 use crate::options::{GLOBAL, WRITE_OUT};
 
-/// The arguments for quorateutl, if `found` is one of these commands.
+/// The arguments for quorateutl, if `found` is `snapshot status` or `snapshot restore`.
 pub fn arguments(found: &Found) -> Option<Vec<OsString>> {
     if found.command().name != "snapshot" {
         return None;
@@ -44,7 +44,7 @@ fn without_server_flags(words: Vec<Bytes>) -> Vec<Bytes> {
     kept
 }
 
-/// Does what quorateutl does with these arguments.
+/// Runs quorateutl with these arguments, in this process.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
     quorate_utl::run([OsString::from("quorateutl")].into_iter().chain(arguments))
 }

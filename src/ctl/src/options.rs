@@ -53,19 +53,19 @@ const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 /// The limit for one attempt to connect if `--dial-timeout` is 0.
 const DIAL_MAX: Duration = Duration::from_secs(20);
 
-/// How the client proves who it is.
+/// How the client authenticates itself.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Login {
-    /// It does not.
+    /// The client does not log in.
     Anonymous,
-    /// With a name and a password, for which the server gives it a token.
+    /// The client sends a name and a password, and the server gives it a token.
     Password {
         /// The user's name.
         name: String,
         /// The password.
         password: String,
     },
-    /// With a token that the user has.
+    /// The client sends a token that the user has given (`--auth-jwt-token`).
     Token(String),
 }
 
@@ -96,7 +96,7 @@ pub struct Security {
     pub key: String,
     /// The certificates that verify the server. If empty, the system's are used.
     pub cacert: String,
-    /// True accepts every server.
+    /// If true, the server's certificate is not verified.
     pub skip_verify: bool,
     /// Whether `--insecure-transport=false` was given.
     pub secure_transport: bool,
@@ -134,17 +134,17 @@ pub struct Limits {
 /// The global options of a command.
 #[derive(Clone)]
 pub struct Options {
-    /// The servers.
+    /// The endpoints of the servers; at least one.
     pub endpoints: Vec<String>,
-    /// TLS.
+    /// The files and rules for TLS.
     pub security: Security,
-    /// The user.
+    /// How the client authenticates itself.
     pub login: Login,
-    /// Limits.
+    /// The limits of time and size for calls.
     pub limits: Limits,
-    /// True if `--command-timeout` was set. Only then it applies to `snapshot save`.
+    /// True if `--command-timeout` was set. Only then does it apply to `snapshot save`.
     pub has_command_timeout: bool,
-    /// The form of the output.
+    /// Prints answers in the form that the user has chosen.
     pub printer: Printer,
     /// All flags, from the command line and the environment.
     pub flags: Values,

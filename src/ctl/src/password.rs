@@ -9,8 +9,8 @@ use signal_hook::low_level::emulate_default_handler;
 
 use crate::screen::print;
 
-/// Asks for a password on standard output, and reads a line from standard input. If that is a terminal, the line is not
-/// shown.
+/// Asks for a password on standard output, and reads a line from standard input. If standard input is a terminal, the
+/// line is not echoed.
 pub fn ask(prompt: &str) -> Result<String, String> {
     print(prompt.as_bytes());
     let line = match Hidden::begin() {
@@ -42,14 +42,14 @@ pub fn read_line() -> io::Result<String> {
     Ok(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// A terminal that shows nothing of what is typed. Dropping this restores it.
+/// Switches off the terminal's echo. Dropping this value restores the terminal.
 ///
-/// The terminal also stops to treat Ctrl-C and the backspace key, because a process that Ctrl-C kills could not restore
-/// it.
+/// The terminal also stops handling Ctrl-C and the backspace key, because a process that Ctrl-C kills could not restore
+/// the terminal. `read_line` handles these keys itself.
 struct Hidden(Termios);
 
 impl Hidden {
-    /// Fails if standard input is no terminal.
+    /// Switches off the echo. Returns `None` if standard input is not a terminal.
     fn begin() -> Option<Self> {
         let before = tcgetattr(io::stdin()).ok()?;
         let mut hidden = before.clone();

@@ -39,7 +39,7 @@ pub struct Place {
 
 impl Place {
     /// Puts a key with `value` at the end of the queue `name`. The session lasts `ttl` seconds after its last renewal.
-    /// There is no limit of time for this or for the place's turn.
+    /// Neither this call nor the wait for the first place has a time limit.
     pub async fn take(client: &Client, name: &[u8], value: Bytes, ttl: i64) -> Result<Self, Failure> {
         let client = client.within(None);
         let grant = LeaseGrantRequest { ttl, id: 0 };
@@ -53,7 +53,7 @@ impl Place {
         Ok(Self { client, lease, ttl: granted.ttl, prefix, key, revision })
     }
 
-    /// Completes when this place is the first one. Returns a revision at which it was.
+    /// Completes when this place is the first one. Returns a revision at which it was the first one.
     pub async fn first(&self) -> Result<i64, Failure> {
         let mut has_waited = false;
         while let Some((older, revision)) = self.newest_older().await? {
@@ -151,7 +151,7 @@ async fn wait_for_deletion(client: &Client, key: Bytes, revision: i64) -> Result
     let mut watcher = Watcher::new(client, request);
     loop {
         let response = watcher.next().await?;
-        // If the revision is compacted, the caller looks again who is before it.
+        // If the revision is compacted, the caller reads the queue again to find the key before its own.
         if response.canceled || response.events.iter().any(|event| event.r#type == EventType::Delete as i32) {
             return Ok(());
         }

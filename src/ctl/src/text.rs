@@ -6,7 +6,7 @@ use std::num::{IntErrorKind, ParseIntError};
 
 use quorate_types::Quoted;
 
-/// Formats bytes like Go's `%q`: in quotes, with escapes for control characters and for bytes that are no UTF-8.
+/// Formats bytes like Go's `%q`: in quotes, with escapes for control characters and for bytes that are not UTF-8.
 pub fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from("\"");
     for chunk in bytes.utf8_chunks() {
@@ -43,7 +43,7 @@ pub fn unquote(text: &str) -> Option<(Vec<u8>, &str)> {
     }
 }
 
-/// Reads what stands after a backslash. Returns the rest.
+/// Reads the escape sequence after a backslash, and appends its bytes to `bytes`. Returns the rest of the text.
 fn escaped<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     let digits =
         |count: usize, radix| Some((u32::from_str_radix(text.get(1..=count)?, radix).ok()?, &text[count + 1..]));
@@ -76,7 +76,7 @@ fn escaped<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     Some(&text[1..])
 }
 
-/// Reads a number like Go's `strconv.ParseInt`. The error has its text.
+/// Reads a number like Go's `strconv.ParseInt`. The error has Go's text.
 pub fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
     i64::from_str_radix(text, radix).map_err(|error| number_error("ParseInt", text, &error))
 }

@@ -11,7 +11,7 @@ use crate::client::{CallError, Client};
 /// received.
 pub struct Watcher {
     client: Client,
-    /// How to create the watch again.
+    /// The request that creates the watch. Its start revision advances, so that a new stream repeats no event.
     request: WatchCreateRequest,
     stream: Option<WatchStream>,
 }
@@ -61,7 +61,8 @@ impl Watcher {
         self.client.reconnect();
     }
 
-    /// Notes where to go on. Returns `None` for the confirmation that the watch was created.
+    /// Records the revision at which a new stream must go on. Returns `None` for the confirmation that the watch was
+    /// created.
     fn received(&mut self, response: WatchResponse) -> Option<WatchResponse> {
         let revision = response.header.unwrap_or_default().revision;
         if response.canceled {

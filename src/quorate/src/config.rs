@@ -2,8 +2,8 @@
 //! data directory.
 //!
 //! First come etcd's checks, in etcd's order and with etcd's texts. Then [`build`] refuses every setting that needs a
-//! feature which this version lacks. One error names all of them, so that an operator never believes to
-//! have a feature that is missing.
+//! feature which this version lacks. One error names all of them, so that an operator never relies on a feature that is
+//! missing.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -75,7 +75,7 @@ pub const ADVERTISE_REQUIRED: &str = "--advertise-client-urls is required when -
 /// The configuration of the process.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The member.
+    /// The configuration of the member itself.
     pub member: MemberConfig,
     /// URLs to listen on for peers.
     pub listen_peer: Vec<Url>,
@@ -474,8 +474,8 @@ fn local_address(advertised: &[Url]) -> Option<IpAddr> {
     found
 }
 
-/// Reads a timeout for connections to peers, and raises it to etcd's minimum. Peers send something every third of that
-/// minimum.
+/// Reads a timeout for connections to peers, and raises it to etcd's minimum. Even an idle peer sends three times
+/// within that minimum.
 fn peer_limit(settings: &Settings, name: &str) -> Duration {
     let limit = settings.duration(name).positive().unwrap_or_default();
     if limit < PEER_LIMIT_MIN {

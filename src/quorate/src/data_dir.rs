@@ -36,7 +36,7 @@ pub enum DataDirContent {
 }
 
 impl DataDirContent {
-    /// The word for it in etcd's log.
+    /// The word for this content in etcd's log.
     pub fn name(self) -> &'static str {
         match self {
             DataDirContent::Empty => "empty",

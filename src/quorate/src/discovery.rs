@@ -48,7 +48,7 @@ impl Discovery {
         (!place.domain.is_empty()).then_some(Discovery::Srv(place))
     }
 
-    /// The token of the new cluster, from which its ids follow. `None` if it is that of `--initial-cluster-token`.
+    /// The token from which the new cluster's ids are computed. `None` if `--initial-cluster-token` gives the token.
     pub fn token(&self) -> Option<&str> {
         match self {
             Discovery::Srv(_) => None,
@@ -104,8 +104,8 @@ impl Discovery {
         Ok(())
     }
 
-    /// Waits until all founders are known, and returns them. For a proxy, which is none of them. Errors have etcd's
-    /// texts.
+    /// Waits until all founders are known, and returns them. A proxy calls this: it is not a founder, so it does not
+    /// register. Errors have etcd's texts.
     pub async fn all_founders(&self, rt: &Rt) -> Result<Founders, String> {
         let found = match self {
             Discovery::Srv(place) => {
@@ -146,7 +146,7 @@ fn token_settings(settings: &Settings, endpoints: Vec<String>) -> TokenSettings 
             || tls.trusts_every_server
             || [&tls.cert_file, &tls.key_file, &tls.trusted_ca_file].into_iter().any(|file| !file.is_empty()),
         tls,
-        // 0 means no limit in etcd. Here it means a long one.
+        // In etcd, 0 means no limit. Here it means a limit of one day.
         dial_timeout: time("discovery-dial-timeout").unwrap_or(NO_LIMIT),
         request_timeout: time("discovery-request-timeout").unwrap_or(NO_LIMIT),
         keepalive_time: time("discovery-keepalive-time").unwrap_or(NO_LIMIT),

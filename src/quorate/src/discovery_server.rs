@@ -28,7 +28,7 @@ Example for a cluster of three members:
 A token is for one cluster. Anybody who can reach the server can make tokens, and anybody who knows a token can \
 register members for it. For https, put a reverse proxy before the server, and name its URL with --advertise-url.";
 
-/// What the command line says.
+/// The flags of `quorate discovery`.
 struct Options {
     listen: SocketAddr,
     advertise_url: Option<String>,
@@ -130,8 +130,8 @@ async fn until_signal(rt: Rt, options: Options) -> ExitReason {
     }
 }
 
-/// The address at which other machines reach a listener. One for all addresses of this machine has that of its default
-/// route.
+/// The address at which other machines reach a listener. If the listener is bound to all addresses of this machine,
+/// this is the address of the default route.
 fn reachable(listener: &Address) -> Result<String, String> {
     match listener {
         Address::Tcp(address) if address.ip().is_unspecified() => match route_address() {

@@ -143,7 +143,7 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// Also logs details for developers.
+    /// Returns the configuration with the level `debug`.
     pub fn with_details(self) -> LogConfig {
         LogConfig { least: Severity::Debug, ..self }
     }

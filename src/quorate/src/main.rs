@@ -58,7 +58,7 @@ fn main() -> ExitCode {
     if let Some(status) = tools::run(std::env::args_os().collect()) {
         return status;
     }
-    // Tests start a server with a seeded bug, to see that they find it. Other builds than theirs have none.
+    // Tests start a server with a seeded bug, to check that they detect it. Only builds for tests contain seeded bugs.
     if let Ok(bug) = std::env::var("QUORATE_SEEDED_BUG")
         && !bug.is_empty()
         && quorate_runtime::bug::switch_on(&bug)
@@ -189,7 +189,7 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
     ending
 }
 
-/// Collects what the API can show and change of this process.
+/// Collects the API's access to this process: its variables, command line, log level and profiler.
 fn process(words: &[String], log: Option<&RunningLog>, has_profiles: bool) -> Process {
     let command_line = words.to_vec();
     Process {

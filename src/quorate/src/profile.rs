@@ -39,8 +39,9 @@ const IN_USE: &str = "cpu profiling already in use";
 struct ProcessProfiler;
 
 /// Makes the unwinder read the program's tables, which it does at the first signal (tikv/pprof-rs#281). That allocates
-/// memory. If the signal interrupted an allocation, the handler would wait for it forever, or corrupt its state. The
-/// signal that is raised here interrupts no allocation, and at one signal per second the timer leaves enough time.
+/// memory. If the signal interrupted an allocation, the handler would wait for the allocator forever, or corrupt the
+/// allocator's state. The signal that is raised here interrupts no allocation, and at one signal per second the timer
+/// leaves enough time.
 fn prepare() {
     match ProfilerGuardBuilder::default().frequency(1).build() {
         Ok(_guard) => {

@@ -87,7 +87,7 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
 
 /// Why a member did not start.
 enum StartFailure {
-    /// An error.
+    /// The start has failed with this error.
     Because(String),
     /// The member was removed from its cluster. The exit status is 0, so that a supervisor does not restart it.
     Removed,

@@ -15,7 +15,7 @@ use crate::urls::Url;
 /// The settings of one side, clients or peers.
 #[derive(Clone, Debug, Default)]
 pub struct TlsSide {
-    /// What the flags say.
+    /// The files and rules that the flags give for this side.
     pub settings: TlsSettings,
     /// Whether the member generates a certificate, if it was given none.
     pub is_automatic: bool,
@@ -38,7 +38,7 @@ impl TlsConfig {
     /// Reads and checks the flags. Errors have etcd's texts.
     pub fn read(settings: &Settings) -> Result<TlsConfig, String> {
         let text = |name: &str| settings.text(name).to_owned();
-        // The default of such a flag is one empty word.
+        // The default of a flag that lists words is one empty word, not an empty list.
         let words = |name: &str| if settings.is_given(name) { settings.words(name).to_vec() } else { Vec::new() };
         let mut cipher_suites = words("cipher-suites");
         cipher_suites.retain(|name| !name.is_empty());
@@ -179,8 +179,8 @@ impl ListenerTls {
         Ok(tls)
     }
 
-    /// The certificates of peers must be valid for `domain`, unless the operator has named the authorities of peers.
-    /// DNS could be forged, and a forged host may have a valid certificate for its own name.
+    /// The certificates of peers must be valid for `domain`, unless the operator has named the CAs of peers. DNS could
+    /// be forged, and a forged host may have a valid certificate for its own name.
     pub fn expect_peers_of(&self, domain: &str) {
         if self.peers.trusted_ca_file.is_empty() {
             self.dialer.expect_host(domain.to_owned());
@@ -243,7 +243,7 @@ fn warn_unused(port: Port, settings: &TlsSettings, url: &Url) {
                 );
             }
         }
-        // Metrics without TLS beside clients with TLS are usual.
+        // No warning: operators often serve metrics without TLS although clients use TLS.
         Port::Metrics => {}
     }
 }

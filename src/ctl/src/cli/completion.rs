@@ -28,7 +28,7 @@ enum Also {
     Nothing = 4,
 }
 
-/// One proposal.
+/// A word that the shell may insert, with its description.
 struct Proposal {
     word: String,
     about: String,
@@ -120,7 +120,8 @@ pub fn script(program: &str, shell: &str) -> Result<(), Failure> {
 /// The shells with their scripts.
 pub const SCRIPTS: [(&str, &str); 4] = [("bash", BASH), ("zsh", ZSH), ("fish", FISH), ("powershell", POWERSHELL)];
 
-/// bash splits words at `=` and `:`. The script joins them again, and cuts what is typed already from the proposals.
+/// bash splits words at `=` and `:`. The script joins them again, and removes the part up to the last of these
+/// characters from each proposal.
 const BASH: &str = r#"
 # Completion of {program} for bash.
 __{function}_complete() {

@@ -25,16 +25,16 @@ pub enum Kind {
     Texts,
 }
 
-/// What is known about a flag.
+/// The description of a flag, independent of the Rust type of its value.
 #[derive(Debug)]
 pub struct Definition {
     /// The name without dashes.
     pub name: &'static str,
     /// The short name (`w` for `-w`).
     pub letter: Option<char>,
-    /// The type of its value.
+    /// The type of the flag's value.
     pub kind: Kind,
-    /// The value if it is not given.
+    /// The value if the flag is not given.
     pub default: &'static str,
     /// The help text.
     pub help: &'static str,
@@ -45,7 +45,7 @@ pub struct Definition {
 /// A flag with values of type `T`.
 #[derive(Debug)]
 pub struct Flag<T> {
-    /// What is known about it.
+    /// The flag's names, default and help text.
     pub definition: Definition,
     value: PhantomData<fn() -> T>,
 }
@@ -116,7 +116,7 @@ impl Flag<Vec<String>> {
     }
 }
 
-/// A type of a flag's value.
+/// A Rust type that a flag's value can have.
 pub trait Value: Sized {
     /// Reads the value. The error has Go's text.
     fn read(text: &str) -> Result<Self, String>;

@@ -8,7 +8,7 @@ use quorate_types::Quoted;
 use super::flag::{Definition, Kind};
 use super::{Body, Command, HELP};
 
-/// Commands shorter than this are padded in lists.
+/// In lists of commands, names are padded to at least this width.
 const NAME_WIDTH_MIN: usize = 11;
 
 /// The whole help text of a command.

@@ -29,13 +29,13 @@ pub static HELP: Definition =
 
 /// One command, or a group of commands.
 pub struct Command {
-    /// Its name.
+    /// The word that names the command on the command line.
     pub name: &'static str,
-    /// Its flags and arguments, for the help text. Groups have none.
+    /// The command's flags and arguments, for the help text. Groups have none.
     pub usage: &'static str,
-    /// One line about it. `{program}` stands for the program's name.
+    /// A description of the command in one line. `{program}` stands for the program's name.
     pub short: &'static str,
-    /// More about it; empty if the line is enough.
+    /// A longer description; empty if `short` is enough.
     pub long: &'static str,
     /// Example command lines.
     pub examples: &'static str,
@@ -43,7 +43,7 @@ pub struct Command {
     pub flags: &'static [&'static Definition],
     /// Flags of this command and of those below it.
     pub shared_flags: &'static [&'static Definition],
-    /// What it does.
+    /// The function that the command runs, or its subcommands.
     pub body: Body,
 }
 
@@ -60,7 +60,7 @@ impl Command {
         body: Body::Group(&[]),
     };
 
-    /// All commands below this one.
+    /// The direct subcommands of this command.
     pub fn children(&self) -> impl Iterator<Item = &'static Command> {
         let sections = match self.body {
             Body::Group(sections) => sections,
@@ -82,9 +82,9 @@ impl Command {
 /// What a command does.
 #[derive(Clone, Copy)]
 pub enum Body {
-    /// It runs this function.
+    /// The command runs this function.
     Run(fn(&Invocation) -> Result<(), Failure>),
-    /// It only has commands below it.
+    /// The command only has subcommands.
     Group(&'static [Section]),
 }
 
@@ -96,7 +96,7 @@ pub struct Section {
     pub commands: &'static [&'static Command],
 }
 
-/// A command with everything that was given to it.
+/// A command with the flags and arguments that the user gave to it.
 pub struct Invocation {
     /// The program's name, as it was called.
     pub program: String,
@@ -131,12 +131,12 @@ pub struct Found {
 }
 
 impl Found {
-    /// The command itself.
+    /// The command that was found: the last one of the path.
     pub fn command(&self) -> &'static Command {
         self.path.last().expect("a path contains the root at least")
     }
 
-    /// All flags that it knows.
+    /// All flags that the command accepts: its own, those that the commands of its path share, and `--help`.
     pub fn known(&self) -> Known {
         known(&self.path)
     }
@@ -161,7 +161,7 @@ pub fn find(root: &'static Command, mut words: Vec<Bytes>) -> Found {
     }
 }
 
-/// Runs a command.
+/// Parses the flags of a command and runs it. Prints the help text instead for a group, or for `--help`.
 pub fn execute(program: &str, found: Found) -> Result<(), Failure> {
     let command = found.command();
     if found.path.len() == 1
@@ -194,7 +194,7 @@ pub fn wrong_usage(program: &str, path: &[&'static Command], text: &str) -> Fail
     Failure::Printed(1)
 }
 
-/// Commands that may have been meant by `word`.
+/// The text that suggests commands similar to `word`; empty if there are none.
 fn suggestions(root: &Command, word: &str) -> String {
     let typed = word.to_lowercase();
     let close = |name: &str| strsim::levenshtein(&typed, name) <= 2 || name.starts_with(&typed);

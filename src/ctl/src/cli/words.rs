@@ -1,6 +1,6 @@
 //! Separates the words of a command line into flags and arguments, by the rules of Go's package `pflag`.
 //!
-//! Flags may stand anywhere. `--` ends them. A flag that is no switch takes the next word as its value, even if that
+//! Flags may stand anywhere. `--` ends them. A flag that is not a switch takes the next word as its value, even if that
 //! begins with a dash.
 //!
 //! `cli` calls it for the command line, and `txn` and `watch -i` call it for lines of standard input.
@@ -24,21 +24,21 @@ impl Known {
     }
 }
 
-/// The words of a command, separated.
+/// The words of a command line, separated into flags and arguments.
 #[derive(Clone, Debug, Default)]
 pub struct Parsed {
-    /// The flags.
+    /// The flags that were given, with their values.
     pub flags: Values,
-    /// The other words.
+    /// The words that are neither flags nor their values.
     pub arguments: Vec<Bytes>,
     /// How many arguments stand before `--`, if there was one.
     pub before_dashes: Option<usize>,
 }
 
-/// Separates `words`.
+/// Separates `words` into flags and arguments.
 ///
 /// # Errors
-/// The text of `pflag`.
+/// A flag is unknown or malformed, or its value is missing or invalid. The error has the text of `pflag`.
 pub fn parse(words: &[Bytes], known: &Known) -> Result<Parsed, String> {
     let mut parsed = Parsed::default();
     let mut rest = words.iter();
@@ -82,7 +82,7 @@ fn long_flag(
     set(flag, &value, values)
 }
 
-/// `-w json`, `-w=json`, `-wjson`, or several switches in one word.
+/// Parses short flags: `-w json`, `-w=json`, `-wjson`, or several switches in one word.
 fn short_flags(
     letters: &str,
     known: &Known,

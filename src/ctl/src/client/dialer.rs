@@ -34,7 +34,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// Reads the certificate files.
+    /// Parses the endpoints, and reads the certificate files if TLS is used. Does not connect yet.
     pub fn new(rt: &Rt, endpoints: &[String], security: &Security, limits: &Limits) -> Result<Self, Failure> {
         let wanted = security.is_wanted();
         let parse = |text: &String| {
@@ -72,7 +72,7 @@ impl Dialer {
     /// one at `avoided` is tried only if there is no other.
     ///
     /// # Errors
-    /// Why the last endpoint has failed.
+    /// All endpoints that were tried have failed. The text is the reason for the last one.
     pub async fn connect(&self, avoided: Option<usize>) -> Result<(usize, Connection), String> {
         if let [endpoint] = &self.endpoints[..] {
             return Ok((0, self.connect_to(endpoint).await?));
@@ -123,7 +123,7 @@ impl Dialer {
     async fn await_answer(&self, endpoint: &Endpoint, connection: &Connection) -> Result<(), String> {
         let mut client = HealthClient::with_origin(connection.clone(), connection.origin());
         let asked = timeout(&*self.rt, self.limit, client.check(HealthCheckRequest::default())).await;
-        // An error is an answer too, unless the connection has failed.
+        // An error status also counts as an answer, unless the connection has failed.
         match asked {
             Ok(_) if !connection.is_closed() => Ok(()),
             _ => Err(format!("{}: no answer", endpoint.text)),
@@ -133,7 +133,7 @@ impl Dialer {
     /// Reads a page of the first endpoint over HTTP.
     pub async fn page(&self, path: &str) -> Result<String, String> {
         let endpoint = &self.endpoints[0];
-        // A connection with TLS is for HTTP/2 or for HTTP/1.
+        // `self.tls` negotiates HTTP/2. The page is read by HTTP/1, so it needs a TLS dialer of its own.
         let tls = self.tls.as_ref().map(|_| load(&self.rt, &self.security)).transpose()?;
         let (mut stream, _) = self.stream(endpoint, tls.as_ref()).await.map_err(|error| io_error_text(&error))?;
         super::page::read(&mut stream, &endpoint.host(), path).await.map_err(|error| io_error_text(&error))

@@ -9,9 +9,9 @@ use crate::failure::Failure;
 /// Why a call has failed.
 #[derive(Debug)]
 pub enum CallError {
-    /// The server's answer.
+    /// The call has ended with this gRPC error status.
     Status(Box<Status>),
-    /// There was no success in time. If an attempt has failed before, this says where and why.
+    /// The call did not succeed within its time limit. If an attempt has failed before, the text says where and why.
     TimedOut(Option<String>),
 }
 
@@ -27,7 +27,8 @@ impl CallError {
         matches!(self, CallError::Status(status) if status.message() == error.message())
     }
 
-    /// The text for people. The reason for a lack of success has a line of its own, on standard error.
+    /// Returns the error's text for the user. After a timeout, this also prints the reason of the last failed attempt,
+    /// as a line of its own on standard error.
     pub fn text(&self) -> String {
         match self {
             CallError::Status(status) => status_text(status),

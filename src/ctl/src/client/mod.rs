@@ -72,11 +72,11 @@ struct State {
     connection: Option<(usize, Connection)>,
     /// The user's token.
     token: Option<String>,
-    /// The last endpoint that has failed, and the reason.
+    /// The last endpoint that has failed and the reason, as a text for the user.
     failed: Option<String>,
-    /// The position of the endpoint that was not available last.
+    /// The position of the endpoint whose connection was given up last. The next attempt tries the others first.
     avoided: Option<usize>,
-    /// Whether there was a connection, or the user knows that there is none.
+    /// True once the client has connected, or has told the user that it cannot. It prints that message at most once.
     is_settled: bool,
 }
 
@@ -109,7 +109,7 @@ impl Client {
         Ok(client)
     }
 
-    /// The runtime.
+    /// The runtime on which the client runs.
     pub fn rt(&self) -> &Rt {
         &self.shared.rt
     }
@@ -119,12 +119,13 @@ impl Client {
         Self { limit, ..self.clone() }
     }
 
-    /// Makes a call that changes nothing, or that may be executed twice.
+    /// Makes a call that changes nothing, or that is safe to execute twice. If the server is not available, the call is
+    /// repeated.
     pub async fn read<T>(&self, call: impl AsyncFn(Link) -> Result<Response<T>, Status>) -> Result<T, CallError> {
         self.limited(self.limit, Box::pin(self.call(true, call))).await
     }
 
-    /// Makes a call that may change something.
+    /// Makes a call that may change something. If the server is not available, the call is not repeated.
     pub async fn write<T>(&self, call: impl AsyncFn(Link) -> Result<Response<T>, Status>) -> Result<T, CallError> {
         self.limited(self.limit, Box::pin(self.call(false, call))).await
     }
@@ -177,7 +178,7 @@ impl Client {
         }
     }
 
-    /// Notes why the endpoint that is avoided now has failed.
+    /// Records why the avoided endpoint has failed, for the message after a timeout.
     fn note(&self, status: &Status) {
         let mut state = self.state();
         let endpoint = state.avoided.map(|at| self.shared.dialer.name(at)).unwrap_or_default();
@@ -285,14 +286,14 @@ macro_rules! services {
 }
 
 services! {
-    /// Keys and values.
+    /// The gRPC client for keys and values.
     kv: KvClient;
-    /// Leases.
+    /// The gRPC client for leases.
     lease: LeaseClient;
-    /// Members.
+    /// The gRPC client for the members of the cluster.
     cluster: ClusterClient;
-    /// Everything about one server.
+    /// The gRPC client for maintenance: status, alarms, snapshots and defragmentation.
     maintenance: MaintenanceClient;
-    /// Users and roles.
+    /// The gRPC client for users and roles.
     auth: AuthClient;
 }

@@ -73,7 +73,7 @@ fn disable(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// If the user root has no role root, this adds the role and grants it first.
+/// Enables authentication. If the user root has no role root, this adds the role and grants it first.
 fn enable(invocation: &Invocation) -> Result<(), Failure> {
     no_arguments(invocation, "enable")?;
     with_client(&Options::read(invocation)?, async |client| {

@@ -20,7 +20,7 @@ static PREFIX: Flag<bool> = Flag::switch("prefix", "delete keys with matching pr
 static PREV_KV: Flag<bool> = Flag::switch("prev-kv", "return deleted key-value pairs");
 static RANGE: Flag<bool> = Flag::switch("range", "delete range of keys");
 
-/// How long a user can think better of deleting a range.
+/// The pause before a range is deleted, in which the user can interrupt the command.
 const WARNING: Duration = Duration::from_secs(2);
 
 /// `del`

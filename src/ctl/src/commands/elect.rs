@@ -19,7 +19,8 @@ use crate::signals::Interrupt;
 use crate::text::prefix_end;
 use crate::watcher::Watcher;
 
-/// How long a leader may be silent, in seconds.
+/// The time to live of a candidate's session, in seconds. A leader that does not renew it in this time loses its
+/// leadership.
 const TTL: i64 = 60;
 
 const EXPIRED: &str = "elect: session expired";

@@ -72,7 +72,7 @@ pub async fn endpoints(rt: &Rt, options: &Options) -> Result<Vec<String>, Failur
     Ok(members.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
-/// What the server at an endpoint says about itself.
+/// Asks the client's server for its status.
 pub async fn status_of(client: &Client) -> Result<StatusResponse, CallError> {
     client.read(async |link| link.maintenance().status(StatusRequest {}).await).await
 }
@@ -146,7 +146,7 @@ async fn health_of(rt: &Rt, options: &Options, endpoint: String) -> Health {
     let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let read = client.read(async |link| link.kv().range(request.clone()).await).await;
     health.took = GoDuration::from(rt.mono_now().since(started)).to_string();
-    // A refusal has also gone through the cluster.
+    // `PermissionDenied` counts as an answer: such a read has also gone through the cluster.
     match read {
         Err(error) if !error.is(Error::PermissionDenied) => health.error = error.text(),
         _ => match alarms(&client).await {

@@ -151,7 +151,7 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
     })
 }
 
-/// A lease is renewed three times in its life.
+/// The pause between two renewals of a lease: a third of its time to live.
 pub fn pause_between_renewals(ttl: i64) -> Duration {
     Duration::from_secs(ttl.unsigned_abs().max(1)) / 3
 }

@@ -147,7 +147,7 @@ impl Mirror<'_> {
         }
     }
 
-    /// Copies all keys as they are at one revision, and returns it.
+    /// Copies all keys as they are at one revision, and returns that revision.
     async fn copy_all(&self) -> Result<i64, CallError> {
         let (mut key, range_end) = self.range();
         let mut revision = 0;
@@ -177,8 +177,8 @@ impl Mirror<'_> {
         }
     }
 
-    /// Copies changes, each revision as one transaction if it fits. Returns if they were compacted before they could be
-    /// read.
+    /// Copies changes, each revision as one transaction if it fits. Returns `Ok` only if the changes were compacted
+    /// before they could be read.
     async fn copy_changes(&self, start_revision: i64) -> Result<(), CallError> {
         let (key, range_end) = self.range();
         let request = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
@@ -193,7 +193,7 @@ impl Mirror<'_> {
                 for changes in changes.chunks(self.operations_max) {
                     let success = changes.iter().map(|event| self.operation(event)).collect();
                     let request = TxnRequest { success, ..TxnRequest::default() };
-                    // Repeating it has the same result.
+                    // Sent with `read`, which may repeat it: a repeated transaction has the same result.
                     self.to.read(async |link| link.kv().txn(request.clone()).await).await?;
                     self.copied.set(self.copied.get() + changes.len() as u64);
                 }

@@ -31,7 +31,7 @@ use crate::failure::Failure;
 use crate::options::{GLOBAL, Options};
 use crate::output::Answer;
 
-/// The program itself.
+/// The root of the command table: the program with its global flags and all its commands.
 pub static ROOT: Command = Command {
     short: "A simple command line client for etcd3.",
     shared_flags: GLOBAL,
@@ -77,7 +77,7 @@ pub static ROOT: Command = Command {
     ..Command::EMPTY
 };
 
-/// The heading of commands that have no groups.
+/// The heading in the help text of a group whose subcommands are not divided into sections.
 const AVAILABLE: &str = "Available Commands:";
 
 /// Reads the global options, runs `work` with a client, and prints the answer.

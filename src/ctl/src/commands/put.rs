@@ -53,7 +53,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| Ok(Put(client.write(call).await?)))
 }
 
-/// The request for these flags and arguments. If there is no value, `otherwise` may have one.
+/// The request for these flags and arguments. If the arguments have no value, `otherwise` is called for one.
 pub fn request(
     flags: &Values,
     arguments: &[Bytes],

@@ -84,7 +84,7 @@ static REVOKE_PERMISSION: Command = Command {
     ..Command::EMPTY
 };
 
-/// The only argument.
+/// The only argument, a role's name.
 fn only_name(invocation: &Invocation, command: &str) -> Result<String, Failure> {
     match invocation.arguments.len() {
         1 => Ok(invocation.text(0)),

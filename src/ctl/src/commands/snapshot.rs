@@ -1,4 +1,5 @@
-//! `snapshot`
+//! The command `snapshot save`: downloads a snapshot of a member. `quoratectl` runs it through the command table in
+//! `commands`.
 //!
 //! A snapshot is written to `FILE.part`, and renamed when it is complete and its checksum is right. So a file with the
 //! given name is always a whole snapshot.
@@ -87,7 +88,7 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes a new name durable.
+/// Syncs the directory that contains `path`, so that a rename to `path` is durable.
 fn sync_directory(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(parent)?.sync_all()
@@ -124,7 +125,8 @@ async fn download(client: &Client, options: &Options, path: &Path) -> Result<Str
     Ok(version)
 }
 
-/// The parts of a snapshot that have come. Its last 32 bytes are the SHA-256 of those before.
+/// The checksum and the progress of a snapshot that is being received. The last 32 bytes of a snapshot are the SHA-256
+/// of all bytes before them.
 #[derive(Default)]
 struct Received {
     version: String,
@@ -162,7 +164,7 @@ impl Received {
     }
 }
 
-/// A bar on standard error. It is hidden if that is no terminal.
+/// A progress bar on standard error. It is hidden if standard error is not a terminal.
 fn bar(bytes: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes}, {bytes_per_sec}, {eta} left");
     ProgressBar::new(bytes).with_style(style.expect("the template is valid"))

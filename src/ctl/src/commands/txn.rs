@@ -140,8 +140,8 @@ fn comparison(line: &str) -> Result<Compare, Failure> {
     })
 }
 
-/// Splits `"key") operator "value"`. There must be blanks around the operator. Parts after the first wrong one are
-/// missing.
+/// Splits `"key") operator "value"`. There must be blanks around the operator. The first malformed part and all parts
+/// after it are returned as `None` or empty.
 fn parts_of_comparison(text: &str) -> (Option<Vec<u8>>, &str, Option<Vec<u8>>) {
     let Some((key, rest)) = unquote(text.trim_start()) else { return (None, "", None) };
     let rest = rest.strip_prefix(')').filter(|rest| rest.starts_with([' ', '\t']));

@@ -92,7 +92,7 @@ static REVOKE_ROLE: Command = Command {
     ..Command::EMPTY
 };
 
-/// The only argument.
+/// The only argument, a user's name.
 fn only_name(invocation: &Invocation, command: &str) -> Result<String, Failure> {
     match invocation.arguments.len() {
         1 => Ok(invocation.text(0)),

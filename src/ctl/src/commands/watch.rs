@@ -1,4 +1,5 @@
-//! `watch`
+//! The command `watch`: prints the changes of keys, and can run a program for each change. `quoratectl` runs it through
+//! the command table in `commands`.
 //!
 //! The key comes from the arguments or from `ETCDCTL_WATCH_KEY`. With `-i`, each line of standard input creates a
 //! watch, and all of them run at the same time.
@@ -125,7 +126,8 @@ fn wanted(
     Ok(Wanted { request, command: command.to_vec() })
 }
 
-/// Prints the events of a watch until the server cancels it. A change of `progress` asks the server how far it is.
+/// Prints the events of a watch until the server cancels it. Each change of `progress` requests a progress notification
+/// from the server.
 async fn follow(
     rt: &Rt,
     mut watcher: Watcher,
@@ -236,12 +238,12 @@ fn wanted_by_line(given: &[Bytes], named: &Named) -> Result<Wanted, String> {
     wanted(&parsed.flags, &parsed.arguments, parsed.before_dashes, named)
 }
 
-/// The lines of standard input. A thread reads them, which ends with the process.
+/// The lines of standard input. A thread reads them, and ends with the process.
 fn input_lines() -> mpsc::UnboundedReceiver<String> {
     let (sender, receiver) = mpsc::unbounded_channel();
     thread::spawn(move || {
         let mut line = Vec::new();
-        // A last line without an end does not count.
+        // A last line without a newline is ignored.
         while io::stdin().lock().read_until(b'\n', &mut line).is_ok() && line.pop() == Some(b'\n') {
             if sender.send(String::from_utf8_lossy(&line).into_owned()).is_err() {
                 return;

@@ -16,9 +16,9 @@ pub struct Added(pub MemberAddResponse);
 /// A change of one member. The answers to removing, updating and promoting have the same fields.
 #[derive(Clone, Debug)]
 pub struct Changed {
-    /// The member.
+    /// The id of the member.
     pub id: u64,
-    /// What happened to it: `removed from`.
+    /// The words for the change in the output, such as `removed from`.
     pub change: &'static str,
     /// The answer.
     pub answer: MemberListResponse,
@@ -28,16 +28,16 @@ pub struct Changed {
 #[derive(Clone, Debug)]
 pub struct Members(pub MemberListResponse);
 
-/// Alarms.
+/// The alarms that are active, or that were disarmed.
 #[derive(Clone, Debug)]
 pub struct Alarms(pub AlarmResponse);
 
-/// Leadership that has moved.
+/// The result of a leadership transfer.
 #[derive(Clone, Debug)]
 pub struct Moved {
-    /// The old leader.
+    /// The id of the old leader.
     pub from: u64,
-    /// The new one.
+    /// The id of the new leader.
     pub to: u64,
     /// The answer.
     pub answer: MoveLeaderResponse,
@@ -46,7 +46,7 @@ pub struct Moved {
 /// A step of a downgrade.
 #[derive(Clone, Debug)]
 pub struct Downgraded {
-    /// The step: `validate`.
+    /// The name of the step: `validate`, `enable` or `cancel`.
     pub step: &'static str,
     /// The answer.
     pub answer: DowngradeResponse,

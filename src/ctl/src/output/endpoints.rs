@@ -11,11 +11,11 @@ use super::{Answer, Fields, Table, to_json};
 pub struct Health {
     /// The endpoint.
     pub endpoint: String,
-    /// True if it is.
+    /// True if the endpoint is healthy.
     pub is_healthy: bool,
-    /// How long it took to find out.
+    /// How long the read of the health check took.
     pub took: String,
-    /// Why it is not; empty if it is.
+    /// Why the endpoint is not healthy; empty if it is healthy.
     pub error: String,
 }
 
@@ -23,7 +23,7 @@ pub struct Health {
 #[derive(Clone, Debug)]
 pub struct Healths(pub Vec<Health>);
 
-/// What an endpoint says about itself.
+/// The status of one endpoint.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// The endpoint.
@@ -32,7 +32,7 @@ pub struct Status {
     pub answer: StatusResponse,
 }
 
-/// What all endpoints say about themselves.
+/// The statuses of all endpoints that have answered.
 #[derive(Clone, Debug)]
 pub struct Statuses(pub Vec<Status>);
 

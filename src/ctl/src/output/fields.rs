@@ -7,7 +7,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use crate::text::quoted;
 
-/// Collects lines.
+/// Collects the lines of an answer in the form `fields`.
 pub struct Fields {
     text: String,
     hex: bool,
@@ -21,7 +21,7 @@ impl Fields {
         fields
     }
 
-    /// Begins with nothing.
+    /// Begins without the fields of a header.
     pub fn empty(hex: bool) -> Self {
         Self { text: String::new(), hex }
     }
@@ -79,7 +79,7 @@ impl Fields {
         self.text.push('\n');
     }
 
-    /// The lines.
+    /// Returns all collected lines.
     pub fn into_bytes(self) -> Vec<u8> {
         self.text.into_bytes()
     }

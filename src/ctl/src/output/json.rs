@@ -81,7 +81,7 @@ impl<T: Json> Json for Vec<T> {
     }
 }
 
-/// An absent message is `null`, and left out of another one.
+/// An absent message is `null`, and is left out if it is a field of another message.
 impl<T: Json> Json for Option<T> {
     fn write(&self, out: &mut String) {
         match self {
@@ -123,7 +123,7 @@ impl<'a> Object<'a> {
         if value.is_zero() { self } else { self.always(name, value) }
     }
 
-    /// Adds a field.
+    /// Adds a field, even if its value is zero.
     pub fn always(mut self, name: &str, value: &dyn Json) -> Self {
         if !std::mem::take(&mut self.is_first) {
             self.out.push(',');

@@ -17,7 +17,7 @@ use super::{Answer, Fields, to_json};
 pub struct Found {
     /// The answer.
     pub answer: RangeResponse,
-    /// Whether people see only the values.
+    /// Whether the form `simple` prints only the values, without the keys.
     pub values_only: bool,
 }
 
@@ -33,11 +33,11 @@ pub struct Deleted(pub DeleteRangeResponse);
 #[derive(Clone, Debug)]
 pub struct Txn(pub TxnResponse);
 
-/// A message with events.
+/// A response of a watch, with its events.
 #[derive(Clone, Debug)]
 pub struct Watched(pub WatchResponse);
 
-/// Messages contain keys in encoded form. An absent one is empty.
+/// Decodes a key-value pair, which messages contain in encoded form. An absent pair yields an empty one.
 pub fn decoded(encoded: &Bytes) -> KeyValue {
     KeyValue::decode(encoded.clone()).unwrap_or_default()
 }
@@ -222,7 +222,7 @@ impl Answer for Watched {
         Some(fields)
     }
 
-    /// The structure of Go's client, which is not that of the message.
+    /// Writes the response with the structure that Go's client gives it, which differs from that of the message.
     fn json(&self, _: bool) -> String {
         let mut text = String::new();
         let events = (!self.0.events.is_empty()).then_some(&self.0.events);
@@ -245,7 +245,7 @@ impl Answer for Watched {
     }
 }
 
-/// An encoded key.
+/// An encoded key-value pair. It is decoded when it is written as JSON.
 struct Pair<'a>(&'a Bytes);
 
 impl Json for Pair<'_> {

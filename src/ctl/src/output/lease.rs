@@ -23,7 +23,7 @@ pub struct Renewed(pub LeaseKeepAliveResponse);
 pub struct Remaining {
     /// The answer.
     pub answer: LeaseTimeToLiveResponse,
-    /// Whether the keys were asked for.
+    /// Whether the user has asked for the lease's keys (`--keys`).
     pub with_keys: bool,
 }
 

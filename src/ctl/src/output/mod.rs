@@ -81,7 +81,7 @@ pub trait Answer {
 /// Prints answers in the form that the user has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Printer {
-    /// The form.
+    /// The form that `--write-out` names.
     pub form: Form,
     /// Whether ids, keys and values are printed as hex.
     pub hex: bool,
@@ -108,7 +108,7 @@ impl Printer {
 pub struct Done {
     /// The header.
     pub header: Option<ResponseHeader>,
-    /// What was done.
+    /// The sentence for the form `simple`, such as `Role r1 created`.
     pub text: String,
 }
 

@@ -3,7 +3,7 @@
 //! `crate::run` asks [`is_wanted`] whether a command line belongs here. Then [`run`] does what `crate::run` does for
 //! the v3 API:
 //!
-//! 1. `cli` finds the command, and separates its flags from its arguments. The rules for flags are others than in v3.
+//! 1. `cli` finds the command, and separates its flags from its arguments. The rules for flags differ from those of v3.
 //! 2. `options` reads the global options.
 //! 3. The command's file in `commands` sends requests through `client`, by HTTP/1.1.
 //! 4. `output` prints an answer about a key in the form that the user has chosen.
@@ -23,7 +23,7 @@ use crate::options::GLOBAL as GLOBAL_V3;
 use cli::flag::{Flag, Kind};
 use commands::PROGRAM;
 
-/// Commands that only the v2 API has. Old guides type them without the variable `ETCDCTL_API`.
+/// Commands that only the v2 API has. Old guides use them without the variable `ETCDCTL_API`.
 const ONLY_V2: [&str; 13] = [
     "backup",
     "cluster-health",

@@ -41,7 +41,7 @@ global! {
     TOTAL_TIMEOUT = Flag::duration(&["total-timeout"], "5s", "timeout for the command execution (except watch)");
 }
 
-/// The servers if nothing names them. Version 2.0 listened on both ports.
+/// The endpoints if no flag, variable or DNS record names any. Version 2.0 listened on both ports.
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
 /// The form of an answer.
@@ -53,7 +53,7 @@ pub enum Form {
     Extended,
     /// The answer of the server.
     Json,
-    /// A form that does not exist.
+    /// An unknown name. It is reported only when an answer is printed.
     Unknown(String),
 }
 
@@ -69,7 +69,7 @@ impl Form {
     }
 }
 
-/// How to reach the servers.
+/// The global options of a v2 command: how to reach the servers.
 #[derive(Clone)]
 pub struct Options {
     /// The servers; at least one.
@@ -78,7 +78,7 @@ pub struct Options {
     pub security: Security,
     /// The name for which the certificates of all servers must be valid. Without it, each must be valid for its host.
     pub server_name: Option<String>,
-    /// The user.
+    /// The user's name and password; `None` without a login.
     pub login: Option<Login>,
     /// How long one server may take until it begins to answer.
     pub request_limit: Option<Duration>,

@@ -3,7 +3,7 @@
 //!
 //! The variable of `--some-flag` is `ETCD_SOME_FLAG`. An empty variable counts as unset. If a flag and its variable
 //! have different values, the program ends with an error, as etcd does since 3.4. Equal values get a warning, as in
-//! etcd 3.3, because the services of many guides pass each variable on as a flag.
+//! etcd 3.3, because the service files in many guides pass each variable on as a flag.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +85,7 @@ pub fn variable(flag: &Flag) -> String {
     format!("ETCD_{}", flag.name.to_uppercase().replace('-', "_"))
 }
 
-/// Sets each flag that has a variable. Returns what the log should say, and whether the variables are valid.
+/// Sets each flag that has a variable. Returns the notices for the log, and whether the variables are valid.
 pub fn apply(
     settings: &mut Settings,
     variables: &BTreeMap<String, String>,

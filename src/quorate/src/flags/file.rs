@@ -90,7 +90,7 @@ pub struct ConfigFile {
 pub enum FileWarning {
     /// An unknown key, which is ignored.
     Unknown {
-        /// The key with the keys around it, separated by dots.
+        /// The path of the key: the keys of the enclosing mappings and the key itself, separated by dots.
         key: String,
         /// The most similar known key.
         nearest: Option<&'static str>,

@@ -15,7 +15,7 @@ pub enum Support {
     /// The flag is accepted but has no effect. A value other than the default gets a warning with this reason.
     NoEffect(&'static str),
     /// The flag needs this missing feature. A value other than the default is refused, so that an operator does not
-    /// believe to have the feature.
+    /// rely on the feature.
     Missing(&'static str),
     /// A name from before etcd 2.0. Like etcd, this version accepts it, logs a warning and ignores it.
     Dropped,

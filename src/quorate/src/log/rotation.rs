@@ -25,7 +25,7 @@ use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 
 const MEGABYTE: u64 = 1024 * 1024;
 
-/// Permissions of a new log file; a rotated one keeps those of its predecessor.
+/// Permissions of a new log file; after a rotation, the new file gets those of the old one.
 const MODE: u32 = 0o600;
 
 /// Permissions of a folder that is created for the log.

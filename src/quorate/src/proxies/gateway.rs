@@ -44,7 +44,7 @@ static START: Command = Command {
         DISCOVERY[1],
         DISCOVERY[2],
     ],
-    // `super::run` starts it, because it ends like a server.
+    // Never called: `super::run` calls `start` itself, because a proxy ends with an `ExitReason`, like a server.
     body: Body::Run(|_| Ok(())),
     ..Command::EMPTY
 };

@@ -95,7 +95,7 @@ static START: Command = Command {
     usage: "[flags]",
     short: "Starts the proxy",
     flags: FLAGS,
-    // `super::run` starts it, because it ends like a server.
+    // Never called: `super::run` calls `start` itself, because a proxy ends with an `ExitReason`, like a server.
     body: Body::Run(|_| Ok(())),
     ..Command::EMPTY
 };
@@ -113,7 +113,7 @@ pub fn start(flags: &Values, words: &[String]) -> Result<ExitReason, Refusal> {
     running.map_err(|error| format!("cannot start the runtime: {error}"))?
 }
 
-/// Refuses contradictions with etcd's texts.
+/// Refuses flags that contradict each other. Errors have etcd's texts.
 fn check(flags: &Values) -> Result<(), Refusal> {
     let (prefix, ttl) = (flags.get(&RESOLVER_PREFIX), flags.get(&RESOLVER_TTL));
     if !prefix.is_empty() && ttl < 1 {
@@ -190,7 +190,7 @@ async fn run(rt: Rt, flags: &Values, process: Process) -> Result<ExitReason, Ref
     Ok(signal.map_or(ExitReason::Status(1), ExitReason::Signal))
 }
 
-/// Connects to the members.
+/// Creates the proxy, with its connections to the members at `endpoints`.
 fn proxy(rt: &Rt, flags: &Values, endpoints: Vec<String>) -> Result<Arc<Proxy>, Refusal> {
     let endpoints = endpoints.iter().map(|text| Endpoint::parse(text)).collect::<Result<Vec<_>, _>>()?;
     if endpoints.is_empty() {
@@ -228,7 +228,8 @@ fn dialer(rt: &Rt, flags: &Values, endpoints: &[Endpoint]) -> Result<Dialer, Ref
         );
     }
     if !settings.cert_file.is_empty() {
-        // Members take the common name for the user. Then all clients would have the rights of that user.
+        // Members treat a certificate's common name as the user's name. Then all clients would have the rights of that
+        // user.
         let name = common_name(rt, &settings.cert_file)?;
         if !name.is_empty() {
             return Err(format!("cert has non empty Common Name ({name}): {}", settings.cert_file));

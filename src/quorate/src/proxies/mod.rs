@@ -89,7 +89,7 @@ fn host_port(text: &str) -> Option<(&str, u16)> {
     Some((inside.unwrap_or(host), port.parse().ok()?))
 }
 
-/// The first address to which `host:port` resolves, to listen on. Without a host, these are all addresses.
+/// The first address to which `host:port` resolves, to listen on. An empty host means all addresses of this machine.
 async fn resolve(rt: &Rt, text: &str) -> Result<SocketAddr, Refusal> {
     let (host, port) = host_port(text).ok_or_else(|| format!("listen tcp: address {text}: missing port in address"))?;
     let all_hosts = if host.is_empty() { "0.0.0.0" } else { host };
@@ -98,7 +98,7 @@ async fn resolve(rt: &Rt, text: &str) -> Result<SocketAddr, Refusal> {
     found.into_iter().next().ok_or_else(|| format!("listen tcp: lookup {host}: no such host"))
 }
 
-/// The endpoints that the DNS names, if the flags ask for that. If there are none, these are the `given` ones.
+/// The endpoints that the DNS names, if the flags ask for that. Otherwise, or if the DNS names none, returns `given`.
 async fn find_endpoints(rt: &Rt, flags: &Values, given: Vec<String>) -> Result<Vec<String>, Refusal> {
     let domain = flags.get(&DISCOVERY_SRV);
     if domain.is_empty() {

@@ -26,7 +26,7 @@ use crate::server_metrics;
 use crate::signals::{self, Signal};
 use crate::tls::{ListenerTls, TlsSide};
 
-/// The time for a connection if the operator has set 0. Go's default.
+/// The time limit for connecting if `--proxy-dial-timeout` is 0. This is Go's default.
 const DIAL_LIMIT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// Whether this process shall be a proxy.
@@ -37,7 +37,7 @@ enum Mode {
     On,
 }
 
-/// What the flags say about the proxy.
+/// The settings of the proxy for plain HTTP.
 #[derive(Clone, Debug)]
 pub struct ProxyConfig {
     mode: Mode,

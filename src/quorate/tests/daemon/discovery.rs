@@ -73,7 +73,7 @@ fn three_members_find_each_other_by_url_and_the_token_is_used_up() {
     serving(&mut first);
     first.signal("-TERM");
     assert_eq!(first.wait().0, Err(SIGTERM));
-    // Without it, it must not found the cluster again.
+    // Without its data, the member must not found the cluster again.
     std::fs::remove_dir_all(dir.path().join("data-1")).unwrap();
     let said = run(&mut member(dir.path(), "1", &[&url]));
     let line = said.line("member has been registered with discovery service");

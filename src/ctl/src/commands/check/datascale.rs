@@ -15,7 +15,7 @@ use crate::screen::say;
 /// Number of keys and of clients of each workload.
 const WORKLOADS: [(u64, usize); 4] = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];
 
-/// Half of these bytes belong to the key.
+/// The size of a key with its value. Half of these bytes belong to the key.
 const PAIR_BYTES: usize = 1024;
 
 const MEMORY: &str = "process_resident_memory_bytes";
@@ -77,7 +77,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     })
 }
 
-/// The memory of the first endpoint's process.
+/// The resident memory of the first endpoint's process, in bytes.
 async fn memory(client: &Client, when: &str) -> Result<f64, Failure> {
     let found = client.page("/metrics").await.and_then(|page| {
         let value = page.lines().find_map(|line| line.strip_prefix(MEMORY)?.trim().parse().ok());

@@ -17,12 +17,12 @@ use crate::options::Options;
 /// How long deleting the keys, compacting and defragmenting may take.
 pub const CLEAN_UP: Duration = Duration::from_secs(30);
 
-/// What the clients have measured.
+/// The durations and errors of all puts of a check.
 #[derive(Debug, Default)]
 pub struct Measured {
     /// Durations of successful puts in seconds.
     pub seconds: Vec<f64>,
-    /// How often each error came.
+    /// How often each error occurred, by its text.
     pub errors: BTreeMap<String, u64>,
 }
 
@@ -41,7 +41,7 @@ impl Measured {
     }
 }
 
-/// What the clients put.
+/// The prefix and the sizes of the keys and values that the clients put.
 pub struct Puts<'a> {
     /// The prefix of all keys.
     pub prefix: &'a str,
@@ -57,7 +57,7 @@ pub async fn clients(first: &Client, options: &Options, count: usize) -> Result<
     join_all(starts).await.into_iter().collect()
 }
 
-/// Lets all clients put keys until `next` says that there is nothing to do any more.
+/// Lets all clients put keys until `next` returns false. Calls `done` after each put.
 pub async fn run(clients: &[Client], puts: &Puts<'_>, next: impl AsyncFn() -> bool, done: impl Fn()) -> Measured {
     let measured = RefCell::new(Measured::default());
     let value = Bytes::from(vec![0; puts.value_bytes]);
@@ -82,7 +82,7 @@ pub async fn run(clients: &[Client], puts: &Puts<'_>, next: impl AsyncFn() -> bo
     measured.into_inner()
 }
 
-/// Gives out one permission after the other, `per_second` of them in each second, until the time is over.
+/// A rate limiter: it allows `per_second` puts in each second, evenly spaced, until the time is over.
 pub struct Pace<'a> {
     client: &'a Client,
     per_second: u32,
@@ -92,12 +92,12 @@ pub struct Pace<'a> {
 }
 
 impl<'a> Pace<'a> {
-    /// The time begins now.
+    /// Starts the rate limiter. It allows puts for the time `limit` from now.
     pub fn new(client: &'a Client, per_second: u32, limit: Duration) -> Self {
         Self { client, per_second, count: Cell::new(0), limit, started: client.rt().mono_now() }
     }
 
-    /// Waits for the next permission. Returns false if the time is over.
+    /// Waits until the next put is due. Returns false if the time is over.
     pub async fn next(&self) -> bool {
         let number = self.count.replace(self.count.get() + 1);
         let due = Duration::from_secs(1) * number / self.per_second;
@@ -109,7 +109,7 @@ impl<'a> Pace<'a> {
     }
 }
 
-/// A bar on standard error. It is hidden if that is no terminal.
+/// A progress bar on standard error. It is hidden if standard error is not a terminal.
 pub fn bar(length: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len}, {eta} left").expect("the template is valid");
     ProgressBar::new(length).with_style(style)

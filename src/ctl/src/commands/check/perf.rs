@@ -19,7 +19,7 @@ const WORKLOADS: [(u32, usize); 4] = [(150, 50), (1000, 200), (8000, 500), (1500
 
 const DURATION: Duration = Duration::from_secs(60);
 
-/// What a cluster must reach: this share of the puts per second, and at most these seconds.
+/// To pass, a cluster must exceed this share of the workload's puts per second. The next two limits are in seconds.
 const THROUGHPUT_MIN: f64 = 0.9;
 const SLOWEST_MAX: f64 = 0.5;
 const DEVIATION_MAX: f64 = 0.1;

@@ -1,7 +1,7 @@
 //! Flags by the rules of the Go packages `flag` and `urfave/cli`, which etcdctl uses for the v2 API.
 //!
 //! They differ from those of the v3 commands: `-ttl 5` is the same as `--ttl 5`, letters cannot be joined, and the
-//! words after the first argument are no flags. A command moves its flags to the front first, so that they may follow
+//! words after the first argument are not flags. A command moves its flags to the front first, so that they may follow
 //! its arguments.
 //!
 //! The v2 commands declare their flags with these types, and `v2::cli` parses them.
@@ -27,14 +27,14 @@ pub enum Kind {
     Texts,
 }
 
-/// What is known about a flag.
+/// The description of a flag of a v2 command.
 #[derive(Debug)]
 pub struct Flag {
-    /// Its names without dashes.
+    /// The flag's names without dashes.
     pub names: &'static [&'static str],
-    /// The type of its value.
+    /// The type of the flag's value.
     pub kind: Kind,
-    /// The value if it is not given.
+    /// The value if the flag is not given.
     pub default: &'static str,
     /// The help text. A word in backquotes stands for the value.
     pub about: &'static str,
@@ -86,7 +86,7 @@ impl Flag {
 pub struct Values(BTreeMap<&'static str, Vec<String>>);
 
 impl Values {
-    /// The value of a text, or an empty one.
+    /// The last value that was given for a flag, or the flag's default.
     pub fn text(&self, flag: &Flag) -> &str {
         let given = self.0.get(flag.names[0]).and_then(|values| values.last());
         given.map_or(flag.default, String::as_str)
@@ -116,7 +116,7 @@ impl Values {
 /// Why flags are refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WrongFlag {
-    /// One of them is unknown, or has no valid value.
+    /// A flag is unknown, or has no valid value.
     Invalid(String),
     /// A flag was given under two of its names.
     TwoNames(String),
@@ -179,7 +179,8 @@ pub fn parse(flags: &[&'static Flag], words: &[Bytes]) -> Result<(Values, Vec<By
 
 /// Moves the flags of a command before its arguments, as far as `urfave/cli` does.
 ///
-/// It does not know which flags have a value. So the word after any flag moves with it, unless that is a flag too.
+/// `urfave/cli` does not know which flags have a value. So the word after any flag moves with it, unless that is a flag
+/// too.
 pub fn flags_first(flags: &[&'static Flag], words: &[Bytes]) -> Vec<Bytes> {
     let (mut first, mut others) = (Vec::new(), Vec::new());
     let mut may_be_value = false;

@@ -30,25 +30,25 @@ const NO_COMMAND: u8 = 3;
 
 /// One command, or a group of commands.
 pub struct Command {
-    /// Its name.
+    /// The word that names the command on the command line.
     pub name: &'static str,
-    /// One line about it.
+    /// A description of the command in one line.
     pub about: &'static str,
-    /// Its arguments, for the help text.
+    /// The command's arguments, for the help text.
     pub arguments: &'static str,
-    /// More about it; may be empty.
+    /// A longer description; may be empty.
     pub description: &'static str,
-    /// Its flags.
+    /// The command's own flags.
     pub flags: &'static [&'static Flag],
-    /// What it does.
+    /// The function that the command runs, or its subcommands.
     pub body: Body,
 }
 
 /// What a command does.
 pub enum Body {
-    /// It runs this function.
+    /// The command runs this function.
     Run(fn(&Call) -> Result<(), Failure>),
-    /// It only has commands below it.
+    /// The command only has subcommands.
     Group(&'static [&'static Command]),
 }
 
@@ -63,7 +63,7 @@ impl Command {
     }
 }
 
-/// A command with everything that was given to it.
+/// The flags and arguments that the user gave to a command.
 pub struct Call {
     /// The program's name, as it was called.
     pub program: String,
@@ -84,7 +84,7 @@ impl Call {
 
 /// The program with its commands and global flags.
 pub struct Program {
-    /// One line about it.
+    /// A description of the program in one line.
     pub about: &'static str,
     /// The commands, in the order of the help text.
     pub commands: &'static [&'static Command],
@@ -182,7 +182,7 @@ fn run_command(
     run(&Call { program: program.to_owned(), globals, flags, arguments })
 }
 
-/// `help` with the name of a command, or without one.
+/// Runs `help`: prints the help text of the command that `words` name, or the text `without` if they name none.
 fn show_help(commands: &[&Command], name: &str, words: &[Bytes], without: &str) -> Result<(), Failure> {
     let flags: [&'static Flag; 1] = [&HELP];
     let (flags, words) = parse(&flags, &flags_first(&flags, words)).map_err(|wrong| {
@@ -213,7 +213,7 @@ fn find<'a>(commands: &[&'a Command], word: &[u8]) -> Result<&'a Command, Failur
     })
 }
 
-/// The help text belongs to standard output, and the error to standard error.
+/// Prints the help text on standard output, and the error on standard error.
 fn wrong_usage(wrong: &WrongFlag, text: &str) -> Failure {
     print(text.as_bytes());
     eprintln!("{}", wrong.text());

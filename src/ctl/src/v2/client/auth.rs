@@ -12,13 +12,13 @@ use crate::output::json::quoted;
 
 const AUTH: &str = "/v2/auth";
 
-/// A user with the names of the roles.
+/// A user, with the names of the user's roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct User {
     /// The name.
     pub user: String,
-    /// The roles. A server sends their names or all that they permit.
+    /// The names of the roles. A server sends either the names alone, or whole roles with their permissions.
     #[serde(deserialize_with = "names")]
     pub roles: Vec<String>,
 }
@@ -29,25 +29,25 @@ pub struct User {
 pub struct Role {
     /// The name.
     pub role: String,
-    /// What it permits.
+    /// The permissions of the role.
     pub permissions: Permissions,
 }
 
-/// Permissions by what they are for.
+/// The permissions of a role, by the kind of resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Permissions {
-    /// Those for keys.
+    /// The permissions for keys.
     pub kv: Paths,
 }
 
-/// Paths of keys. A star at the end stands for any end.
+/// Paths of keys. A `*` at the end of a path matches any suffix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Paths {
-    /// Those that may be read.
+    /// The paths that may be read.
     pub read: Option<Vec<String>>,
-    /// Those that may be written.
+    /// The paths that may be written.
     pub write: Option<Vec<String>>,
 }
 
@@ -57,12 +57,12 @@ impl Paths {
     }
 }
 
-/// What happens to the permissions of a role, or to the roles of a user.
+/// Whether a request grants or revokes the permissions of a role, or the roles of a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// They are added.
+    /// The permissions or roles are added.
     Grant,
-    /// They are removed.
+    /// The permissions or roles are removed.
     Revoke,
 }
 
@@ -139,7 +139,7 @@ impl Client {
         Ok(users.users.into_iter().flatten().map(|user| user.user).collect())
     }
 
-    /// A user.
+    /// Reads the user with this name.
     pub async fn user(&mut self, name: &str) -> Result<User, V2CallError> {
         self.read_auth(Request::new("GET", user_path(name))).await
     }
@@ -173,7 +173,7 @@ impl Client {
         Ok(roles.roles.into_iter().flatten().map(|role| role.role).collect())
     }
 
-    /// A role.
+    /// Reads the role with this name.
     pub async fn role(&mut self, name: &str) -> Result<Role, V2CallError> {
         self.read_auth(Request::new("GET", role_path(name))).await
     }

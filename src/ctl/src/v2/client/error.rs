@@ -9,7 +9,7 @@ use quorate_runtime::net::Address;
 use quorate_tls::handshake_error_text;
 use quorate_types::io_error_text;
 
-/// Why one server has not answered.
+/// Why a request to one server has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
     /// The text for people.
@@ -77,7 +77,7 @@ pub enum V2CallError {
 }
 
 impl V2CallError {
-    /// True if no server could be reached. Then another request makes no sense.
+    /// True if no server could be reached. A further request would then fail too.
     pub fn is_connection(&self) -> bool {
         match self {
             V2CallError::Cluster(attempts) => attempts.iter().all(|attempt| attempt.is_connection),

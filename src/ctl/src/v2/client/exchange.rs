@@ -47,7 +47,7 @@ pub struct Answering {
     connection: Connection,
 }
 
-/// An answer.
+/// A server's HTTP answer, with its whole body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
     /// The HTTP status.

@@ -4,8 +4,8 @@ use serde::de::DeserializeOwned;
 
 use super::error::V2CallError;
 
-/// Reads a value. The error has the text of Go's `encoding/json`, as far as that matters for servers without the v2
-/// API.
+/// Reads a value. The error has the text of Go's `encoding/json`, at least for the bodies that a server without the v2
+/// API sends.
 pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, V2CallError> {
     serde_json::from_slice(body).map_err(|error| V2CallError::Answer(error_text(body, &error)))
 }

@@ -25,15 +25,15 @@ pub struct Node {
     /// The value of a key.
     #[serde(deserialize_with = "or_default")]
     pub value: String,
-    /// What is in a directory, if it was asked for.
+    /// The content of a directory, if the request has asked for it.
     pub nodes: Option<Vec<Node>>,
-    /// The index of the change that created it.
+    /// The index of the change that created the key or directory.
     pub created_index: u64,
     /// The index of the last change.
     pub modified_index: u64,
-    /// When it expires, if it does.
+    /// When the key or directory expires; `None` if it does not.
     pub expiration: Option<String>,
-    /// The remaining seconds until then.
+    /// The remaining seconds until the expiration.
     pub ttl: i64,
 }
 
@@ -41,7 +41,7 @@ pub struct Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
-    /// What was done.
+    /// The name of the operation, such as `get`, `set` or `delete`.
     pub action: String,
     /// The state afterwards.
     pub node: Node,
@@ -71,10 +71,10 @@ pub fn request(method: &'static str, key: &Bytes) -> Request {
     Request::new(method, [KEYS.as_bytes(), slash, &key[..]].concat())
 }
 
-/// What a write needs to know about the key before it.
+/// The condition that a key must meet before a write (`prevExist`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Before {
-    /// Nothing.
+    /// The key may exist or not.
     Any,
     /// The key must exist.
     Exists,
@@ -94,7 +94,7 @@ impl Before {
 }
 
 impl Request {
-    /// Sends the value of a key (`None` for a directory), and how many seconds it lives.
+    /// Sets the body to the value of a key (`None` for a directory), and its time to live in seconds.
     pub fn with_value(self, value: Option<Bytes>, ttl_secs: i64) -> Self {
         let mut form = Vec::new();
         if let Some(value) = value {

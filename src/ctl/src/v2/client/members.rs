@@ -67,7 +67,7 @@ impl Client {
     }
 }
 
-/// What a member says about itself. Old versions send a boolean, others a text.
+/// A member's answer to `/health`. Old versions send a boolean, others a text.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 struct Health {
@@ -96,7 +96,7 @@ impl Health {
     }
 }
 
-/// Refuses an answer with another status.
+/// Returns the answer if its HTTP status is one of `statuses`, and an error otherwise.
 pub fn expect(answer: Answer, statuses: &[u16]) -> Result<Answer, V2CallError> {
     match statuses.contains(&answer.status) {
         true => Ok(answer),

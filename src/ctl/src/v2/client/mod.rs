@@ -54,7 +54,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Reads the certificate files. Connects to nothing yet.
+    /// Creates a client and reads the certificate files. It does not connect yet.
     pub fn new(rt: &Rt, options: Options) -> Result<Self, Failure> {
         let security = &options.security;
         let has_files = [&security.cert, &security.key, &security.cacert].iter().any(|file| !file.is_empty());
@@ -81,7 +81,7 @@ impl Client {
                     return Err(reported(Exit::Server, &error));
                 }
                 Err(error) if error.is_connection() => return Err(reported(Exit::Connection, &error)),
-                // The given servers may still do what is asked, for example a proxy.
+                // After another error, the given servers may still answer the command's request. A proxy is an example.
                 _ => {}
             }
             client.debug(|client| format!("got endpoints({}) after sync", client.names(",")));
@@ -177,7 +177,7 @@ impl Client {
         self.debug(|_| format!("cURL Command: {}", request.curl(endpoint)));
         for _ in 0..=REDIRECTIONS_MAX {
             let idle = self.idle.take().filter(|(place, _)| *place == server).map(|(_, connection)| connection);
-            // Another server may be anyone's: it gets no password.
+            // A redirection may lead to an untrusted server, so only the original server gets the password.
             let login = self.options.login.as_ref().filter(|_| server.authority() == endpoint.authority());
             let answering = self.begin(idle, &server, request, &target, login);
             let limit = self.options.request_limit.filter(|_| !request.waits);
@@ -220,7 +220,7 @@ impl Client {
         if let Some(connection) = &mut idle
             && connection.ready().await.is_err()
         {
-            // The server has closed it.
+            // The server has closed the idle connection.
             idle = None;
         }
         let connection = match idle {

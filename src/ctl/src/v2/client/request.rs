@@ -10,13 +10,13 @@ use crate::output::json::quoted;
 /// What [`Request::curl`] shows instead of a password.
 const HIDDEN: &str = "\"*****\"";
 
-/// The name of passwords in objects.
+/// The name of the JSON field that holds a password.
 pub const PASSWORD: &str = "password";
 
-/// What a request sends.
+/// The body of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Nothing.
+    /// The request has no body.
     None,
     /// An HTML form.
     Form(Vec<(&'static str, Vec<u8>)>),
@@ -24,7 +24,7 @@ pub enum Body {
     Json(Vec<(&'static str, String)>),
 }
 
-/// One request.
+/// An HTTP request to the v2 API, for any server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The method.
@@ -33,11 +33,11 @@ pub struct Request {
     pub path: Vec<u8>,
     /// Names and values after the question mark.
     pub query: Vec<(&'static str, Vec<u8>)>,
-    /// What is sent.
+    /// The body: nothing, a form or a JSON object.
     pub body: Body,
-    /// The answer comes only after the next change of a key.
+    /// True if the answer comes only after the next change of a key.
     pub waits: bool,
-    /// Never sent to another server if one has failed, because it may have been executed.
+    /// If true, the request is not sent to another server after a failure, because it may have been executed.
     pub only_once: bool,
 }
 
@@ -53,7 +53,7 @@ impl Request {
         self
     }
 
-    /// Sends a JSON object.
+    /// Sets the body to a JSON object.
     pub fn with_json(self, fields: Vec<(&'static str, String)>) -> Self {
         Self { body: Body::Json(fields), ..self }
     }
@@ -67,7 +67,7 @@ impl Request {
         }
     }
 
-    /// A command line for the program `curl` that sends the same. Passwords are hidden.
+    /// A command line for the program `curl` that sends the same request. Passwords are hidden.
     pub fn curl(&self, endpoint: &Endpoint) -> String {
         let target = endpoint.target(&self.path, &self.query);
         let server = endpoint.to_string();
@@ -82,7 +82,7 @@ impl Request {
     }
 }
 
-/// A JSON object. It can be shown without its password.
+/// Formats a JSON object. With `hides_password`, stars replace the password.
 fn object(fields: &[(&str, String)], hides_password: bool) -> String {
     let field = |(name, value): &(&str, String)| {
         let value = if hides_password && *name == PASSWORD { HIDDEN } else { value };

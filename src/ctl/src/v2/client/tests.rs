@@ -17,7 +17,7 @@ use crate::options::Security;
 
 const FOUND: &str = r#"{"action":"get","node":{"key":"/a","value":"1","modifiedIndex":4,"createdIndex":4}}"#;
 
-/// A server with the heads of the requests that it has got.
+/// A server that gives a fixed answer, and records the heads of the requests that it receives.
 struct Server {
     endpoint: Endpoint,
     heads: Receiver<String>,
@@ -45,7 +45,7 @@ impl Server {
     }
 }
 
-/// Answers all requests on a connection. Its end is no error.
+/// Answers all requests on a connection. Returns when the connection ends, which is not an error.
 fn serve(mut reader: BufReader<TcpStream>, heads: &Sender<String>, answer: &[u8]) -> Option<()> {
     loop {
         let mut head = String::new();

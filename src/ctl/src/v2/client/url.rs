@@ -18,7 +18,7 @@ pub struct Endpoint {
     scheme: String,
     /// The host, and the port if there is one.
     authority: String,
-    /// What stands before the path of each request. For a unix socket it is a part of the file's name.
+    /// The prefix of each request's path. For a unix socket it is a part of the file's name.
     path: String,
 }
 

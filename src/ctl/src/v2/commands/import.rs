@@ -1,4 +1,5 @@
-//! `import`
+//! The command `import`: writes the keys of a snapshot of etcd 0.4 to a cluster. `quoratectl` runs it through the
+//! command table in `v2::commands`.
 //!
 //! etcd 0.4 had snapshots of its whole tree. Such a file has a checksum in its first line, and then an object whose
 //! field `state` is the tree in base64. A file with the tree alone works too.
@@ -39,7 +40,8 @@ pub static IMPORT: Command = Command {
     ..Command::EMPTY
 };
 
-/// A key that would expire earlier gets this time, so that its owner can renew it at the new cluster.
+/// The shortest time to live of an imported key. A key that would expire earlier gets this time, so that its owner can
+/// renew it at the new cluster.
 const TTL_SECS_MIN: i64 = 300;
 
 /// A key or a directory in a snapshot.
@@ -47,10 +49,10 @@ const TTL_SECS_MIN: i64 = 300;
 #[serde(default, rename_all = "PascalCase")]
 struct Node {
     path: String,
-    /// The year 1 if it never expires.
+    /// When the key expires; a time in the year 1 if it never does.
     expire_time: String,
     value: String,
-    /// Only directories have some.
+    /// The content of a directory; `None` for a key.
     children: Option<BTreeMap<String, Node>>,
 }
 
@@ -65,12 +67,12 @@ struct Snapshot {
     state: String,
 }
 
-/// A key that is written.
+/// A key that the import writes to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
     key: String,
     value: String,
-    /// 0 if it never expires.
+    /// The time to live; 0 if the key never expires.
     ttl_secs: i64,
 }
 

@@ -74,7 +74,7 @@ fn line(member: &Member, leader: &Member) -> String {
     format!("{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={}\n", *id == leader.id)
 }
 
-/// The request's body for a member with these URLs.
+/// Sets the request's body to a member with these peer URLs.
 fn with_urls(request: Request, urls: &[String]) -> Result<Request, V2CallError> {
     let urls = Url::parse_all(urls).map_err(V2CallError::Answer)?;
     let urls: Vec<String> = urls.iter().map(|url| quoted(url.as_str())).collect();

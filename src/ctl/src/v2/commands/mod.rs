@@ -28,7 +28,7 @@ use super::options::{GLOBAL, Options};
 use crate::client::with_runtime;
 use crate::failure::Failure;
 
-/// The program itself.
+/// The command table of the v2 API: the global flags and all commands.
 pub static PROGRAM: Program = Program {
     about: "A simple command line client for etcd.",
     flags: GLOBAL,
@@ -76,12 +76,12 @@ fn key(call: &Call) -> Result<Bytes, Failure> {
     call.arguments.first().cloned().ok_or_else(|| failed(Exit::Arguments, "key required"))
 }
 
-/// The event, or the error of a command for keys.
+/// Returns the event of a call for a key. If the call has failed, prints the error and returns the failure.
 fn answered(event: Result<Event, V2CallError>) -> Result<Event, Failure> {
     event.map_err(|error| reported(Exit::Server, &error))
 }
 
-/// Refuses arguments.
+/// Fails if the command was given arguments.
 fn no_arguments(call: &Call) -> Result<(), Failure> {
     if call.arguments.is_empty() { Ok(()) } else { Err(plain("No arguments accepted")) }
 }

@@ -95,7 +95,7 @@ fn write(call: &Call, request: impl FnOnce(&Bytes) -> Request) -> Result<(), Fai
     })
 }
 
-/// Reads all of standard input. An empty one is no value.
+/// Reads all of standard input. Returns `None` if the input is empty or cannot be read.
 fn read_value() -> Option<Bytes> {
     let mut value = Vec::new();
     io::stdin().lock().read_to_end(&mut value).ok()?;

@@ -124,8 +124,8 @@ fn with_user(call: &Call, work: impl AsyncFnOnce(Client, String) -> Result<(), V
     })
 }
 
-/// Sets a password. `ask` returns the user's name and the password, and `done` says what has happened. It also gets
-/// whether the user is new.
+/// Sets a password. `ask` returns the user's name and the password. `done` gets the name and whether the user is new,
+/// and returns the text to print.
 fn set_password(
     call: &Call,
     ask: fn(&str) -> Result<(String, String), String>,

@@ -65,7 +65,7 @@ pub struct Events {
     client: Client,
     key: Bytes,
     recursive: bool,
-    /// The index of the next change that is wanted; 0 for any new one.
+    /// The index from which the watch goes on; 0 means the next new change.
     from: u64,
 }
 
