@@ -7,12 +7,12 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 
-use crate::cli::Found;
+use crate::cli::CommandMatch;
 use crate::cli::words::plain_positions;
 use crate::options::{GLOBAL, WRITE_OUT};
 
 /// The arguments for quorateutl, if `found` is `snapshot status` or `snapshot restore`.
-pub fn arguments(found: &Found) -> Option<Vec<OsString>> {
+pub fn arguments(found: &CommandMatch) -> Option<Vec<OsString>> {
     if found.command().name != "snapshot" {
         return None;
     }

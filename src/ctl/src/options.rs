@@ -12,7 +12,7 @@ use crate::cli::Invocation;
 use crate::cli::flag::{Definition, Flag, Values};
 use crate::failure::{Exit, Failure};
 use crate::log;
-use crate::output::{Form, Printer};
+use crate::output::{OutputForm, Printer};
 use crate::password;
 
 macro_rules! global {
@@ -55,7 +55,7 @@ const DIAL_MAX: Duration = Duration::from_secs(20);
 
 /// How the client authenticates itself.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Login {
+pub enum LoginMethod {
     /// The client does not log in.
     Anonymous,
     /// The client sends a name and a password, and the server gives it a token.
@@ -69,27 +69,27 @@ pub enum Login {
     Token(String),
 }
 
-impl Login {
+impl LoginMethod {
     /// Reads `--user` and `--password`. Asks for the password with `prompt` if none is given.
     pub fn of(user: &str, password: &str, prompt: &str) -> Result<Self, Failure> {
         let (name, password) = match (user.split_once(':'), password) {
-            _ if user.is_empty() => return Ok(Login::Anonymous),
+            _ if user.is_empty() => return Ok(LoginMethod::Anonymous),
             (Some((name, password)), "") => (name, password.to_owned()),
             (None, "") => (user, password::ask(prompt).map_err(Failure::error)?),
             (_, password) => (user, password.to_owned()),
         };
         // As with etcdctl, a login needs both a name and a password.
         if name.is_empty() || password.is_empty() {
-            return Ok(Login::Anonymous);
+            return Ok(LoginMethod::Anonymous);
         }
-        Ok(Login::Password { name: name.into(), password })
+        Ok(LoginMethod::Password { name: name.into(), password })
     }
 }
 
 /// Files and rules for TLS. They apply to endpoints that begin with `https://`, and to those without a scheme if
-/// [`Security::is_wanted`].
+/// [`TlsOptions::is_wanted`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Security {
+pub struct TlsOptions {
     /// The certificate of the client; may be empty.
     pub cert: String,
     /// The private key of that certificate.
@@ -104,7 +104,7 @@ pub struct Security {
     pub server_name: String,
 }
 
-impl Security {
+impl TlsOptions {
     /// True if an endpoint without a scheme uses TLS.
     pub fn is_wanted(&self) -> bool {
         let texts = [&self.cert, &self.key, &self.cacert, &self.server_name];
@@ -114,7 +114,7 @@ impl Security {
 
 /// Limits of time and size.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct ClientLimits {
     /// How long connecting to a server and logging in may take.
     pub dial: Duration,
     /// How long a call may take.
@@ -133,15 +133,15 @@ pub struct Limits {
 
 /// The global options of a command.
 #[derive(Clone)]
-pub struct Options {
+pub struct GlobalOptions {
     /// The endpoints of the servers; at least one.
     pub endpoints: Vec<String>,
     /// The files and rules for TLS.
-    pub security: Security,
+    pub security: TlsOptions,
     /// How the client authenticates itself.
-    pub login: Login,
+    pub login: LoginMethod,
     /// The limits of time and size for calls.
-    pub limits: Limits,
+    pub limits: ClientLimits,
     /// True if `--command-timeout` was set. Only then does it apply to `snapshot save`.
     pub has_command_timeout: bool,
     /// Prints answers in the form that the user has chosen.
@@ -150,9 +150,9 @@ pub struct Options {
     pub flags: Values,
 }
 
-impl Options {
+impl GlobalOptions {
     /// Reads the options from the command line and the environment, in etcdctl's order of errors.
-    pub fn read(invocation: &Invocation) -> Result<Options, Failure> {
+    pub fn read(invocation: &Invocation) -> Result<GlobalOptions, Failure> {
         let flags = with_environment(invocation)?;
         if flags.get(&DEBUG) {
             for flag in GLOBAL {
@@ -167,7 +167,7 @@ impl Options {
             }
         }
         let endpoints = endpoints(&flags)?;
-        let security = Security {
+        let security = TlsOptions {
             cert: flags.get(&CERT),
             key: flags.get(&KEY),
             cacert: flags.get(&CACERT),
@@ -178,10 +178,10 @@ impl Options {
         };
         let token = flags.get(&TOKEN);
         let login = match token.is_empty() {
-            true => Login::of(&flags.get(&USER), &flags.get(&PASSWORD), "Password: ")?,
-            false => Login::Token(token),
+            true => LoginMethod::of(&flags.get(&USER), &flags.get(&PASSWORD), "Password: ")?,
+            false => LoginMethod::Token(token),
         };
-        let form = Form::named(&flags.get(&WRITE_OUT))
+        let form = OutputForm::named(&flags.get(&WRITE_OUT))
             .ok_or_else(|| Failure::Text(Exit::BadFeature, "unsupported output format".into()))?;
         let bytes = |flag: &Flag<i64>, default| {
             usize::try_from(flags.get(flag)).ok().filter(|bytes| *bytes > 0).unwrap_or(default)
@@ -190,11 +190,11 @@ impl Options {
         if endpoints.is_empty() {
             return Err(Failure::Text(Exit::BadConnection, "etcdclient: no available endpoints".into()));
         }
-        Ok(Options {
+        Ok(GlobalOptions {
             endpoints,
             security,
             login,
-            limits: Limits {
+            limits: ClientLimits {
                 dial: flags.get(&DIAL_TIMEOUT).positive().unwrap_or(DIAL_MAX),
                 command: time(&COMMAND_TIMEOUT),
                 keepalive: time(&KEEPALIVE_TIME),

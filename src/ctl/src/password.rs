@@ -13,7 +13,7 @@ use crate::screen::print;
 /// line is not echoed.
 pub fn ask(prompt: &str) -> Result<String, String> {
     print(prompt.as_bytes());
-    let line = match Hidden::begin() {
+    let line = match HiddenInput::begin() {
         Some(hidden) => hidden.read_line(),
         None => read_line(),
     };
@@ -46,9 +46,9 @@ pub fn read_line() -> io::Result<String> {
 ///
 /// The terminal also stops handling Ctrl-C and the backspace key, because a process that Ctrl-C kills could not restore
 /// the terminal. `read_line` handles these keys itself.
-struct Hidden(Termios);
+struct HiddenInput(Termios);
 
-impl Hidden {
+impl HiddenInput {
     /// Switches off the echo. Returns `None` if standard input is not a terminal.
     fn begin() -> Option<Self> {
         let before = tcgetattr(io::stdin()).ok()?;
@@ -82,7 +82,7 @@ impl Hidden {
     }
 }
 
-impl Drop for Hidden {
+impl Drop for HiddenInput {
     fn drop(&mut self) {
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }

@@ -18,7 +18,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::select;
 
-use crate::client::{CallError, Client};
+use crate::client::{CallError, GrpcClient};
 use crate::commands::lease::{pause_between_renewals, renew};
 use crate::failure::Failure;
 use crate::signals::Interrupt;
@@ -26,8 +26,8 @@ use crate::text::prefix_end;
 use crate::watcher::Watcher;
 
 /// A client's place in a queue.
-pub struct Place {
-    client: Client,
+pub struct QueuePlace {
+    client: GrpcClient,
     lease: i64,
     ttl: i64,
     prefix: Vec<u8>,
@@ -37,10 +37,10 @@ pub struct Place {
     pub revision: i64,
 }
 
-impl Place {
+impl QueuePlace {
     /// Puts a key with `value` at the end of the queue `name`. The session lasts `ttl` seconds after its last renewal.
     /// Neither this call nor the wait for the first place has a time limit.
-    pub async fn take(client: &Client, name: &[u8], value: Bytes, ttl: i64) -> Result<Self, Failure> {
+    pub async fn take(client: &GrpcClient, name: &[u8], value: Bytes, ttl: i64) -> Result<Self, Failure> {
         let client = client.within(None);
         let grant = LeaseGrantRequest { ttl, id: 0 };
         let granted = client.write(async |link| link.lease().lease_grant(grant).await).await?;
@@ -70,7 +70,7 @@ impl Place {
         }
     }
 
-    /// Completes like [`Place::first`]. If the user interrupts it or the session expires, the place is given up.
+    /// Completes like [`QueuePlace::first`]. If the user interrupts it or the session expires, the place is given up.
     pub async fn wait(&self, interrupt: &Interrupt) -> Result<i64, Failure> {
         let reason = select! {
             first = self.first() => return first,
@@ -146,7 +146,7 @@ impl Place {
 }
 
 /// Completes when `key` is deleted at or after `revision`.
-async fn wait_for_deletion(client: &Client, key: Bytes, revision: i64) -> Result<(), Failure> {
+async fn wait_for_deletion(client: &GrpcClient, key: Bytes, revision: i64) -> Result<(), Failure> {
     let request = WatchCreateRequest { key, start_revision: revision, ..WatchCreateRequest::default() };
     let mut watcher = Watcher::new(client, request);
     loop {

@@ -5,12 +5,12 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tonic::{Code, Response, Status};
 
-use crate::client::{CallError, Client};
+use crate::client::{CallError, GrpcClient};
 
 /// Watches keys. If the connection breaks, the watch goes on at another server, after the last event that it has
 /// received.
 pub struct Watcher {
-    client: Client,
+    client: GrpcClient,
     /// The request that creates the watch. Its start revision advances, so that a new stream repeats no event.
     request: WatchCreateRequest,
     stream: Option<WatchStream>,
@@ -18,7 +18,7 @@ pub struct Watcher {
 
 impl Watcher {
     /// Prepares a watch. It begins with the first call of [`Watcher::next`].
-    pub fn new(client: &Client, request: WatchCreateRequest) -> Self {
+    pub fn new(client: &GrpcClient, request: WatchCreateRequest) -> Self {
         Self { client: client.within(None), request, stream: None }
     }
 

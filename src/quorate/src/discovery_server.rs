@@ -29,7 +29,7 @@ A token is for one cluster. Anybody who can reach the server can make tokens, an
 register members for it. For https, put a reverse proxy before the server, and name its URL with --advertise-url.";
 
 /// The flags of `quorate discovery`.
-struct Options {
+struct DiscoveryServerOptions {
     listen: SocketAddr,
     advertise_url: Option<String>,
     data_dir: PathBuf,
@@ -79,7 +79,7 @@ fn advertised(text: &str) -> Result<String, String> {
     }
 }
 
-impl Options {
+impl DiscoveryServerOptions {
     fn of(matches: &ArgMatches) -> Self {
         let value = "it has a default";
         Self {
@@ -105,11 +105,11 @@ pub fn run(arguments: &[String]) -> ExitReason {
             return ExitReason::Status(error.exit_code());
         }
     };
-    let options = Options::of(&matches);
+    let options = DiscoveryServerOptions::of(&matches);
     TokioRuntime::run(1, |rt| async move { until_signal(rt, options).await })
 }
 
-async fn until_signal(rt: Rt, options: Options) -> ExitReason {
+async fn until_signal(rt: Rt, options: DiscoveryServerOptions) -> ExitReason {
     let mut signal = match signals::first() {
         Ok(signal) => signal,
         Err(error) => {
@@ -143,7 +143,7 @@ fn reachable(listener: &Address) -> Result<String, String> {
 }
 
 /// Serves until something fails.
-async fn serve(rt: &Rt, options: &Options) -> Result<Infallible, String> {
+async fn serve(rt: &Rt, options: &DiscoveryServerOptions) -> Result<Infallible, String> {
     let listener = rt.listen(Address::Tcp(options.listen), ListenOptions::default()).await;
     let listener =
         listener.map_err(|error| format!("listen tcp {}: bind: {}", options.listen, io_error_text(&error)))?;

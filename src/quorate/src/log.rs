@@ -385,7 +385,7 @@ where
         }
         let level = Severity::of(metadata).name();
         let ts = timestamp(&Zoned::now());
-        let caller = Caller { file: metadata.file().unwrap_or("?"), line: metadata.line().unwrap_or(0) };
+        let caller = SourceLocation { file: metadata.file().unwrap_or("?"), line: metadata.line().unwrap_or(0) };
         let EventFields { message, rest, .. } = fields;
         match self.form {
             LineFormat::Json => {
@@ -411,12 +411,12 @@ fn timestamp(now: &Zoned) -> String {
 
 /// The place that logged an event: the last two meaningful parts of the source file's path (`src` is left out), and the
 /// line.
-struct Caller<'a> {
+struct SourceLocation<'a> {
     file: &'a str,
     line: u32,
 }
 
-impl fmt::Display for Caller<'_> {
+impl fmt::Display for SourceLocation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Path::new(self.file).components().rev().filter_map(|part| part.as_os_str().to_str());
         let file = parts.next().unwrap_or("?");
@@ -521,20 +521,20 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::flags::{self, Invocation};
+    use crate::flags::{self, ServerAction};
 
     fn config(line: &[&str]) -> Result<LogConfig, String> {
         let words: Vec<String> = line.iter().map(|word| (*word).to_owned()).collect();
         match flags::read(&words) {
-            Ok(Invocation::Run(settings)) => LogConfig::from_settings(&settings),
+            Ok(ServerAction::Run(settings)) => LogConfig::from_settings(&settings),
             other => panic!("{other:?}"),
         }
     }
 
     #[derive(Clone, Default)]
-    struct Shared(Arc<Mutex<Vec<u8>>>);
+    struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Shared {
+    impl Write for SharedBuffer {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().extend_from_slice(bytes);
             Ok(bytes.len())
@@ -547,7 +547,7 @@ mod tests {
 
     fn logged(line: &[&str], events: impl FnOnce()) -> String {
         let config = config(line).unwrap();
-        let shared = Shared::default();
+        let shared = SharedBuffer::default();
         let writer = shared.clone();
         let lines = tracing_subscriber::fmt::layer()
             .event_format(LineFormatter { form: config.form })
@@ -633,7 +633,7 @@ mod tests {
 
     #[test]
     fn a_caller_is_the_last_two_parts_of_its_path() {
-        let caller = |file| Caller { file, line: 7 }.to_string();
+        let caller = |file| SourceLocation { file, line: 7 }.to_string();
         assert_eq!(caller("src/member/src/raft_loop.rs"), "member/raft_loop.rs:7");
         assert_eq!(caller("src/store/src/mvcc/index.rs"), "mvcc/index.rs:7");
         assert_eq!(caller("main.rs"), "main.rs:7");

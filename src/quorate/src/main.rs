@@ -47,7 +47,7 @@ use std::thread;
 
 use data_dir::DataDirContent;
 use flags::environment::{self, VariableError};
-use flags::{CommandLineError, Invocation, Settings};
+use flags::{CommandLineError, ServerAction, Settings};
 use lifecycle::ExitReason;
 use log::{LogConfig, RunningLog, fatal};
 use quorate_api::{Process, Profiler};
@@ -88,12 +88,12 @@ fn daemon() -> ExitReason {
     }
     let shown_words = flags::secrets::shown_words(&words);
     match flags::read(words.get(1..).unwrap_or_default()) {
-        Ok(Invocation::Help) => {
+        Ok(ServerAction::Help) => {
             eprintln!("{}", flags::USAGE);
             println!("{}", flags::help());
             ExitReason::Status(0)
         }
-        Ok(Invocation::Version) => {
+        Ok(ServerAction::Version) => {
             print!("{}", version::lines());
             ExitReason::Status(0)
         }
@@ -102,7 +102,7 @@ fn daemon() -> ExitReason {
             let _log = start_log(LogConfig::default());
             refuse(&shown_words, &sentence)
         }
-        Ok(Invocation::Run(settings)) => member(&shown_words, settings),
+        Ok(ServerAction::Run(settings)) => member(&shown_words, settings),
     }
 }
 

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 
 use super::flag::{Definition, Kind};
-use super::{Body, Command, Found, HELP, find, help, words};
+use super::{Body, Command, CommandMatch, HELP, find, help, words};
 use crate::failure::Failure;
 use crate::screen::{print, say};
 
@@ -21,7 +21,7 @@ pub const COMPLETE_NAMES: &str = "__completeNoDesc";
 /// What a shell should do in addition to the proposals. The numbers are cobra's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-enum Also {
+enum ShellDirective {
     /// Propose file names if there are no proposals.
     Files = 0,
     /// Propose nothing else.
@@ -29,7 +29,7 @@ enum Also {
 }
 
 /// A word that the shell may insert, with its description.
-struct Proposal {
+struct CompletionProposal {
     word: String,
     about: String,
 }
@@ -46,7 +46,7 @@ pub fn complete(
     };
     let (proposals, also) = proposals(root, before.to_vec(), &String::from_utf8_lossy(last));
     let mut text = String::new();
-    for Proposal { word, about } in proposals {
+    for CompletionProposal { word, about } in proposals {
         text += &word;
         if with_descriptions && !about.is_empty() {
             text += &format!("\t{}", help::named(&about, program));
@@ -57,7 +57,7 @@ pub fn complete(
     Ok(())
 }
 
-fn proposals(root: &'static Command, before: Vec<Bytes>, last: &str) -> (Vec<Proposal>, Also) {
+fn proposals(root: &'static Command, before: Vec<Bytes>, last: &str) -> (Vec<CompletionProposal>, ShellDirective) {
     let found = find(root, before);
     let flags = all_flags(&found);
     // The value of a flag: `--flag=VALUE`, or the word after `--flag`.
@@ -72,39 +72,44 @@ fn proposals(root: &'static Command, before: Vec<Bytes>, last: &str) -> (Vec<Pro
     });
     if let Some(flag) = valued {
         let choices = flag.choices.iter().filter(|choice| choice.starts_with(value));
-        let proposals = choices.map(|choice| Proposal { word: format!("{prefix}{choice}"), about: String::new() });
-        return (proposals.collect(), Also::Files);
+        let proposals =
+            choices.map(|choice| CompletionProposal { word: format!("{prefix}{choice}"), about: String::new() });
+        return (proposals.collect(), ShellDirective::Files);
     }
     if last.starts_with('-') {
-        return (flag_names(&flags, last), Also::Nothing);
+        return (flag_names(&flags, last), ShellDirective::Nothing);
     }
     let arguments = words::plain_positions(&found.words, &found.known()).len();
     match found.command() {
         Command { body: Body::Group(_), .. } if arguments == 0 => {
             let children = found.command().children().filter(|command| command.name.starts_with(last));
-            let proposals = children.map(|command| Proposal { word: command.name.into(), about: command.short.into() });
-            (proposals.collect(), Also::Nothing)
+            let proposals =
+                children.map(|command| CompletionProposal { word: command.name.into(), about: command.short.into() });
+            (proposals.collect(), ShellDirective::Nothing)
         }
         Command { name: "completion", .. } if arguments == 0 => {
             let shells = SCRIPTS.iter().map(|(shell, _)| *shell).filter(|shell| shell.starts_with(last));
-            (shells.map(|shell| Proposal { word: shell.into(), about: String::new() }).collect(), Also::Nothing)
+            (
+                shells.map(|shell| CompletionProposal { word: shell.into(), about: String::new() }).collect(),
+                ShellDirective::Nothing,
+            )
         }
         Command { name: "help", .. } => proposals(root, found.words, last),
-        _ => (Vec::new(), Also::Files),
+        _ => (Vec::new(), ShellDirective::Files),
     }
 }
 
-fn all_flags(found: &Found) -> Vec<&'static Definition> {
+fn all_flags(found: &CommandMatch) -> Vec<&'static Definition> {
     let shared = found.path.iter().flat_map(|command| command.shared_flags);
     let mut flags: Vec<_> = found.command().flags.iter().chain(shared).copied().chain([&HELP]).collect();
     flags.sort_by_key(|flag| flag.name);
     flags
 }
 
-fn flag_names(flags: &[&'static Definition], last: &str) -> Vec<Proposal> {
+fn flag_names(flags: &[&'static Definition], last: &str) -> Vec<CompletionProposal> {
     let named = flags.iter().map(|flag| (format!("--{}", flag.name), flag.help));
     let matching = named.filter(|(name, _)| name.starts_with(last));
-    matching.map(|(word, about)| Proposal { word, about: about.into() }).collect()
+    matching.map(|(word, about)| CompletionProposal { word, about: about.into() }).collect()
 }
 
 /// Prints the script of a shell.
@@ -223,7 +228,7 @@ mod tests {
     use super::*;
     use crate::commands::ROOT;
 
-    fn proposed(line: &str) -> (Vec<String>, Also) {
+    fn proposed(line: &str) -> (Vec<String>, ShellDirective) {
         let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let (last, before) = words.split_last().unwrap();
         let (proposals, also) = proposals(&ROOT, before.to_vec(), std::str::from_utf8(last).unwrap());
@@ -233,16 +238,16 @@ mod tests {
     #[test]
     fn commands_flags_and_their_values_are_proposed() {
         for (line, words, also) in [
-            ("me", vec!["member"], Also::Nothing),
-            ("-w json member ", vec!["add", "list", "promote", "remove", "update"], Also::Nothing),
-            ("get --from", vec!["--from-key"], Also::Nothing),
-            ("get --consistency ", vec!["l", "s"], Also::Files),
-            ("get a -w ", vec!["fields", "json", "protobuf", "simple", "table"], Also::Files),
-            ("get --write-out=t", vec!["--write-out=table"], Also::Files),
-            ("completion f", vec!["fish"], Also::Nothing),
-            ("completion ", vec!["bash", "zsh", "fish", "powershell"], Also::Nothing),
-            ("help le", vec!["lease"], Also::Nothing),
-            ("snapshot save ", vec![], Also::Files),
+            ("me", vec!["member"], ShellDirective::Nothing),
+            ("-w json member ", vec!["add", "list", "promote", "remove", "update"], ShellDirective::Nothing),
+            ("get --from", vec!["--from-key"], ShellDirective::Nothing),
+            ("get --consistency ", vec!["l", "s"], ShellDirective::Files),
+            ("get a -w ", vec!["fields", "json", "protobuf", "simple", "table"], ShellDirective::Files),
+            ("get --write-out=t", vec!["--write-out=table"], ShellDirective::Files),
+            ("completion f", vec!["fish"], ShellDirective::Nothing),
+            ("completion ", vec!["bash", "zsh", "fish", "powershell"], ShellDirective::Nothing),
+            ("help le", vec!["lease"], ShellDirective::Nothing),
+            ("snapshot save ", vec![], ShellDirective::Files),
         ] {
             let (found, then) = proposed(line);
             assert_eq!((found, then), (words.into_iter().map(str::to_owned).collect(), also), "{line:?}");

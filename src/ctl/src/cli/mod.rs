@@ -21,7 +21,7 @@ use quorate_types::Quoted;
 
 use crate::failure::Failure;
 use flag::{Definition, Flag, Value, Values};
-use words::{Known, Parsed};
+use words::{Known, ParsedWords};
 
 /// The help flag, which each command has.
 pub static HELP: Definition =
@@ -123,14 +123,18 @@ impl Invocation {
 }
 
 /// A command that was found in a command line.
-pub struct Found {
+pub struct CommandMatch {
     /// The commands from the root to this one.
     pub path: Vec<&'static Command>,
     /// The words without the names of commands.
     pub words: Vec<Bytes>,
 }
 
-impl Found {
+/// The former name of `CommandMatch`.
+#[deprecated(note = "renamed to `CommandMatch`")]
+pub type Found = CommandMatch;
+
+impl CommandMatch {
     /// The command that was found: the last one of the path.
     pub fn command(&self) -> &'static Command {
         self.path.last().expect("a path contains the root at least")
@@ -149,20 +153,20 @@ fn known(path: &[&'static Command]) -> Known {
 }
 
 /// Finds the command that `words` name, as far as they name one.
-pub fn find(root: &'static Command, mut words: Vec<Bytes>) -> Found {
+pub fn find(root: &'static Command, mut words: Vec<Bytes>) -> CommandMatch {
     let mut path = vec![root];
     loop {
         let command = path[path.len() - 1];
         let first = words::plain_positions(&words, &known(&path)).first().copied();
         let next = first.and_then(|at| Some((at, command.child(std::str::from_utf8(&words[at]).ok()?)?)));
-        let Some((at, next)) = next else { return Found { path, words } };
+        let Some((at, next)) = next else { return CommandMatch { path, words } };
         words.remove(at);
         path.push(next);
     }
 }
 
 /// Parses the flags of a command and runs it. Prints the help text instead for a group, or for `--help`.
-pub fn execute(program: &str, found: Found) -> Result<(), Failure> {
+pub fn execute(program: &str, found: CommandMatch) -> Result<(), Failure> {
     let command = found.command();
     if found.path.len() == 1
         && let Some(at) = words::plain_positions(&found.words, &found.known()).first()
@@ -176,7 +180,7 @@ pub fn execute(program: &str, found: Found) -> Result<(), Failure> {
         Ok(parsed) => parsed,
         Err(text) => return Err(wrong_usage(program, &found.path, &text)),
     };
-    let Parsed { flags, arguments, before_dashes } = parsed;
+    let ParsedWords { flags, arguments, before_dashes } = parsed;
     match command.body {
         Body::Run(run) if flags.text(&HELP) == "false" => {
             run(&Invocation { program: program.to_owned(), path: found.path, flags, arguments, before_dashes })
@@ -210,7 +214,7 @@ mod tests {
 
     fn found(line: &str) -> (String, Vec<Bytes>) {
         let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let Found { path, words } = find(&ROOT, words);
+        let CommandMatch { path, words } = find(&ROOT, words);
         (path.iter().map(|command| command.name).collect::<Vec<_>>().join(" ").trim().into(), words)
     }
 

@@ -26,7 +26,7 @@ impl Known {
 
 /// The words of a command line, separated into flags and arguments.
 #[derive(Clone, Debug, Default)]
-pub struct Parsed {
+pub struct ParsedWords {
     /// The flags that were given, with their values.
     pub flags: Values,
     /// The words that are neither flags nor their values.
@@ -35,12 +35,16 @@ pub struct Parsed {
     pub before_dashes: Option<usize>,
 }
 
+/// The former name of `ParsedWords`.
+#[deprecated(note = "renamed to `ParsedWords`")]
+pub type Parsed = ParsedWords;
+
 /// Separates `words` into flags and arguments.
 ///
 /// # Errors
 /// A flag is unknown or malformed, or its value is missing or invalid. The error has the text of `pflag`.
-pub fn parse(words: &[Bytes], known: &Known) -> Result<Parsed, String> {
-    let mut parsed = Parsed::default();
+pub fn parse(words: &[Bytes], known: &Known) -> Result<ParsedWords, String> {
+    let mut parsed = ParsedWords::default();
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
         if word.len() < 2 || word[0] != b'-' {
@@ -160,7 +164,7 @@ mod tests {
     static INTERACTIVE: Flag<bool> = Flag::switch("interactive", "").letter('i');
     static ENDPOINTS: Flag<Vec<String>> = Flag::texts("endpoints", "a:1", "");
 
-    fn parsed(line: &str) -> Result<Parsed, String> {
+    fn parsed(line: &str) -> Result<ParsedWords, String> {
         let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let flags: [&Definition; 5] =
             [&PREFIX.definition, &LIMIT.definition, &FORM.definition, &INTERACTIVE.definition, &ENDPOINTS.definition];

@@ -16,7 +16,7 @@ use quorate_tls::{TlsDialer, TlsSettings};
 use quorate_types::io_error_text;
 
 use crate::failure::{Exit, Failure};
-use crate::options::{Limits, Security};
+use crate::options::{ClientLimits, TlsOptions};
 
 /// Servers end connections that ping more often than this.
 const PING_AFTER_MIN: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const PING_AFTER_MIN: Duration = Duration::from_secs(10);
 pub struct Dialer {
     rt: Rt,
     endpoints: Vec<Endpoint>,
-    security: Security,
+    security: TlsOptions,
     /// `None` if no endpoint uses TLS.
     tls: Option<TlsDialer>,
     limit: Duration,
@@ -35,7 +35,7 @@ pub struct Dialer {
 
 impl Dialer {
     /// Parses the endpoints, and reads the certificate files if TLS is used. Does not connect yet.
-    pub fn new(rt: &Rt, endpoints: &[String], security: &Security, limits: &Limits) -> Result<Self, Failure> {
+    pub fn new(rt: &Rt, endpoints: &[String], security: &TlsOptions, limits: &ClientLimits) -> Result<Self, Failure> {
         let wanted = security.is_wanted();
         let parse = |text: &String| {
             let mut endpoint = Endpoint::parse(text)?;
@@ -141,7 +141,7 @@ impl Dialer {
 }
 
 /// Reads the certificate files.
-pub fn load(rt: &Rt, security: &Security) -> Result<TlsDialer, String> {
+pub fn load(rt: &Rt, security: &TlsOptions) -> Result<TlsDialer, String> {
     let settings = TlsSettings {
         cert_file: security.cert.clone(),
         key_file: security.key.clone(),

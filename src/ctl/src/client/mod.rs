@@ -29,7 +29,7 @@ use quorate_types::Error;
 use tonic::{Code, Response, Status};
 
 use crate::failure::{Exit, Failure};
-use crate::options::{Limits, Login, Options, Security};
+use crate::options::{ClientLimits, GlobalOptions, LoginMethod, TlsOptions};
 use dialer::Dialer;
 pub use error::{CallError, status_text};
 
@@ -41,8 +41,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const REPEAT_PAUSE: Duration = Duration::from_millis(25);
 
 /// Runs `work` with a client for the servers in `options`, on a runtime of its own.
-pub fn with_client<T>(options: &Options, work: impl AsyncFnOnce(Client) -> Result<T, Failure>) -> Result<T, Failure> {
-    with_runtime(async |rt| work(Client::start(&rt, options, &options.endpoints).await?).await)
+pub fn with_client<T>(
+    options: &GlobalOptions,
+    work: impl AsyncFnOnce(GrpcClient) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    with_runtime(async |rt| work(GrpcClient::start(&rt, options, &options.endpoints).await?).await)
 }
 
 /// Runs `work` on a runtime of its own.
@@ -52,22 +55,22 @@ pub fn with_runtime<T>(work: impl AsyncFnOnce(Rt) -> Result<T, Failure>) -> Resu
 
 /// A client for one cluster. Clones share its connection.
 #[derive(Clone)]
-pub struct Client {
-    shared: Arc<Shared>,
+pub struct GrpcClient {
+    shared: Arc<ClientInner>,
     /// How long a call may take.
     limit: Option<Duration>,
 }
 
-struct Shared {
+struct ClientInner {
     rt: Rt,
     dialer: Dialer,
-    login: Login,
-    limits: Limits,
-    state: Mutex<State>,
+    login: LoginMethod,
+    limits: ClientLimits,
+    state: Mutex<ConnectionState>,
 }
 
 #[derive(Default)]
-struct State {
+struct ConnectionState {
     /// The current connection, with the position of its endpoint.
     connection: Option<(usize, Connection)>,
     /// The user's token.
@@ -80,9 +83,9 @@ struct State {
     is_settled: bool,
 }
 
-impl Client {
+impl GrpcClient {
     /// Prepares a client for some of the servers in `options`, and logs in.
-    pub async fn start(rt: &Rt, options: &Options, endpoints: &[String]) -> Result<Self, Failure> {
+    pub async fn start(rt: &Rt, options: &GlobalOptions, endpoints: &[String]) -> Result<Self, Failure> {
         Self::with(rt, endpoints, &options.security, &options.login, &options.limits).await
     }
 
@@ -90,18 +93,18 @@ impl Client {
     pub async fn with(
         rt: &Rt,
         endpoints: &[String],
-        security: &Security,
-        login: &Login,
-        limits: &Limits,
+        security: &TlsOptions,
+        login: &LoginMethod,
+        limits: &ClientLimits,
     ) -> Result<Self, Failure> {
         let dialer = Dialer::new(rt, endpoints, security, limits)?;
-        let state = Mutex::new(State::default());
-        let shared = Shared { rt: rt.clone(), dialer, login: login.clone(), limits: *limits, state };
+        let state = Mutex::new(ConnectionState::default());
+        let shared = ClientInner { rt: rt.clone(), dialer, login: login.clone(), limits: *limits, state };
         let client = Self { shared: Arc::new(shared), limit: Some(limits.command) };
         match login {
-            Login::Anonymous => {}
-            Login::Token(token) => client.state().token = Some(token.clone()),
-            Login::Password { .. } => {
+            LoginMethod::Anonymous => {}
+            LoginMethod::Token(token) => client.state().token = Some(token.clone()),
+            LoginMethod::Password { .. } => {
                 let first = client.limited(Some(limits.dial), client.link());
                 first.await.map_err(|error| Failure::from(error).with_exit(Exit::BadConnection))?;
             }
@@ -121,12 +124,12 @@ impl Client {
 
     /// Makes a call that changes nothing, or that is safe to execute twice. If the server is not available, the call is
     /// repeated.
-    pub async fn read<T>(&self, call: impl AsyncFn(Link) -> Result<Response<T>, Status>) -> Result<T, CallError> {
+    pub async fn read<T>(&self, call: impl AsyncFn(GrpcLink) -> Result<Response<T>, Status>) -> Result<T, CallError> {
         self.limited(self.limit, Box::pin(self.call(true, call))).await
     }
 
     /// Makes a call that may change something. If the server is not available, the call is not repeated.
-    pub async fn write<T>(&self, call: impl AsyncFn(Link) -> Result<Response<T>, Status>) -> Result<T, CallError> {
+    pub async fn write<T>(&self, call: impl AsyncFn(GrpcLink) -> Result<Response<T>, Status>) -> Result<T, CallError> {
         self.limited(self.limit, Box::pin(self.call(false, call))).await
     }
 
@@ -156,7 +159,7 @@ impl Client {
     async fn call<T>(
         &self,
         repeats: bool,
-        call: impl AsyncFn(Link) -> Result<Response<T>, Status>,
+        call: impl AsyncFn(GrpcLink) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
         loop {
             let status = match call(self.link().await?).await {
@@ -165,7 +168,7 @@ impl Client {
             };
             let outdated = [Error::InvalidAuthToken, Error::AuthOldRevision];
             let is_forgotten = outdated.iter().any(|error| error.message() == status.message());
-            if is_forgotten && matches!(self.shared.login, Login::Password { .. }) {
+            if is_forgotten && matches!(self.shared.login, LoginMethod::Password { .. }) {
                 self.state().token = None;
                 self.reconnect();
             } else if repeats && status.code() == Code::Unavailable {
@@ -186,7 +189,7 @@ impl Client {
     }
 
     /// The current connection, or a new one.
-    async fn link(&self) -> Result<Link, CallError> {
+    async fn link(&self) -> Result<GrpcLink, CallError> {
         let mut pause = PAUSE;
         loop {
             if let Some(connection) = self.open_connection() {
@@ -223,7 +226,7 @@ impl Client {
         let known = self.state().token.clone();
         let token = match (known, &self.shared.login) {
             (Some(token), _) => token,
-            (None, Login::Password { name, password }) => {
+            (None, LoginMethod::Password { name, password }) => {
                 let request =
                     quorate_proto::etcdserverpb::AuthenticateRequest { name: name.clone(), password: password.clone() };
                 match self.link_over(connection.clone()).auth().authenticate(request).await {
@@ -239,24 +242,24 @@ impl Client {
         Ok(connection)
     }
 
-    fn link_over(&self, connection: Connection) -> Link {
-        let Limits { request_bytes, answer_bytes, .. } = self.shared.limits;
-        Link { connection, request_bytes, answer_bytes }
+    fn link_over(&self, connection: Connection) -> GrpcLink {
+        let ClientLimits { request_bytes, answer_bytes, .. } = self.shared.limits;
+        GrpcLink { connection, request_bytes, answer_bytes }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ConnectionState> {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A connection with the limits of its messages.
-pub struct Link {
+pub struct GrpcLink {
     connection: Connection,
     request_bytes: usize,
     answer_bytes: usize,
 }
 
-impl Link {
+impl GrpcLink {
     /// The connection, for streams.
     pub fn connection(&self) -> &Connection {
         &self.connection
@@ -274,7 +277,7 @@ impl Link {
 
 macro_rules! services {
     ($($(#[$doc:meta])* $name:ident: $client:ident;)*) => {
-        impl Link {
+        impl GrpcLink {
             $($(#[$doc])*
             pub fn $name(&self) -> $client<Connection> {
                 $client::with_origin(self.connection.clone(), self.connection.origin())

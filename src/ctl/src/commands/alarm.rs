@@ -5,9 +5,9 @@ use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};
 
 use super::{AVAILABLE, answer};
 use crate::cli::{Body, Command, Invocation, Section};
-use crate::client::{CallError, Client};
+use crate::client::{CallError, GrpcClient};
 use crate::failure::Failure;
-use crate::output::Alarms;
+use crate::output::AlarmListAnswer;
 
 /// `alarm`
 pub static ALARM: Command = Command {
@@ -30,7 +30,7 @@ static LIST: Command =
     Command { name: "list", usage: "[flags]", short: "Lists all alarms", body: Body::Run(list), ..Command::EMPTY };
 
 /// The alarms of all members.
-pub async fn alarms(client: &Client) -> Result<AlarmResponse, CallError> {
+pub async fn alarms(client: &GrpcClient) -> Result<AlarmResponse, CallError> {
     let request = AlarmRequest { action: AlarmAction::Get.into(), member_id: 0, alarm: AlarmType::None.into() };
     client.read(async |link| link.maintenance().alarm(request).await).await
 }
@@ -39,7 +39,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.arguments.is_empty() {
         return Err(Failure::arguments("alarm list command accepts no arguments"));
     }
-    answer(invocation, async |client| Ok(Alarms(alarms(&client).await?)))
+    answer(invocation, async |client| Ok(AlarmListAnswer(alarms(&client).await?)))
 }
 
 fn disarm(invocation: &Invocation) -> Result<(), Failure> {
@@ -54,6 +54,6 @@ fn disarm(invocation: &Invocation) -> Result<(), Failure> {
             let answer = client.write(async |link| link.maintenance().alarm(request).await).await?;
             disarmed.alarms.extend(answer.alarms);
         }
-        Ok(Alarms(disarmed))
+        Ok(AlarmListAnswer(disarmed))
     })
 }

@@ -10,7 +10,7 @@ use super::{AVAILABLE, answer};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;
-use crate::options::Options;
+use crate::options::GlobalOptions;
 use crate::output::AuthStatus;
 use crate::screen::say;
 
@@ -66,7 +66,7 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
 
 fn disable(invocation: &Invocation) -> Result<(), Failure> {
     no_arguments(invocation, "disable")?;
-    with_client(&Options::read(invocation)?, async |client| {
+    with_client(&GlobalOptions::read(invocation)?, async |client| {
         Ok(client.write(async |link| link.auth().auth_disable(AuthDisableRequest {}).await).await?)
     })?;
     say!("Authentication Disabled");
@@ -76,7 +76,7 @@ fn disable(invocation: &Invocation) -> Result<(), Failure> {
 /// Enables authentication. If the user root has no role root, this adds the role and grants it first.
 fn enable(invocation: &Invocation) -> Result<(), Failure> {
     no_arguments(invocation, "enable")?;
-    with_client(&Options::read(invocation)?, async |client| {
+    with_client(&GlobalOptions::read(invocation)?, async |client| {
         let enable = || client.write(async |link| link.auth().auth_enable(AuthEnableRequest {}).await);
         match enable().await {
             Err(error) if error.is(Error::RootRoleNotExist) => {

@@ -7,7 +7,7 @@ use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::Failure;
-use crate::options::Options;
+use crate::options::GlobalOptions;
 use crate::screen::say;
 use crate::text::parse_int;
 
@@ -30,7 +30,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let revision = parse_int(&invocation.text(0), 10).map_err(Failure::error)?;
     let request = CompactionRequest { revision, physical: invocation.flag(&PHYSICAL) };
-    with_client(&Options::read(invocation)?, async |client| {
+    with_client(&GlobalOptions::read(invocation)?, async |client| {
         Ok(client.write(async |link| link.kv().compact(request).await).await?)
     })?;
     say!("compacted revision {revision}");

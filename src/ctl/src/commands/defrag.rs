@@ -6,9 +6,9 @@ use quorate_types::GoDuration;
 
 use super::endpoint::{CLUSTER, endpoints};
 use crate::cli::{Body, Command, Invocation};
-use crate::client::{Client, with_runtime};
+use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
+use crate::options::GlobalOptions;
 use crate::screen::say;
 
 /// `defrag`
@@ -22,11 +22,11 @@ pub static DEFRAG: Command = Command {
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let mut has_failed = false;
     with_runtime(async |rt| {
         for endpoint in endpoints(&rt, &options).await? {
-            let client = Client::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
+            let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
             let started = rt.mono_now();
             let done = client.write(async |link| link.maintenance().defragment(DefragmentRequest {}).await).await;
             let took = GoDuration::from(rt.mono_now().since(started));

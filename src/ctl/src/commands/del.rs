@@ -11,7 +11,7 @@ use super::{answer, get};
 use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, Invocation};
 use crate::failure::Failure;
-use crate::output::Deleted;
+use crate::output::DeleteAnswer;
 use crate::text::quoted;
 
 static FROM_KEY: Flag<bool> =
@@ -36,7 +36,7 @@ pub static DEL: Command = Command {
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let request = request(&invocation.flags, &invocation.arguments)?;
     answer(invocation, async |client| {
-        Ok(Deleted(client.write(async |link| link.kv().delete_range(request.clone()).await).await?))
+        Ok(DeleteAnswer(client.write(async |link| link.kv().delete_range(request.clone()).await).await?))
     })
 }
 

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use super::{AVAILABLE, answer};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::failure::Failure;
-use crate::output::Downgraded;
+use crate::output::DowngradeAnswer;
 
 /// `downgrade`
 pub static DOWNGRADE: Command = Command {
@@ -60,6 +60,6 @@ fn downgrade(
     let request = DowngradeRequest { action: action.into(), version };
     answer(invocation, async |client| {
         let answer = client.write(async |link| link.maintenance().downgrade(request.clone()).await).await?;
-        Ok(Downgraded { step, answer })
+        Ok(DowngradeAnswer { step, answer })
     })
 }

@@ -10,11 +10,11 @@ use quorate_runtime::select;
 use crate::child::Child;
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
-use crate::client::{Client, with_client};
+use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
-use crate::options::Options;
-use crate::output::{Found, Printer, decoded};
-use crate::queue::Place;
+use crate::options::GlobalOptions;
+use crate::output::{Printer, RangeAnswer, decoded};
+use crate::queue::QueuePlace;
 use crate::signals::Interrupt;
 use crate::text::prefix_end;
 use crate::watcher::Watcher;
@@ -60,7 +60,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if !wrong.is_empty() {
         return Err(Failure::arguments(wrong));
     }
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let interrupt = Interrupt::catch().map_err(|error| Failure::error(error.to_string()))?;
     with_client(&options, async |client| match arguments {
         [name, proposal] => campaign(&client, name, proposal, command, &interrupt, options.printer).await,
@@ -75,14 +75,14 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 async fn campaign(
-    client: &Client,
+    client: &GrpcClient,
     name: &Bytes,
     proposal: &Bytes,
     command: &[Bytes],
     interrupt: &Interrupt,
     printer: Printer,
 ) -> Result<(), Failure> {
-    let place = Place::take(client, name, proposal.clone(), TTL).await?;
+    let place = QueuePlace::take(client, name, proposal.clone(), TTL).await?;
     let revision = place.wait(interrupt).await?;
     if !command.is_empty() {
         let key = String::from_utf8_lossy(&place.key).into_owned();
@@ -106,7 +106,7 @@ async fn campaign(
         };
         return ended.and(place.leave().await);
     }
-    printer.print(&Found { answer: place.read().await?, values_only: false })?;
+    printer.print(&RangeAnswer { answer: place.read().await?, values_only: false })?;
     select! {
         () = interrupt.came() => place.leave().await,
         () = place.keep() => Err(Failure::error(EXPIRED)),
@@ -114,10 +114,10 @@ async fn campaign(
 }
 
 /// Prints each new leader, and each new proposal of a leader.
-async fn observe(client: &Client, prefix: &[u8], printer: Printer) -> Result<(), Failure> {
+async fn observe(client: &GrpcClient, prefix: &[u8], printer: Printer) -> Result<(), Failure> {
     let show = |header: Option<ResponseHeader>, pair: Bytes| {
         let answer = RangeResponse { header, kvs: vec![pair], ..RangeResponse::default() };
-        printer.print(&Found { answer, values_only: false })
+        printer.print(&RangeAnswer { answer, values_only: false })
     };
     let range_end: Bytes = prefix_end(prefix).into();
     loop {

@@ -10,10 +10,12 @@ use super::AVAILABLE;
 use super::alarm::alarms;
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
-use crate::client::{CallError, Client, with_runtime};
+use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
-use crate::output::{Hash, Hashes, Health, Healths, Status, Statuses, alarm_name};
+use crate::options::GlobalOptions;
+use crate::output::{
+    EndpointHash, EndpointHealth, EndpointStatus, HashAnswers, HealthAnswers, StatusAnswers, alarm_name,
+};
 
 /// Whether a command goes to all members.
 pub static CLUSTER: Flag<bool> = Flag::switch("cluster", "use all endpoints from the cluster member list");
@@ -59,11 +61,11 @@ term, raft index, raft applied index, errors, downgrade target version, downgrad
 };
 
 /// The endpoints that a command is for: the given ones, or with `--cluster` those of all members.
-pub async fn endpoints(rt: &Rt, options: &Options) -> Result<Vec<String>, Failure> {
+pub async fn endpoints(rt: &Rt, options: &GlobalOptions) -> Result<Vec<String>, Failure> {
     if !options.flags.get(&CLUSTER) {
         return Ok(options.endpoints.clone());
     }
-    let client = Client::start(rt, options, &options.endpoints).await?;
+    let client = GrpcClient::start(rt, options, &options.endpoints).await?;
     let request = MemberListRequest { linearizable: true };
     let members = client.read(async |link| link.cluster().member_list(request).await).await.map_err(|error| {
         let failed = "failed to fetch endpoints from etcd cluster member list";
@@ -73,19 +75,19 @@ pub async fn endpoints(rt: &Rt, options: &Options) -> Result<Vec<String>, Failur
 }
 
 /// Asks the client's server for its status.
-pub async fn status_of(client: &Client) -> Result<StatusResponse, CallError> {
+pub async fn status_of(client: &GrpcClient) -> Result<StatusResponse, CallError> {
     client.read(async |link| link.maintenance().status(StatusRequest {}).await).await
 }
 
 fn status(invocation: &Invocation) -> Result<(), Failure> {
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let mut found = Vec::new();
     let mut has_failed = false;
     with_runtime(async |rt| {
         for endpoint in endpoints(&rt, &options).await? {
-            let client = Client::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
+            let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
             match status_of(&client).await {
-                Ok(answer) => found.push(Status { endpoint, answer }),
+                Ok(answer) => found.push(EndpointStatus { endpoint, answer }),
                 Err(error) => {
                     has_failed = true;
                     eprintln!("Failed to get the status of endpoint {endpoint} ({})", error.text());
@@ -94,20 +96,20 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    options.printer.print(&Statuses(found))?;
+    options.printer.print(&StatusAnswers(found))?;
     if has_failed { Err(Failure::Printed(Exit::Error as u8)) } else { Ok(()) }
 }
 
 fn hashkv(invocation: &Invocation) -> Result<(), Failure> {
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let request = HashKvRequest { revision: invocation.flag(&REV) };
     let mut found = Vec::new();
     let mut failure = None;
     with_runtime(async |rt| {
         for endpoint in endpoints(&rt, &options).await? {
-            let client = Client::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
+            let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
             match client.read(async |link| link.maintenance().hash_kv(request).await).await {
-                Ok(answer) => found.push(Hash { endpoint, answer }),
+                Ok(answer) => found.push(EndpointHash { endpoint, answer }),
                 Err(error) => {
                     let text = error.text();
                     eprintln!("Failed to get the hash of endpoint {endpoint} ({text})");
@@ -117,25 +119,25 @@ fn hashkv(invocation: &Invocation) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    options.printer.print(&Hashes(found))?;
+    options.printer.print(&HashAnswers(found))?;
     failure.map_or(Ok(()), Err)
 }
 
 fn health(invocation: &Invocation) -> Result<(), Failure> {
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let found = with_runtime(async |rt| {
         let endpoints = endpoints(&rt, &options).await?;
         Ok(join_all(endpoints.into_iter().map(|endpoint| health_of(&rt, &options, endpoint))).await)
     })?;
     let is_unhealthy = found.iter().any(|health| !health.error.is_empty());
-    options.printer.print(&Healths(found))?;
+    options.printer.print(&HealthAnswers(found))?;
     if is_unhealthy { Err(Failure::error("unhealthy cluster")) } else { Ok(()) }
 }
 
 /// An endpoint is healthy if it answers a linearizable read, and no member has an alarm.
-async fn health_of(rt: &Rt, options: &Options, endpoint: String) -> Health {
-    let mut health = Health { endpoint, is_healthy: false, took: String::new(), error: String::new() };
-    let client = match Client::start(rt, options, std::slice::from_ref(&health.endpoint)).await {
+async fn health_of(rt: &Rt, options: &GlobalOptions, endpoint: String) -> EndpointHealth {
+    let mut health = EndpointHealth { endpoint, is_healthy: false, took: String::new(), error: String::new() };
+    let client = match GrpcClient::start(rt, options, std::slice::from_ref(&health.endpoint)).await {
         Ok(client) => client,
         Err(failure) => {
             failure.text().clone_into(&mut health.error);

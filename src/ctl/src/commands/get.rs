@@ -8,10 +8,10 @@ use tonic::{Response, Status, Streaming};
 
 use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, Invocation};
-use crate::client::{Link, with_client};
+use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
-use crate::output::{Form, Found};
+use crate::options::GlobalOptions;
+use crate::output::{OutputForm, RangeAnswer};
 use crate::text::prefix_end;
 use bytes::Bytes;
 
@@ -64,23 +64,23 @@ pub static GET: Command = Command {
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let request = request(&invocation.flags, &invocation.arguments)?;
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let streamed = invocation.flag(&STREAM);
     let answer = with_client(&options, async |client| {
-        let call = async |link: Link| match streamed {
+        let call = async |link: GrpcLink| match streamed {
             false => link.kv().range(request.clone()).await,
             true => joined(link.kv().range_stream(request.clone()).await?.into_inner()).await,
         };
         Ok(client.read(call).await?)
     })?;
-    if invocation.flag(&COUNT_ONLY) && options.printer.form != Form::Fields {
+    if invocation.flag(&COUNT_ONLY) && options.printer.form != OutputForm::Fields {
         return Err(Failure::arguments("--count-only is only for `--write-out=fields`"));
     }
     let values_only = invocation.flag(&PRINT_VALUE_ONLY);
-    if values_only && options.printer.form != Form::Simple {
+    if values_only && options.printer.form != OutputForm::Simple {
         return Err(Failure::arguments("print-value-only is only for `--write-out=simple`"));
     }
-    options.printer.print(&Found { answer, values_only })
+    options.printer.print(&RangeAnswer { answer, values_only })
 }
 
 /// Joins the parts of a streamed answer.

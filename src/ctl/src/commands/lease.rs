@@ -12,10 +12,12 @@ use quorate_types::Error;
 use super::{AVAILABLE, answer};
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
-use crate::client::{CallError, Client, with_client};
+use crate::client::{CallError, GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
-use crate::output::{Done, Form, Granted, Leases, Remaining, Renewed};
+use crate::options::GlobalOptions;
+use crate::output::{
+    Confirmation, LeaseGrantAnswer, LeaseListAnswer, LeaseRenewalAnswer, OutputForm, TimeToLiveAnswer,
+};
 use crate::screen::say;
 use crate::text::parse_int;
 
@@ -92,7 +94,7 @@ fn grant(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let granted = client.write(async |link| link.lease().lease_grant(LeaseGrantRequest { ttl, id: 0 }).await).await;
         let failed = |error| Failure::from(error).map_text(|text| format!("failed to grant lease ({text})"));
-        Ok(Granted(granted.map_err(failed)?))
+        Ok(LeaseGrantAnswer(granted.map_err(failed)?))
     })
 }
 
@@ -101,7 +103,7 @@ fn revoke(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let revoked = client.write(async |link| link.lease().lease_revoke(LeaseRevokeRequest { id }).await).await;
         let failed = |error| Failure::from(error).map_text(|text| format!("failed to revoke lease ({text})"));
-        Ok(Done { header: revoked.map_err(failed)?.header, text: format!("lease {id:016x} revoked") })
+        Ok(Confirmation { header: revoked.map_err(failed)?.header, text: format!("lease {id:016x} revoked") })
     })
 }
 
@@ -115,20 +117,20 @@ fn time_to_live(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let request = LeaseTimeToLiveRequest { id, keys: with_keys };
         let answer = client.read(async |link| link.lease().lease_time_to_live(request).await).await;
-        Ok(Remaining { answer: answer.map_err(bad_connection)?, with_keys })
+        Ok(TimeToLiveAnswer { answer: answer.map_err(bad_connection)?, with_keys })
     })
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let leases = client.read(async |link| link.lease().lease_leases(LeaseLeasesRequest {}).await).await;
-        Ok(Leases(leases.map_err(bad_connection)?))
+        Ok(LeaseListAnswer(leases.map_err(bad_connection)?))
     })
 }
 
 fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
     let id = only_id(invocation, "lease keep-alive command needs lease ID as argument")?;
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let printer = options.printer;
     with_client(&options, async |client| {
         if invocation.flag(&ONCE) {
@@ -136,15 +138,15 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
             let Some(renewed) = renewed else {
                 return Err(Failure::Text(Exit::BadConnection, Error::LeaseNotFound.message().into()));
             };
-            return printer.print(&Renewed(renewed));
+            return printer.print(&LeaseRenewalAnswer(renewed));
         }
         let client = client.within(None);
         while let Some(renewed) = renew(&client, id).await.map_err(bad_connection)? {
             let pause = pause_between_renewals(renewed.ttl);
-            printer.print(&Renewed(renewed))?;
+            printer.print(&LeaseRenewalAnswer(renewed))?;
             client.rt().sleep(pause).await;
         }
-        if printer.form == Form::Simple {
+        if printer.form == OutputForm::Simple {
             say!("lease {id:016x} expired or revoked.");
         }
         Ok(())
@@ -157,7 +159,7 @@ pub fn pause_between_renewals(ttl: i64) -> Duration {
 }
 
 /// Renews a lease; `None` if it does not exist. A renewal may be repeated, so a broken connection is replaced.
-pub async fn renew(client: &Client, id: i64) -> Result<Option<LeaseKeepAliveResponse>, CallError> {
+pub async fn renew(client: &GrpcClient, id: i64) -> Result<Option<LeaseKeepAliveResponse>, CallError> {
     let renewed = client
         .read(async |link| {
             let mut stream = KeepAliveStream::with_lease(link.connection(), id).await?;

@@ -9,9 +9,9 @@ use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::Failure;
-use crate::options::Options;
-use crate::output::Found;
-use crate::queue::Place;
+use crate::options::GlobalOptions;
+use crate::output::RangeAnswer;
+use crate::queue::QueuePlace;
 use crate::signals::Interrupt;
 
 static TTL: Flag<i64> = Flag::int("ttl", "10", "timeout for session");
@@ -31,10 +31,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("lock takes a lock name argument and an optional command to execute"));
     };
     let ttl = invocation.flag(&TTL);
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let interrupt = Interrupt::catch().map_err(|error| Failure::error(error.to_string()))?;
     with_client(&options, async |client| {
-        let place = Place::take(&client, name, Bytes::new(), ttl).await?;
+        let place = QueuePlace::take(&client, name, Bytes::new(), ttl).await?;
         let revision = place.wait(&interrupt).await?;
         if !command.is_empty() {
             let key = String::from_utf8_lossy(&place.key).into_owned();
@@ -47,7 +47,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         if answer.kvs.is_empty() {
             return Err(Failure::error("lock lost on init"));
         }
-        options.printer.print(&Found { answer, values_only: false })?;
+        options.printer.print(&RangeAnswer { answer, values_only: false })?;
         select! {
             () = interrupt.came() => place.leave().await,
             () = place.keep() => Err(Failure::error("session expired")),

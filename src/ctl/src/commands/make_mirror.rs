@@ -15,9 +15,9 @@ use quorate_types::Error;
 
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
-use crate::client::{CallError, Client, with_runtime};
+use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::Failure;
-use crate::options::{Login, Options, Security};
+use crate::options::{GlobalOptions, LoginMethod, TlsOptions};
 use crate::output::decoded;
 use crate::screen::say;
 use crate::text::prefix_end;
@@ -84,8 +84,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let [destination] = &invocation.arguments[..] else {
         return Err(Failure::arguments("make-mirror takes one destination argument"));
     };
-    let login = Login::of(&invocation.flag(&DEST_USER), &invocation.flag(&DEST_PASSWORD), "Destination Password: ")?;
-    let options = Options::read(invocation)?;
+    let login =
+        LoginMethod::of(&invocation.flag(&DEST_USER), &invocation.flag(&DEST_PASSWORD), "Destination Password: ")?;
+    let options = GlobalOptions::read(invocation)?;
     let prefix = Bytes::from(invocation.flag(&PREFIX));
     let new_prefix = Bytes::from(invocation.flag(&DEST_PREFIX));
     let new_prefix = match (invocation.flag(&NO_DEST_PREFIX), new_prefix.is_empty()) {
@@ -97,17 +98,17 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         (false, true) => prefix.clone(),
         (false, false) => new_prefix,
     };
-    let security = Security {
+    let security = TlsOptions {
         cert: invocation.flag(&DEST_CERT),
         key: invocation.flag(&DEST_KEY),
         cacert: invocation.flag(&DEST_CACERT),
         secure_transport: !invocation.flag(&DEST_INSECURE_TRANSPORT),
-        ..Security::default()
+        ..TlsOptions::default()
     };
     let destination = [String::from_utf8_lossy(destination).into_owned()];
     with_runtime(async |rt| {
-        let to = Client::with(&rt, &destination, &security, &login, &options.limits).await?.within(None);
-        let from = Client::start(&rt, &options, &options.endpoints).await?.within(None);
+        let to = GrpcClient::with(&rt, &destination, &security, &login, &options.limits).await?.within(None);
+        let from = GrpcClient::start(&rt, &options, &options.endpoints).await?.within(None);
         let operations_max = usize::try_from(invocation.flag(&MAX_TXN_OPS)).unwrap_or(usize::MAX).max(1);
         let copied = std::cell::Cell::new(0);
         let mirror = Mirror { from, to, prefix, new_prefix, operations_max, copied: &copied };
@@ -125,8 +126,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 struct Mirror<'a> {
-    from: Client,
-    to: Client,
+    from: GrpcClient,
+    to: GrpcClient,
     prefix: Bytes,
     new_prefix: Bytes,
     /// The most operations in a transaction.

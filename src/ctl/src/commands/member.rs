@@ -12,8 +12,8 @@ use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;
-use crate::options::Options;
-use crate::output::{Added, Changed, Form, Members};
+use crate::options::GlobalOptions;
+use crate::output::{MemberAddAnswer, MemberChangeAnswer, MemberListAnswer, OutputForm};
 use crate::screen::print;
 use crate::text::parse_id;
 
@@ -91,12 +91,12 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     };
     let urls = invocation.flag(&NEW_URLS);
     let request = MemberAddRequest { peer_ur_ls: split_urls(&urls)?, is_learner: invocation.flag(&LEARNER) };
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let answer = with_client(&options, async |client| {
         Ok(client.write(async |link| link.cluster().member_add(request.clone()).await).await?)
     })?;
-    options.printer.print(&Added(answer.clone()))?;
-    if options.printer.form == Form::Simple {
+    options.printer.print(&MemberAddAnswer(answer.clone()))?;
+    if options.printer.form == OutputForm::Simple {
         let new = answer.member.unwrap_or_default().id;
         let peers = answer.members.iter().flat_map(|member| {
             let name = if member.id == new { name } else { &member.name };
@@ -137,7 +137,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let linearizable = !get::is_serializable(&invocation.flag(&CONSISTENCY))?;
     answer(invocation, async |client| {
         let request = MemberListRequest { linearizable };
-        Ok(Members(client.read(async |link| link.cluster().member_list(request).await).await?))
+        Ok(MemberListAnswer(client.read(async |link| link.cluster().member_list(request).await).await?))
     })
 }
 
@@ -147,7 +147,7 @@ fn promote(invocation: &Invocation) -> Result<(), Failure> {
         let request = MemberPromoteRequest { id };
         let answer = client.write(async |link| link.cluster().member_promote(request).await).await?;
         let answer = MemberListResponse { header: answer.header, members: answer.members };
-        Ok(Changed { id, change: "promoted in", answer })
+        Ok(MemberChangeAnswer { id, change: "promoted in", answer })
     })
 }
 
@@ -157,7 +157,7 @@ fn remove(invocation: &Invocation) -> Result<(), Failure> {
         let request = MemberRemoveRequest { id };
         let answer = client.write(async |link| link.cluster().member_remove(request).await).await?;
         let answer = MemberListResponse { header: answer.header, members: answer.members };
-        Ok(Changed { id, change: "removed from", answer })
+        Ok(MemberChangeAnswer { id, change: "removed from", answer })
     })
 }
 
@@ -167,6 +167,6 @@ fn update(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let answer = client.write(async |link| link.cluster().member_update(request.clone()).await).await?;
         let answer = MemberListResponse { header: answer.header, members: answer.members };
-        Ok(Changed { id, change: "updated in", answer })
+        Ok(MemberChangeAnswer { id, change: "updated in", answer })
     })
 }

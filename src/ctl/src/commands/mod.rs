@@ -26,9 +26,9 @@ mod user;
 mod watch;
 
 use crate::cli::{Body, Command, Invocation, Section};
-use crate::client::{Client, with_client};
+use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
-use crate::options::{GLOBAL, Options};
+use crate::options::{GLOBAL, GlobalOptions};
 use crate::output::Answer;
 
 /// The root of the command table: the program with its global flags and all its commands.
@@ -83,9 +83,9 @@ const AVAILABLE: &str = "Available Commands:";
 /// Reads the global options, runs `work` with a client, and prints the answer.
 fn answer<A: Answer>(
     invocation: &Invocation,
-    work: impl AsyncFnOnce(Client) -> Result<A, Failure>,
+    work: impl AsyncFnOnce(GrpcClient) -> Result<A, Failure>,
 ) -> Result<(), Failure> {
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let answer = with_client(&options, work)?;
     options.printer.print(&answer)
 }

@@ -5,10 +5,10 @@ use quorate_proto::etcdserverpb::MoveLeaderRequest;
 
 use super::endpoint::status_of;
 use crate::cli::{Body, Command, Invocation};
-use crate::client::{Client, with_runtime};
+use crate::client::{GrpcClient, with_runtime};
 use crate::failure::Failure;
-use crate::options::Options;
-use crate::output::Moved;
+use crate::options::GlobalOptions;
+use crate::output::MoveLeaderAnswer;
 use crate::text::parse_id;
 
 /// `move-leader`
@@ -25,17 +25,17 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("move-leader command needs 1 argument"));
     }
     let to = parse_id(&invocation.text(0)).map_err(Failure::arguments)?;
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let moved = with_runtime(async |rt| {
         // Only the leader accepts the request.
         for endpoint in &options.endpoints {
-            let client = Client::start(&rt, &options, std::slice::from_ref(endpoint)).await?;
+            let client = GrpcClient::start(&rt, &options, std::slice::from_ref(endpoint)).await?;
             let status = status_of(&client).await?;
             let from = status.leader;
             if status.header.unwrap_or_default().member_id == from {
                 let request = MoveLeaderRequest { target_id: to };
                 let answer = client.write(async |link| link.maintenance().move_leader(request).await).await?;
-                return Ok(Moved { from, to, answer });
+                return Ok(MoveLeaderAnswer { from, to, answer });
             }
         }
         Err(Failure::arguments(format!("no leader endpoint given at [{}]", options.endpoints.join(" "))))

@@ -9,9 +9,9 @@ use quorate_proto::etcdserverpb::PutRequest;
 use super::answer;
 use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, Invocation};
-use crate::client::Link;
+use crate::client::GrpcLink;
 use crate::failure::Failure;
-use crate::output::Put;
+use crate::output::PutAnswer;
 use crate::text::parse_int;
 
 static IGNORE_LEASE: Flag<bool> = Flag::switch("ignore-lease", "updates the key using its current lease");
@@ -46,11 +46,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         Some(value.into())
     };
     let request = request(&invocation.flags, &invocation.arguments, from_input)?;
-    let call = async |link: Link| {
+    let call = async |link: GrpcLink| {
         link.check_size(&request)?;
         link.kv().put(request.clone()).await
     };
-    answer(invocation, async |client| Ok(Put(client.write(call).await?)))
+    answer(invocation, async |client| Ok(PutAnswer(client.write(call).await?)))
 }
 
 /// The request for these flags and arguments. If the arguments have no value, `otherwise` is called for one.

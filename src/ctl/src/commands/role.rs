@@ -13,7 +13,7 @@ use super::{AVAILABLE, answer};
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::failure::Failure;
-use crate::output::{Done, Role, Roles};
+use crate::output::{Confirmation, RoleAnswer, RoleListAnswer};
 use crate::text::prefix_end;
 
 static GRANT_PREFIX: Flag<bool> = Flag::switch("prefix", "grant a prefix permission");
@@ -97,7 +97,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let request = AuthRoleAddRequest { name: name.clone() };
         let added = client.write(async |link| link.auth().role_add(request.clone()).await).await?;
-        Ok(Done { header: added.header, text: format!("Role {name} created") })
+        Ok(Confirmation { header: added.header, text: format!("Role {name} created") })
     })
 }
 
@@ -106,7 +106,7 @@ fn delete(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let request = AuthRoleDeleteRequest { role: role.clone() };
         let deleted = client.write(async |link| link.auth().role_delete(request.clone()).await).await?;
-        Ok(Done { header: deleted.header, text: format!("Role {role} deleted") })
+        Ok(Confirmation { header: deleted.header, text: format!("Role {role} deleted") })
     })
 }
 
@@ -115,7 +115,7 @@ fn get(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let request = AuthRoleGetRequest { role: name.clone() };
         let answer = client.read(async |link| link.auth().role_get(request.clone()).await).await?;
-        Ok(Role { name, answer })
+        Ok(RoleAnswer { name, answer })
     })
 }
 
@@ -124,7 +124,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("role list command requires no arguments"));
     }
     answer(invocation, async |client| {
-        Ok(Roles(client.read(async |link| link.auth().role_list(AuthRoleListRequest {}).await).await?))
+        Ok(RoleListAnswer(client.read(async |link| link.auth().role_list(AuthRoleListRequest {}).await).await?))
     })
 }
 
@@ -141,7 +141,7 @@ fn grant_permission(invocation: &Invocation) -> Result<(), Failure> {
     let request = AuthRoleGrantPermissionRequest { name, perm: Some(permission) };
     answer(invocation, async |client| {
         let granted = client.write(async |link| link.auth().role_grant_permission(request.clone()).await).await?;
-        Ok(Done { header: granted.header, text: format!("Role {} updated", request.name) })
+        Ok(Confirmation { header: granted.header, text: format!("Role {} updated", request.name) })
     })
 }
 
@@ -164,7 +164,7 @@ fn revoke_permission(invocation: &Invocation) -> Result<(), Failure> {
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
     answer(invocation, async |client| {
         let revoked = client.write(async |link| link.auth().role_revoke_permission(request.clone()).await).await?;
-        Ok(Done { header: revoked.header, text })
+        Ok(Confirmation { header: revoked.header, text })
     })
 }
 

@@ -19,9 +19,9 @@ use sha2::{Digest, Sha256};
 use super::AVAILABLE;
 use super::endpoint::status_of;
 use crate::cli::{Body, Command, Invocation, Section};
-use crate::client::{Client, status_text, with_client};
+use crate::client::{GrpcClient, status_text, with_client};
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
+use crate::options::GlobalOptions;
 use crate::screen::say;
 use crate::signals::Interrupt;
 
@@ -61,7 +61,7 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("snapshot save expects one argument <filename>"));
     };
     let shown = String::from_utf8_lossy(path);
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     if options.endpoints.len() != 1 {
         let endpoints = options.endpoints.join(" ");
         let text = format!("snapshot must be requested to one selected node, not multiple [{endpoints}]");
@@ -95,7 +95,7 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Writes a snapshot to `path`, and returns the server's version.
-async fn download(client: &Client, options: &Options, path: &Path) -> Result<String, Failure> {
+async fn download(client: &GrpcClient, options: &GlobalOptions, path: &Path) -> Result<String, Failure> {
     let failed = |what: &str, error: &io::Error| {
         interrupted(format!("could not {what} {0} ({what} {0}: {1})", path.display(), io_error_text(error)))
     };
@@ -108,7 +108,7 @@ async fn download(client: &Client, options: &Options, path: &Path) -> Result<Str
         let client = client.within(None);
         let opened = client.read(async |link| link.maintenance().snapshot(SnapshotRequest {}).await).await;
         let mut parts = opened.map_err(|error| interrupted(error.text()))?;
-        let mut received = Received::default();
+        let mut received = SnapshotDownload::default();
         while let Some(part) = parts.message().await.map_err(|status| interrupted(status_text(&status)))? {
             received.take(&part);
             file.write_all(&part.blob).map_err(|error| failed("write", &error))?;
@@ -128,7 +128,7 @@ async fn download(client: &Client, options: &Options, path: &Path) -> Result<Str
 /// The checksum and the progress of a snapshot that is being received. The last 32 bytes of a snapshot are the SHA-256
 /// of all bytes before them.
 #[derive(Default)]
-struct Received {
+struct SnapshotDownload {
     version: String,
     hasher: Sha256,
     /// The last bytes so far, which may be the checksum.
@@ -138,7 +138,7 @@ struct Received {
 
 const CHECKSUM_BYTES: usize = 32;
 
-impl Received {
+impl SnapshotDownload {
     fn take(&mut self, part: &SnapshotResponse) {
         if !part.version.is_empty() {
             part.version.clone_into(&mut self.version);
@@ -179,14 +179,14 @@ mod tests {
         let data = vec![7; 100];
         let whole = [&data[..], &Sha256::digest(&data)].concat();
         for part_bytes in [1, 31, 32, 33, 132] {
-            let mut received = Received::default();
+            let mut received = SnapshotDownload::default();
             for blob in whole.chunks(part_bytes) {
                 let blob = blob.to_vec().into();
                 received.take(&SnapshotResponse { blob, version: "3.7.0".into(), ..SnapshotResponse::default() });
             }
             assert_eq!(received.finish(), Ok("3.7.0".into()));
         }
-        let mut cut = Received::default();
+        let mut cut = SnapshotDownload::default();
         cut.take(&SnapshotResponse { blob: whole[..131].to_vec().into(), ..SnapshotResponse::default() });
         assert!(cut.finish().unwrap_err().contains("its SHA-256 does not match"));
     }

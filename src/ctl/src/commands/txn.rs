@@ -14,10 +14,10 @@ use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 use super::{del, get, put};
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section, find, words};
-use crate::client::{Link, with_client};
+use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
-use crate::output::Txn;
+use crate::options::GlobalOptions;
+use crate::output::TxnAnswer;
 use crate::screen::say;
 use crate::text::{parse_int, quoted, unquote};
 
@@ -59,7 +59,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.arguments.is_empty() {
         return Err(Failure::arguments("txn command does not accept argument"));
     }
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let prompt = |text: &str| {
         if invocation.flag(&INTERACTIVE) {
             say!("{text}");
@@ -73,12 +73,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     prompt("failure requests (get, put, del):");
     let failure = part(input, request)?;
     let transaction = TxnRequest { compare, success, failure };
-    let call = async |link: Link| {
+    let call = async |link: GrpcLink| {
         link.check_size(&transaction)?;
         link.kv().txn(transaction.clone()).await
     };
     let answer = with_client(&options, async |client| Ok(client.write(call).await?))?;
-    options.printer.print(&Txn(answer))
+    options.printer.print(&TxnAnswer(answer))
 }
 
 fn invalid(text: String) -> Failure {

@@ -12,8 +12,8 @@ use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;
-use crate::options::Options;
-use crate::output::{Done, Role, User, Users};
+use crate::options::GlobalOptions;
+use crate::output::{Confirmation, RoleAnswer, UserAnswer, UserListAnswer};
 use crate::password::{ask_for_new, read_line};
 use crate::screen::{print, say};
 
@@ -126,7 +126,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     let request = AuthUserAddRequest { name: name.clone(), password, options, hashed_password: String::new() };
     answer(invocation, async |client| {
         let added = client.write(async |link| link.auth().user_add(request.clone()).await).await?;
-        Ok(Done { header: added.header, text: format!("User {name} created") })
+        Ok(Confirmation { header: added.header, text: format!("User {name} created") })
     })
 }
 
@@ -135,26 +135,26 @@ fn delete(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| {
         let request = AuthUserDeleteRequest { name: name.clone() };
         let deleted = client.write(async |link| link.auth().user_delete(request.clone()).await).await?;
-        Ok(Done { header: deleted.header, text: format!("User {name} deleted") })
+        Ok(Confirmation { header: deleted.header, text: format!("User {name} deleted") })
     })
 }
 
 fn get(invocation: &Invocation) -> Result<(), Failure> {
     let name = only_name(invocation, "get")?;
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let printer = options.printer;
     with_client(&options, async |client| {
         let request = AuthUserGetRequest { name: name.clone() };
         let answer = client.read(async |link| link.auth().user_get(request.clone()).await).await?;
         if !invocation.flag(&DETAIL) {
-            return printer.print(&User { name, answer });
+            return printer.print(&UserAnswer { name, answer });
         }
         say!("User: {name}");
         for role in answer.roles {
             print(b"\n");
             let request = AuthRoleGetRequest { role: role.clone() };
             let answer = client.read(async |link| link.auth().role_get(request.clone()).await).await?;
-            printer.print(&Role { name: role, answer })?;
+            printer.print(&RoleAnswer { name: role, answer })?;
         }
         Ok(())
     })
@@ -165,7 +165,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("user list command requires no arguments"));
     }
     answer(invocation, async |client| {
-        Ok(Users(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?))
+        Ok(UserListAnswer(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?))
     })
 }
 
@@ -175,7 +175,7 @@ fn passwd(invocation: &Invocation) -> Result<(), Failure> {
     let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
     answer(invocation, async |client| {
         let changed = client.write(async |link| link.auth().user_change_password(request.clone()).await).await?;
-        Ok(Done { header: changed.header, text: "Password updated".into() })
+        Ok(Confirmation { header: changed.header, text: "Password updated".into() })
     })
 }
 
@@ -186,7 +186,10 @@ fn grant_role(invocation: &Invocation) -> Result<(), Failure> {
     let request = AuthUserGrantRoleRequest { user: invocation.text(0), role: invocation.text(1) };
     answer(invocation, async |client| {
         let granted = client.write(async |link| link.auth().user_grant_role(request.clone()).await).await?;
-        Ok(Done { header: granted.header, text: format!("Role {} is granted to user {}", request.role, request.user) })
+        Ok(Confirmation {
+            header: granted.header,
+            text: format!("Role {} is granted to user {}", request.role, request.user),
+        })
     })
 }
 
@@ -197,7 +200,7 @@ fn revoke_role(invocation: &Invocation) -> Result<(), Failure> {
     let request = AuthUserRevokeRoleRequest { name: invocation.text(0), role: invocation.text(1) };
     answer(invocation, async |client| {
         let revoked = client.write(async |link| link.auth().user_revoke_role(request.clone()).await).await?;
-        Ok(Done {
+        Ok(Confirmation {
             header: revoked.header,
             text: format!("Role {} is revoked from user {}", request.role, request.name),
         })

@@ -21,8 +21,8 @@ use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, HELP, Invocation, words};
 use crate::client::with_client;
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
-use crate::output::{Printer, Watched, decoded, event_name};
+use crate::options::GlobalOptions;
+use crate::output::{EventsAnswer, Printer, decoded, event_name};
 use crate::screen::say;
 use crate::text::{prefix_end, quoted};
 use crate::watcher::Watcher;
@@ -55,16 +55,16 @@ const TOO_FEW: &str = "bad number of arguments";
 
 /// A watch with the command that runs for each of its events.
 #[derive(Clone, Debug, PartialEq)]
-struct Wanted {
+struct WatchWithCommand {
     request: WatchCreateRequest,
     command: Vec<Bytes>,
 }
 
 /// The keys that the environment names.
 #[derive(Clone, Debug, Default)]
-struct Named(Vec<Bytes>);
+struct EnvironmentKeys(Vec<Bytes>);
 
-impl Named {
+impl EnvironmentKeys {
     fn read() -> Result<Self, Failure> {
         let [key, end] =
             ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"].map(|name| env::var(name).unwrap_or_default());
@@ -77,14 +77,14 @@ impl Named {
 }
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    let named = Named::read()?;
+    let named = EnvironmentKeys::read()?;
     if invocation.flag(&INTERACTIVE) {
-        let options = Options::read(invocation)?;
+        let options = GlobalOptions::read(invocation)?;
         return with_client(&options, async |client| interactive(&client, options.printer, &named).await);
     }
     let wanted = wanted(&invocation.flags, &invocation.arguments, invocation.before_dashes, &named);
     let wanted = wanted.map_err(Failure::arguments)?;
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     with_client(&options, async |client| {
         follow(client.rt(), Watcher::new(&client, wanted.request), &wanted.command, options.printer, None).await?;
         Err(Failure::Text(Exit::Interrupted, "watch is canceled by the server".into()))
@@ -96,8 +96,8 @@ fn wanted(
     flags: &Values,
     arguments: &[Bytes],
     before_dashes: Option<usize>,
-    Named(named): &Named,
-) -> Result<Wanted, String> {
+    EnvironmentKeys(named): &EnvironmentKeys,
+) -> Result<WatchWithCommand, String> {
     let (keys, command) = arguments.split_at(before_dashes.unwrap_or(arguments.len()));
     if before_dashes.is_some() && command.is_empty() {
         return Err(format!("{TOO_FEW} (found separator --, but no commands)"));
@@ -123,7 +123,7 @@ fn wanted(
         prev_kv: flags.get(&PREV_KV),
         ..WatchCreateRequest::default()
     };
-    Ok(Wanted { request, command: command.to_vec() })
+    Ok(WatchWithCommand { request, command: command.to_vec() })
 }
 
 /// Prints the events of a watch until the server cancels it. Each change of `progress` requests a progress notification
@@ -155,7 +155,7 @@ async fn follow(
         } else if response.events.is_empty() {
             say!("progress notify: {}", response.header.unwrap_or_default().revision);
         }
-        printer.print(&Watched(response.clone()))?;
+        printer.print(&EventsAnswer(response.clone()))?;
         run_command(rt, command, &response).await?;
         if response.canceled {
             return Ok(());
@@ -199,7 +199,7 @@ async fn run_command(rt: &Rt, command: &[Bytes], response: &WatchResponse) -> Re
 }
 
 /// Creates a watch for each line of standard input.
-async fn interactive(client: &client::Client, printer: Printer, named: &Named) -> Result<(), Failure> {
+async fn interactive(client: &client::GrpcClient, printer: Printer, named: &EnvironmentKeys) -> Result<(), Failure> {
     let mut lines = input_lines();
     let mut watches = FuturesUnordered::new();
     let progress = watch::Sender::new(());
@@ -232,7 +232,7 @@ async fn interactive(client: &client::Client, printer: Printer, named: &Named) -
     }
 }
 
-fn wanted_by_line(given: &[Bytes], named: &Named) -> Result<Wanted, String> {
+fn wanted_by_line(given: &[Bytes], named: &EnvironmentKeys) -> Result<WatchWithCommand, String> {
     let known = words::Known([WATCH.flags, &[&HELP]].concat());
     let parsed = words::parse(given, &known)?;
     wanted(&parsed.flags, &parsed.arguments, parsed.before_dashes, named)
@@ -258,9 +258,10 @@ fn input_lines() -> mpsc::UnboundedReceiver<String> {
 mod tests {
     use super::*;
 
-    fn parsed(line: &str, key: &str) -> Result<Wanted, String> {
+    fn parsed(line: &str, key: &str) -> Result<WatchWithCommand, String> {
         let given = txn::split(line).unwrap();
-        let named = Named(if key.is_empty() { Vec::new() } else { vec![Bytes::copy_from_slice(key.as_bytes())] });
+        let named =
+            EnvironmentKeys(if key.is_empty() { Vec::new() } else { vec![Bytes::copy_from_slice(key.as_bytes())] });
         wanted_by_line(&given, &named)
     }
 

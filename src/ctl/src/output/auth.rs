@@ -16,7 +16,7 @@ const ROOT: &str = "root";
 
 /// A user's roles.
 #[derive(Clone, Debug)]
-pub struct User {
+pub struct UserAnswer {
     /// The user's name.
     pub name: String,
     /// The answer.
@@ -25,11 +25,11 @@ pub struct User {
 
 /// All users.
 #[derive(Clone, Debug)]
-pub struct Users(pub AuthUserListResponse);
+pub struct UserListAnswer(pub AuthUserListResponse);
 
 /// A role's permissions.
 #[derive(Clone, Debug)]
-pub struct Role {
+pub struct RoleAnswer {
     /// The role's name.
     pub name: String,
     /// The answer.
@@ -38,7 +38,7 @@ pub struct Role {
 
 /// All roles.
 #[derive(Clone, Debug)]
-pub struct Roles(pub AuthRoleListResponse);
+pub struct RoleListAnswer(pub AuthRoleListResponse);
 
 /// Whether authentication is on.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ fn lines(names: &[String]) -> Vec<u8> {
     names.iter().map(|name| name.clone() + "\n").collect::<String>().into_bytes()
 }
 
-impl Answer for User {
+impl Answer for UserAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         let roles: String = self.answer.roles.iter().map(|role| format!(" {role}")).collect();
         format!("User: {}\nRoles:{roles}\n", self.name).into_bytes()
@@ -63,7 +63,7 @@ impl Answer for User {
     }
 }
 
-impl Answer for Users {
+impl Answer for UserListAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.0.users)
     }
@@ -77,7 +77,7 @@ impl Answer for Users {
     }
 }
 
-impl Answer for Roles {
+impl Answer for RoleListAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.0.roles)
     }
@@ -98,7 +98,7 @@ impl Answer for Roles {
     }
 }
 
-impl Answer for Role {
+impl Answer for RoleAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         let mut text = format!("Role {}\n", self.name).into_bytes();
         for (heading, wanted) in [("KV Read:\n", Type::Read), ("KV Write:\n", Type::Write)] {

@@ -11,11 +11,11 @@ use super::{Answer, Fields, Table, to_json};
 
 /// A new member.
 #[derive(Clone, Debug)]
-pub struct Added(pub MemberAddResponse);
+pub struct MemberAddAnswer(pub MemberAddResponse);
 
 /// A change of one member. The answers to removing, updating and promoting have the same fields.
 #[derive(Clone, Debug)]
-pub struct Changed {
+pub struct MemberChangeAnswer {
     /// The id of the member.
     pub id: u64,
     /// The words for the change in the output, such as `removed from`.
@@ -26,15 +26,15 @@ pub struct Changed {
 
 /// The members of a cluster.
 #[derive(Clone, Debug)]
-pub struct Members(pub MemberListResponse);
+pub struct MemberListAnswer(pub MemberListResponse);
 
 /// The alarms that are active, or that were disarmed.
 #[derive(Clone, Debug)]
-pub struct Alarms(pub AlarmResponse);
+pub struct AlarmListAnswer(pub AlarmResponse);
 
 /// The result of a leadership transfer.
 #[derive(Clone, Debug)]
-pub struct Moved {
+pub struct MoveLeaderAnswer {
     /// The id of the old leader.
     pub from: u64,
     /// The id of the new leader.
@@ -45,7 +45,7 @@ pub struct Moved {
 
 /// A step of a downgrade.
 #[derive(Clone, Debug)]
-pub struct Downgraded {
+pub struct DowngradeAnswer {
     /// The name of the step: `validate`, `enable` or `cancel`.
     pub step: &'static str,
     /// The answer.
@@ -56,7 +56,7 @@ fn cluster_of(header: Option<&ResponseHeader>) -> u64 {
     header.copied().unwrap_or_default().cluster_id
 }
 
-impl Answer for Added {
+impl Answer for MemberAddAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         let member = self.0.member.clone().unwrap_or_default();
         let role = if member.is_learner { " as learner" } else { "" };
@@ -80,7 +80,7 @@ impl Answer for Added {
     }
 }
 
-impl Answer for Changed {
+impl Answer for MemberChangeAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         let cluster = cluster_of(self.answer.header.as_ref());
         format!("Member {:16x} {} cluster {cluster:16x}\n", self.id, self.change).into_bytes()
@@ -95,7 +95,7 @@ impl Answer for Changed {
     }
 }
 
-impl Members {
+impl MemberListAnswer {
     fn rows(&self) -> Vec<Vec<String>> {
         let row = |member: &Member| {
             vec![
@@ -111,7 +111,7 @@ impl Members {
     }
 }
 
-impl Answer for Members {
+impl Answer for MemberListAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         self.rows().iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
     }
@@ -143,7 +143,7 @@ impl Answer for Members {
     }
 }
 
-impl Answer for Alarms {
+impl Answer for AlarmListAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         let line = |alarm: &AlarmMember| format!("memberID:{} alarm:{}\n", alarm.member_id, alarm_name(alarm));
         self.0.alarms.iter().map(line).collect::<String>().into_bytes()
@@ -173,7 +173,7 @@ pub fn alarm_name(alarm: &AlarmMember) -> String {
     AlarmType::try_from(alarm.alarm).map_or_else(|_| alarm.alarm.to_string(), |kind| kind.as_str_name().into())
 }
 
-impl Answer for Moved {
+impl Answer for MoveLeaderAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         format!("Leadership transferred from {:x} to {:x}\n", self.from, self.to).into_bytes()
     }
@@ -187,7 +187,7 @@ impl Answer for Moved {
     }
 }
 
-impl Answer for Downgraded {
+impl Answer for DowngradeAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         format!("Downgrade {} success, cluster version {}\n", self.step, self.answer.version).into_bytes()
     }

@@ -8,7 +8,7 @@ use super::{Answer, Fields, Table, to_json};
 
 /// Whether an endpoint is healthy.
 #[derive(Clone, Debug)]
-pub struct Health {
+pub struct EndpointHealth {
     /// The endpoint.
     pub endpoint: String,
     /// True if the endpoint is healthy.
@@ -21,11 +21,11 @@ pub struct Health {
 
 /// The health of all endpoints.
 #[derive(Clone, Debug)]
-pub struct Healths(pub Vec<Health>);
+pub struct HealthAnswers(pub Vec<EndpointHealth>);
 
 /// The status of one endpoint.
 #[derive(Clone, Debug)]
-pub struct Status {
+pub struct EndpointStatus {
     /// The endpoint.
     pub endpoint: String,
     /// Its answer.
@@ -34,11 +34,11 @@ pub struct Status {
 
 /// The statuses of all endpoints that have answered.
 #[derive(Clone, Debug)]
-pub struct Statuses(pub Vec<Status>);
+pub struct StatusAnswers(pub Vec<EndpointStatus>);
 
 /// The hash of an endpoint's keys.
 #[derive(Clone, Debug)]
-pub struct Hash {
+pub struct EndpointHash {
     /// The endpoint.
     pub endpoint: String,
     /// Its answer.
@@ -47,17 +47,17 @@ pub struct Hash {
 
 /// The hashes of all endpoints.
 #[derive(Clone, Debug)]
-pub struct Hashes(pub Vec<Hash>);
+pub struct HashAnswers(pub Vec<EndpointHash>);
 
 fn lines(rows: &[Vec<String>]) -> Vec<u8> {
     rows.iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
 }
 
-impl Answer for Healths {
+impl Answer for HealthAnswers {
     /// Unhealthy endpoints are reported on standard error.
     fn simple(&self, _: bool) -> Vec<u8> {
         let mut text = String::new();
-        for Health { endpoint, took, error, .. } in &self.0 {
+        for EndpointHealth { endpoint, took, error, .. } in &self.0 {
             if error.is_empty() {
                 text += &format!("{endpoint} is healthy: successfully committed proposal: took = {took}\n");
             } else {
@@ -88,18 +88,18 @@ impl Answer for Healths {
     }
 
     fn table(&self) -> Option<Table> {
-        let row = |health: &Health| {
-            let Health { endpoint, is_healthy, took, error } = health.clone();
+        let row = |health: &EndpointHealth| {
+            let EndpointHealth { endpoint, is_healthy, took, error } = health.clone();
             vec![endpoint, is_healthy.to_string(), took, error]
         };
         Some(Table { headings: &["ENDPOINT", "HEALTH", "TOOK", "ERROR"], rows: self.0.iter().map(row).collect() })
     }
 }
 
-impl Statuses {
+impl StatusAnswers {
     fn rows(&self) -> Vec<Vec<String>> {
         let bytes = |bytes: i64| HumanBytes(bytes.unsigned_abs()).to_string();
-        let row = |Status { endpoint, answer }: &Status| {
+        let row = |EndpointStatus { endpoint, answer }: &EndpointStatus| {
             let id = answer.header.unwrap_or_default().member_id;
             let downgrade = answer.downgrade_info.clone().unwrap_or_default();
             let unused = 100 - (answer.db_size_in_use * 100).checked_div(answer.db_size).unwrap_or(100);
@@ -126,14 +126,14 @@ impl Statuses {
     }
 }
 
-impl Answer for Statuses {
+impl Answer for StatusAnswers {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.rows())
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        for Status { endpoint, answer } in &self.0 {
+        for EndpointStatus { endpoint, answer } in &self.0 {
             let downgrade = answer.downgrade_info.clone().unwrap_or_default();
             fields.header(answer.header.as_ref());
             fields.text("Version", answer.version.as_bytes());
@@ -185,23 +185,23 @@ impl Answer for Statuses {
     }
 }
 
-impl Hashes {
+impl HashAnswers {
     fn rows(&self) -> Vec<Vec<String>> {
-        let row = |Hash { endpoint, answer }: &Hash| {
+        let row = |EndpointHash { endpoint, answer }: &EndpointHash| {
             vec![endpoint.clone(), answer.hash.to_string(), answer.hash_revision.to_string()]
         };
         self.0.iter().map(row).collect()
     }
 }
 
-impl Answer for Hashes {
+impl Answer for HashAnswers {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.rows())
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        for Hash { endpoint, answer } in &self.0 {
+        for EndpointHash { endpoint, answer } in &self.0 {
             fields.header(answer.header.as_ref());
             fields.text("Endpoint", endpoint.as_bytes());
             fields.value("Hash", answer.hash);
@@ -234,20 +234,20 @@ json! {
     HashKvResponse { header "header" hash "hash" compact_revision "compact_revision" hash_revision "hash_revision" }
 }
 
-impl Json for Health {
+impl Json for EndpointHealth {
     fn write(&self, out: &mut String) {
         let object = Object::new(out).always("endpoint", &self.endpoint).always("health", &self.is_healthy);
         object.always("took", &self.took).field("error", &self.error).end();
     }
 }
 
-impl Json for Status {
+impl Json for EndpointStatus {
     fn write(&self, out: &mut String) {
         Object::new(out).always("Endpoint", &self.endpoint).always("Status", &self.answer).end();
     }
 }
 
-impl Json for Hash {
+impl Json for EndpointHash {
     fn write(&self, out: &mut String) {
         Object::new(out).always("Endpoint", &self.endpoint).always("HashKV", &self.answer).end();
     }

@@ -14,7 +14,7 @@ use super::{Answer, Fields, to_json};
 
 /// Keys that were read.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct RangeAnswer {
     /// The answer.
     pub answer: RangeResponse,
     /// Whether the form `simple` prints only the values, without the keys.
@@ -23,19 +23,19 @@ pub struct Found {
 
 /// A key that was written.
 #[derive(Clone, Debug)]
-pub struct Put(pub PutResponse);
+pub struct PutAnswer(pub PutResponse);
 
 /// Keys that were deleted.
 #[derive(Clone, Debug)]
-pub struct Deleted(pub DeleteRangeResponse);
+pub struct DeleteAnswer(pub DeleteRangeResponse);
 
 /// The answer to a transaction.
 #[derive(Clone, Debug)]
-pub struct Txn(pub TxnResponse);
+pub struct TxnAnswer(pub TxnResponse);
 
 /// A response of a watch, with its events.
 #[derive(Clone, Debug)]
-pub struct Watched(pub WatchResponse);
+pub struct EventsAnswer(pub WatchResponse);
 
 /// Decodes a key-value pair, which messages contain in encoded form. An absent pair yields an empty one.
 pub fn decoded(encoded: &Bytes) -> KeyValue {
@@ -63,7 +63,7 @@ fn add_pair(text: &mut Vec<u8>, encoded: &Bytes, hex: bool, values_only: bool) {
     add(&pair.value);
 }
 
-impl Answer for Found {
+impl Answer for RangeAnswer {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = Vec::new();
         self.answer.kvs.iter().for_each(|pair| add_pair(&mut text, pair, hex, self.values_only));
@@ -92,7 +92,7 @@ fn range_fields(fields: &mut Fields, answer: &RangeResponse) {
     fields.value("Count", answer.count);
 }
 
-impl Answer for Put {
+impl Answer for PutAnswer {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = b"OK\n".to_vec();
         if !self.0.prev_kv.is_empty() {
@@ -123,7 +123,7 @@ fn put_fields(fields: &mut Fields, answer: &PutResponse) {
     }
 }
 
-impl Answer for Deleted {
+impl Answer for DeleteAnswer {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = format!("{}\n", self.0.deleted).into_bytes();
         self.0.prev_kvs.iter().for_each(|pair| add_pair(&mut text, pair, hex, false));
@@ -151,16 +151,16 @@ fn delete_fields(fields: &mut Fields, answer: &DeleteRangeResponse) {
     answer.prev_kvs.iter().for_each(|pair| fields.key_value("Prev", &decoded(pair)));
 }
 
-impl Answer for Txn {
+impl Answer for TxnAnswer {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = if self.0.succeeded { b"SUCCESS\n".to_vec() } else { b"FAILURE\n".to_vec() };
         for ResponseOp { response } in &self.0.responses {
             text.push(b'\n');
             text.extend(match response.clone() {
-                Some(Response::ResponseRange(answer)) => Found { answer, values_only: false }.simple(hex),
-                Some(Response::ResponsePut(answer)) => Put(answer).simple(hex),
-                Some(Response::ResponseDeleteRange(answer)) => Deleted(answer).simple(hex),
-                Some(Response::ResponseTxn(answer)) => Txn(answer).simple(hex),
+                Some(Response::ResponseRange(answer)) => RangeAnswer { answer, values_only: false }.simple(hex),
+                Some(Response::ResponsePut(answer)) => PutAnswer(answer).simple(hex),
+                Some(Response::ResponseDeleteRange(answer)) => DeleteAnswer(answer).simple(hex),
+                Some(Response::ResponseTxn(answer)) => TxnAnswer(answer).simple(hex),
                 None => Vec::new(),
             });
         }
@@ -196,7 +196,7 @@ fn txn_fields(fields: &mut Fields, answer: &TxnResponse) {
     }
 }
 
-impl Answer for Watched {
+impl Answer for EventsAnswer {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = Vec::new();
         for event in &self.0.events {
@@ -298,13 +298,13 @@ impl Json for Event {
 
 impl Json for ResponseOp {
     fn write(&self, out: &mut String) {
-        Object::new(out).always("Response", &Operation(self.response.as_ref())).end();
+        Object::new(out).always("Response", &OperationJson(self.response.as_ref())).end();
     }
 }
 
-struct Operation<'a>(Option<&'a Response>);
+struct OperationJson<'a>(Option<&'a Response>);
 
-impl Json for Operation<'_> {
+impl Json for OperationJson<'_> {
     fn write(&self, out: &mut String) {
         let object = Object::new(out);
         match self.0 {

@@ -12,15 +12,15 @@ use super::{Answer, Fields};
 
 /// A new lease.
 #[derive(Clone, Debug)]
-pub struct Granted(pub LeaseGrantResponse);
+pub struct LeaseGrantAnswer(pub LeaseGrantResponse);
 
 /// A lease that was renewed.
 #[derive(Clone, Debug)]
-pub struct Renewed(pub LeaseKeepAliveResponse);
+pub struct LeaseRenewalAnswer(pub LeaseKeepAliveResponse);
 
 /// How long a lease will last.
 #[derive(Clone, Debug)]
-pub struct Remaining {
+pub struct TimeToLiveAnswer {
     /// The answer.
     pub answer: LeaseTimeToLiveResponse,
     /// Whether the user has asked for the lease's keys (`--keys`).
@@ -29,7 +29,7 @@ pub struct Remaining {
 
 /// All leases.
 #[derive(Clone, Debug)]
-pub struct Leases(pub LeaseLeasesResponse);
+pub struct LeaseListAnswer(pub LeaseLeasesResponse);
 
 fn line(text: String) -> Vec<u8> {
     (text + "\n").into_bytes()
@@ -41,7 +41,7 @@ fn with_header<'a>(out: &'a mut String, header: Option<&ResponseHeader>) -> Obje
     object.field("revision", &header.revision).field("raft_term", &header.raft_term)
 }
 
-impl Answer for Granted {
+impl Answer for LeaseGrantAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         line(format!("lease {:016x} granted with TTL({}s)", self.0.id, self.0.ttl))
     }
@@ -65,7 +65,7 @@ impl Answer for Granted {
     }
 }
 
-impl Answer for Renewed {
+impl Answer for LeaseRenewalAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         line(format!("lease {:016x} keepalived with TTL({})", self.0.id, self.0.ttl))
     }
@@ -89,7 +89,7 @@ impl Answer for Renewed {
     }
 }
 
-impl Answer for Remaining {
+impl Answer for TimeToLiveAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         let LeaseTimeToLiveResponse { id, ttl, granted_ttl, .. } = self.answer;
         if granted_ttl == 0 && ttl == -1 {
@@ -128,7 +128,7 @@ impl Answer for Remaining {
     }
 }
 
-impl Answer for Leases {
+impl Answer for LeaseListAnswer {
     fn simple(&self, _: bool) -> Vec<u8> {
         let ids = self.0.leases.iter().map(|lease| format!("\n{:016x}", lease.id));
         line(format!("found {} leases{}", self.0.leases.len(), ids.collect::<String>()))

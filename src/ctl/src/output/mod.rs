@@ -19,17 +19,20 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 
 use crate::failure::{Exit, Failure};
 use crate::screen::print;
-pub use auth::{AuthStatus, Role, Roles, User, Users};
-pub use cluster::{Added, Alarms, Changed, Downgraded, Members, Moved, alarm_name};
-pub use endpoints::{Hash, Hashes, Health, Healths, Status, Statuses};
+pub use auth::{AuthStatus, RoleAnswer, RoleListAnswer, UserAnswer, UserListAnswer};
+pub use cluster::{
+    AlarmListAnswer, DowngradeAnswer, MemberAddAnswer, MemberChangeAnswer, MemberListAnswer, MoveLeaderAnswer,
+    alarm_name,
+};
+pub use endpoints::{EndpointHash, EndpointHealth, EndpointStatus, HashAnswers, HealthAnswers, StatusAnswers};
 pub use fields::Fields;
-pub use kv::{Deleted, Found, Put, Txn, Watched, decoded, event_name};
-pub use lease::{Granted, Leases, Remaining, Renewed};
+pub use kv::{DeleteAnswer, EventsAnswer, PutAnswer, RangeAnswer, TxnAnswer, decoded, event_name};
+pub use lease::{LeaseGrantAnswer, LeaseListAnswer, LeaseRenewalAnswer, TimeToLiveAnswer};
 pub use table::Table;
 
 /// A form of output (`--write-out`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum OutputForm {
     /// Lines for people.
     Simple,
     /// A line for each field.
@@ -42,15 +45,15 @@ pub enum Form {
     Table,
 }
 
-impl Form {
+impl OutputForm {
     /// The form with this name.
     pub fn named(name: &str) -> Option<Self> {
         Some(match name {
-            "simple" => Form::Simple,
-            "fields" => Form::Fields,
-            "json" => Form::Json,
-            "protobuf" => Form::Protobuf,
-            "table" => Form::Table,
+            "simple" => OutputForm::Simple,
+            "fields" => OutputForm::Fields,
+            "json" => OutputForm::Json,
+            "protobuf" => OutputForm::Protobuf,
+            "table" => OutputForm::Table,
             _ => return None,
         })
     }
@@ -82,7 +85,7 @@ pub trait Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Printer {
     /// The form that `--write-out` names.
-    pub form: Form,
+    pub form: OutputForm,
     /// Whether ids, keys and values are printed as hex.
     pub hex: bool,
 }
@@ -91,11 +94,11 @@ impl Printer {
     /// Prints `answer` on standard output.
     pub fn print(self, answer: &dyn Answer) -> Result<(), Failure> {
         let (text, name) = match self.form {
-            Form::Simple => (Some(answer.simple(self.hex)), "simple"),
-            Form::Fields => (answer.fields(self.hex).map(Fields::into_bytes), "fields"),
-            Form::Json => (Some((answer.json(self.hex) + "\n").into_bytes()), "json"),
-            Form::Protobuf => (answer.protobuf(), "protobuf"),
-            Form::Table => (answer.table().map(|table| table.to_string().into_bytes()), "table"),
+            OutputForm::Simple => (Some(answer.simple(self.hex)), "simple"),
+            OutputForm::Fields => (answer.fields(self.hex).map(Fields::into_bytes), "fields"),
+            OutputForm::Json => (Some((answer.json(self.hex) + "\n").into_bytes()), "json"),
+            OutputForm::Protobuf => (answer.protobuf(), "protobuf"),
+            OutputForm::Table => (answer.table().map(|table| table.to_string().into_bytes()), "table"),
         };
         let refused = || Failure::Text(Exit::BadFeature, format!("{name} not supported as output format"));
         print(&text.ok_or_else(refused)?);
@@ -105,14 +108,14 @@ impl Printer {
 
 /// An answer with nothing but a header. The text for people says what was done.
 #[derive(Clone, Debug)]
-pub struct Done {
+pub struct Confirmation {
     /// The header.
     pub header: Option<ResponseHeader>,
     /// The sentence for the form `simple`, such as `Role r1 created`.
     pub text: String,
 }
 
-impl Answer for Done {
+impl Answer for Confirmation {
     fn simple(&self, _: bool) -> Vec<u8> {
         (self.text.clone() + "\n").into_bytes()
     }

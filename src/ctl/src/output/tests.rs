@@ -31,7 +31,7 @@ fn forms(answer: &dyn Answer, hex: bool) -> [String; 3] {
 #[test]
 fn keys_are_printed_as_text_or_as_hex() {
     let answer = RangeResponse { header: HEADER, kvs: vec![pair("1\n")], more: false, count: 1 };
-    let found = Found { answer, values_only: false };
+    let found = RangeAnswer { answer, values_only: false };
     let [simple, fields, json] = forms(&found, false);
     assert_eq!(simple, "a\n1\n\n");
     assert_eq!(
@@ -54,7 +54,7 @@ fn keys_are_printed_as_text_or_as_hex() {
 fn a_transaction_prints_its_outcome_and_each_answer() {
     let put = PutResponse { header: None, prev_kv: pair("old") };
     let responses = vec![ResponseOp { response: Some(Response::ResponsePut(put)) }];
-    let [simple, _, json] = forms(&Txn(TxnResponse { header: HEADER, succeeded: true, responses }), false);
+    let [simple, _, json] = forms(&TxnAnswer(TxnResponse { header: HEADER, succeeded: true, responses }), false);
     assert_eq!(simple, "SUCCESS\n\nOK\na\nold\n");
     assert!(json.contains(r#""succeeded":true,"responses":[{"Response":{"response_put":{"prev_kv":{"key":"YQ=="#));
 }
@@ -63,7 +63,7 @@ fn a_transaction_prints_its_outcome_and_each_answer() {
 fn a_watch_event_is_printed_with_the_previous_pair() {
     let deleted = Event { r#type: 1, kv: pair(""), prev_kv: pair("old") };
     let answer = WatchResponse { header: HEADER, events: vec![deleted], ..WatchResponse::default() };
-    let [simple, fields, json] = forms(&Watched(answer), false);
+    let [simple, fields, json] = forms(&EventsAnswer(answer), false);
     assert_eq!(simple, "DELETE\na\nold\na\n\n");
     assert!(fields.contains("\"Type\" : DELETE\n\"PrevKey\" : \"a\"\n"));
     assert!(json.contains(r#""Events":[{"type":1,"kv":{"key":"YQ=="#));
@@ -75,7 +75,7 @@ fn members_are_printed_with_their_ids_in_hex() {
     let urls = |port| vec![format!("http://10.0.0.1:{port}")];
     let member =
         Member { id: 16, name: "m1".into(), peer_ur_ls: urls(2380), client_ur_ls: urls(2379), is_learner: false };
-    let members = Members(MemberListResponse { header: HEADER, members: vec![member] });
+    let members = MemberListAnswer(MemberListResponse { header: HEADER, members: vec![member] });
     let [simple, _, json] = forms(&members, true);
     assert_eq!(simple, "10, started, m1, http://10.0.0.1:2380, http://10.0.0.1:2379, false\n");
     assert_eq!(
@@ -88,11 +88,11 @@ fn members_are_printed_with_their_ids_in_hex() {
 fn a_lease_prints_its_remaining_time_or_that_it_has_expired() {
     let keys = vec!["a".into(), "b".into()];
     let answer = LeaseTimeToLiveResponse { header: HEADER, id: 0x1234, ttl: 9, granted_ttl: 10, keys };
-    let [simple, _, json] = forms(&Remaining { answer, with_keys: true }, false);
+    let [simple, _, json] = forms(&TimeToLiveAnswer { answer, with_keys: true }, false);
     assert_eq!(simple, "lease 0000000000001234 granted with TTL(10s), remaining(9s), attached keys([a b])\n");
     assert!(json.ends_with(r#""raft_term":2,"id":4660,"ttl":9,"granted-ttl":10,"keys":["YQ==","Yg=="]}"#));
     let answer = LeaseTimeToLiveResponse { id: 0x1234, ttl: -1, ..LeaseTimeToLiveResponse::default() };
-    let [simple, ..] = forms(&Remaining { answer, with_keys: true }, false);
+    let [simple, ..] = forms(&TimeToLiveAnswer { answer, with_keys: true }, false);
     assert_eq!(simple, "lease 0000000000001234 already expired\n");
 }
 
@@ -104,7 +104,7 @@ fn a_role_lists_the_ranges_that_it_may_read_and_write() {
         range_end: range_end.into(),
     };
     let perm = vec![permission(0, "k", ""), permission(2, "a/", "a0"), permission(1, "z", "\0")];
-    let role = Role { name: "r1".into(), answer: AuthRoleGetResponse { header: HEADER, perm } };
+    let role = RoleAnswer { name: "r1".into(), answer: AuthRoleGetResponse { header: HEADER, perm } };
     let [simple, ..] = forms(&role, false);
     assert_eq!(
         simple,
@@ -114,8 +114,8 @@ fn a_role_lists_the_ranges_that_it_may_read_and_write() {
 
 #[test]
 fn a_form_that_etcdctl_refuses_is_refused() {
-    let users = Users(AuthUserListResponse { header: None, users: vec!["ann".into()] });
+    let users = UserListAnswer(AuthUserListResponse { header: None, users: vec!["ann".into()] });
     assert_eq!(forms(&users, false), ["ann\n", "refused", r#"{"users":["ann"]}"#]);
-    let refused = Printer { form: Form::Table, hex: false }.print(&users).unwrap_err();
+    let refused = Printer { form: OutputForm::Table, hex: false }.print(&users).unwrap_err();
     assert_eq!(refused, Failure::Text(Exit::BadFeature, "table not supported as output format".into()));
 }

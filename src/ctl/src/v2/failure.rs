@@ -9,7 +9,7 @@ use crate::failure::Failure;
 /// The exit statuses of etcdctl for the v2 API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Exit {
+pub enum V2Exit {
     /// The arguments are wrong, or a call for members, users or roles has failed.
     Arguments = 1,
     /// No server could be reached.
@@ -21,13 +21,13 @@ pub enum Exit {
 }
 
 /// Prints `Error:  TEXT`.
-pub fn failed(exit: Exit, text: impl Display) -> Failure {
+pub fn failed(exit: V2Exit, text: impl Display) -> Failure {
     eprintln!("Error:  {text}");
     Failure::Printed(exit as u8)
 }
 
 /// Prints why a call has failed, with a line for each server that was tried.
-pub fn reported(exit: Exit, error: &V2CallError) -> Failure {
+pub fn reported(exit: V2Exit, error: &V2CallError) -> Failure {
     let failure = failed(exit, error);
     if let Some(detail) = error.detail() {
         eprintln!("{detail}");
@@ -38,5 +38,5 @@ pub fn reported(exit: Exit, error: &V2CallError) -> Failure {
 /// Prints the text alone. The exit status is 1.
 pub fn plain(text: &(impl Display + ?Sized)) -> Failure {
     eprintln!("{text}");
-    Failure::Printed(Exit::Arguments as u8)
+    Failure::Printed(V2Exit::Arguments as u8)
 }

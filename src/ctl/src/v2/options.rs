@@ -9,11 +9,11 @@ use quorate_types::{Quoted, io_error_text};
 
 use super::cli::Call;
 use super::cli::flag::Flag;
-use super::client::exchange::Login;
-use super::client::url::Endpoint;
+use super::client::exchange::BasicAuth;
+use super::client::url::ServerUrl;
 use super::failure::plain;
 use crate::failure::Failure;
-use crate::options::Security;
+use crate::options::TlsOptions;
 use crate::password;
 
 macro_rules! global {
@@ -46,7 +46,7 @@ const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
 /// The form of an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum V2OutputForm {
     /// The value alone.
     Simple,
     /// A line for each property of the key, and then the value.
@@ -57,29 +57,29 @@ pub enum Form {
     Unknown(String),
 }
 
-impl Form {
+impl V2OutputForm {
     /// Reads `--output`.
     pub fn of(call: &Call) -> Self {
         match call.globals.text(&OUTPUT) {
-            "simple" => Form::Simple,
-            "extended" => Form::Extended,
-            "json" => Form::Json,
-            other => Form::Unknown(other.into()),
+            "simple" => V2OutputForm::Simple,
+            "extended" => V2OutputForm::Extended,
+            "json" => V2OutputForm::Json,
+            other => V2OutputForm::Unknown(other.into()),
         }
     }
 }
 
 /// The global options of a v2 command: how to reach the servers.
 #[derive(Clone)]
-pub struct Options {
+pub struct V2GlobalOptions {
     /// The servers; at least one.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<ServerUrl>,
     /// The certificate files.
-    pub security: Security,
+    pub security: TlsOptions,
     /// The name for which the certificates of all servers must be valid. Without it, each must be valid for its host.
     pub server_name: Option<String>,
     /// The user's name and password; `None` without a login.
-    pub login: Option<Login>,
+    pub login: Option<BasicAuth>,
     /// How long one server may take until it begins to answer.
     pub request_limit: Option<Duration>,
     /// How long a command may take.
@@ -90,7 +90,7 @@ pub struct Options {
     pub debug: bool,
 }
 
-impl Options {
+impl V2GlobalOptions {
     /// Reads the options from the command line and the environment. May ask for a password.
     pub async fn read(rt: &Rt, call: &Call) -> Result<Self, Failure> {
         let given = |flag: &Flag, variable: &str| match call.globals.text(flag) {
@@ -111,16 +111,16 @@ impl Options {
             urls = text.as_deref().unwrap_or(DEFAULT_ENDPOINTS).split(',').map(str::to_owned).collect();
             urls.retain(|url| !url.is_empty());
         }
-        let endpoints = urls.iter().map(|url| Endpoint::parse(url)).collect::<Result<Vec<_>, _>>();
+        let endpoints = urls.iter().map(|url| ServerUrl::parse(url)).collect::<Result<Vec<_>, _>>();
         let endpoints = endpoints.map_err(|text| plain(&text))?;
         if endpoints.is_empty() {
             return Err(plain("client: no endpoints available"));
         }
-        let security = Security {
+        let security = TlsOptions {
             cert: given(&CERT_FILE, "ETCDCTL_CERT_FILE"),
             key: given(&KEY_FILE, "ETCDCTL_KEY_FILE"),
             cacert: given(&CA_FILE, "ETCDCTL_CA_FILE"),
-            ..Security::default()
+            ..TlsOptions::default()
         };
         Ok(Self {
             endpoints,
@@ -136,12 +136,12 @@ impl Options {
 }
 
 /// Reads `NAME:PASSWORD`, or asks for the password.
-fn login(user: &str) -> Result<Option<Login>, Failure> {
+fn login(user: &str) -> Result<Option<BasicAuth>, Failure> {
     if user.is_empty() {
         return Ok(None);
     }
     let (name, password) = with_password(user, "Password: ").map_err(|text| plain(&text))?;
-    Ok(Some(Login { name, password }).filter(|login| !login.name.is_empty()))
+    Ok(Some(BasicAuth { name, password }).filter(|login| !login.name.is_empty()))
 }
 
 /// Splits `NAME:PASSWORD`. Asks for the password if there is no colon.

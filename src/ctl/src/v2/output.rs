@@ -1,17 +1,17 @@
 //! Prints an answer about a key in the form that `--output` names. The v2 commands for keys and directories call it.
 
 use super::client::keys::{Event, Node};
-use super::options::Form;
+use super::options::V2OutputForm;
 use crate::output::json::quoted;
 use crate::screen::print;
 
 /// Prints an event in the form that the user has chosen.
-pub fn show(event: &Event, form: &Form) {
+pub fn show(event: &Event, form: &V2OutputForm) {
     match form {
-        Form::Simple => print(simple(event).as_bytes()),
-        Form::Extended => print(extended(event).as_bytes()),
-        Form::Json => print((json(event) + "\n").as_bytes()),
-        Form::Unknown(name) => eprintln!("Unsupported output format: {name}"),
+        V2OutputForm::Simple => print(simple(event).as_bytes()),
+        V2OutputForm::Extended => print(extended(event).as_bytes()),
+        V2OutputForm::Json => print((json(event) + "\n").as_bytes()),
+        V2OutputForm::Unknown(name) => eprintln!("Unsupported output format: {name}"),
     }
 }
 

@@ -1,14 +1,14 @@
 //! Tests the configurations that [`build`] makes of command lines, and that its errors have etcd's texts.
 
 use super::*;
-use crate::flags::{self, Invocation};
+use crate::flags::{self, ServerAction};
 
 const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 2, 3));
 
 fn config(line: &[&str]) -> Result<Config, String> {
     let words: Vec<String> = line.iter().map(|word| (*word).to_owned()).collect();
     match flags::read(&words) {
-        Ok(Invocation::Run(settings)) => build(&settings, || Ok(HOST)),
+        Ok(ServerAction::Run(settings)) => build(&settings, || Ok(HOST)),
         other => panic!("{other:?}"),
     }
 }

@@ -32,7 +32,7 @@ use value::{FEATURE_GATES, FeatureGate, FlagType, FlagValue};
 
 /// What a command line asks the program to do.
 #[derive(Debug)]
-pub enum Invocation {
+pub enum ServerAction {
     /// Run a member with these settings.
     Run(Settings),
     /// Print the usage on stderr and the flags on stdout.
@@ -70,14 +70,14 @@ pub struct Settings {
 }
 
 /// Reads a command line, without the program's name.
-pub fn read(arguments: &[String]) -> Result<Invocation, CommandLineError> {
+pub fn read(arguments: &[String]) -> Result<ServerAction, CommandLineError> {
     let normal = go_rules::normalise(arguments, |name| table::find(name).map(|flag| flag.kind));
     let matches = command().try_get_matches_from(&normal.words).map_err(|error| {
         // Here clap can only fail on a value. Its parser's error is Go's whole sentence.
         CommandLineError::Usage(error.source().map_or_else(|| error.to_string(), ToString::to_string))
     })?;
     match normal.stopped {
-        Some(EarlyEnd::Help) => return Ok(Invocation::Help),
+        Some(EarlyEnd::Help) => return Ok(ServerAction::Help),
         Some(EarlyEnd::Wrong(sentence)) => return Err(CommandLineError::Usage(sentence)),
         None => {}
     }
@@ -95,7 +95,7 @@ pub fn read(arguments: &[String]) -> Result<Invocation, CommandLineError> {
         let last = given.rfind(|value| **value != FlagValue::Nothing).cloned().unwrap_or(FlagValue::Nothing);
         settings.set(flag, last, Origin::CommandLine);
     }
-    if settings.bool("version") { Ok(Invocation::Version) } else { Ok(Invocation::Run(settings)) }
+    if settings.bool("version") { Ok(ServerAction::Version) } else { Ok(ServerAction::Run(settings)) }
 }
 
 /// The clap command with all flags of the table.
@@ -305,7 +305,7 @@ mod tests {
 
     fn settings(line: &[&str]) -> Settings {
         match read(&words(line)) {
-            Ok(Invocation::Run(settings)) => settings,
+            Ok(ServerAction::Run(settings)) => settings,
             other => panic!("{line:?}: {other:?}"),
         }
     }
@@ -361,9 +361,9 @@ mod tests {
 
     #[test]
     fn help_and_version_are_recognized_and_help_omits_hidden_flags() {
-        assert!(matches!(read(&words(&["--name=x", "-h", "--zz"])), Ok(Invocation::Help)));
-        assert!(matches!(read(&words(&["--version"])), Ok(Invocation::Version)));
-        assert!(matches!(read(&words(&["--version", "--version=false"])), Ok(Invocation::Run(_))));
+        assert!(matches!(read(&words(&["--name=x", "-h", "--zz"])), Ok(ServerAction::Help)));
+        assert!(matches!(read(&words(&["--version"])), Ok(ServerAction::Version)));
+        assert!(matches!(read(&words(&["--version", "--version=false"])), Ok(ServerAction::Run(_))));
         let help = help();
         assert!(help.contains("\nMember:\n  --name 'default'\n    Name of this member"), "{help}");
         assert!(help.contains("  --listen-client-urls 'http://localhost:2379'\n"));

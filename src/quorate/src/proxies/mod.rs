@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use quorate_ctl::cli::flag::{Definition, Flag, Values};
-use quorate_ctl::cli::words::{self, Parsed};
+use quorate_ctl::cli::words::{self, ParsedWords};
 use quorate_ctl::cli::{self, Body, Command, HELP, Section, help};
 use quorate_discovery::srv;
 use quorate_runtime::Rt;
@@ -51,7 +51,7 @@ pub fn run(words: &[String]) -> Option<ExitReason> {
     }
     let found = cli::find(&ROOT, words_after.iter().map(|word| Bytes::from(word.clone())).collect());
     let usage = || help::usage(PROGRAM, &found.path);
-    let Parsed { flags, .. } = match words::parse(&found.words, &found.known()) {
+    let ParsedWords { flags, .. } = match words::parse(&found.words, &found.known()) {
         Ok(parsed) => parsed,
         Err(mistake) => {
             eprintln!("Error: {mistake}\n{}", usage());

@@ -7,9 +7,9 @@ use super::perf::{AUTO_COMPACT, AUTO_DEFRAG};
 use super::{compact, defragment, delete_keys, load, require_empty, workload};
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
-use crate::client::{Client, with_client};
+use crate::client::{GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
+use crate::options::GlobalOptions;
 use crate::screen::say;
 
 /// Number of keys and of clients of each workload.
@@ -43,7 +43,7 @@ pub static DATASCALE: Command = Command {
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let (keys, client_count) = WORKLOADS[workload(&invocation.flag(&LOAD))?];
     let prefix = invocation.flag(&PREFIX);
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     with_client(&options, async |client| {
         require_empty(&client, &prefix, &invocation.program).await?;
         let clients = load::clients(&client, &options, client_count).await?;
@@ -78,7 +78,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 /// The resident memory of the first endpoint's process, in bytes.
-async fn memory(client: &Client, when: &str) -> Result<f64, Failure> {
+async fn memory(client: &GrpcClient, when: &str) -> Result<f64, Failure> {
     let found = client.page("/metrics").await.and_then(|page| {
         let value = page.lines().find_map(|line| line.strip_prefix(MEMORY)?.trim().parse().ok());
         value.ok_or_else(|| format!("could not find: {MEMORY}"))

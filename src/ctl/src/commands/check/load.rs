@@ -10,23 +10,23 @@ use futures_util::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_proto::etcdserverpb::PutRequest;
 
-use crate::client::Client;
+use crate::client::GrpcClient;
 use crate::failure::Failure;
-use crate::options::Options;
+use crate::options::GlobalOptions;
 
 /// How long deleting the keys, compacting and defragmenting may take.
 pub const CLEAN_UP: Duration = Duration::from_secs(30);
 
 /// The durations and errors of all puts of a check.
 #[derive(Debug, Default)]
-pub struct Measured {
+pub struct PutMeasurements {
     /// Durations of successful puts in seconds.
     pub seconds: Vec<f64>,
     /// How often each error occurred, by its text.
     pub errors: BTreeMap<String, u64>,
 }
 
-impl Measured {
+impl PutMeasurements {
     /// The longest duration.
     pub fn slowest(&self) -> f64 {
         self.seconds.iter().copied().fold(0.0, f64::max)
@@ -52,14 +52,19 @@ pub struct Puts<'a> {
 }
 
 /// Connects `count` clients.
-pub async fn clients(first: &Client, options: &Options, count: usize) -> Result<Vec<Client>, Failure> {
-    let starts = (0..count).map(|_| Client::start(first.rt(), options, &options.endpoints));
+pub async fn clients(first: &GrpcClient, options: &GlobalOptions, count: usize) -> Result<Vec<GrpcClient>, Failure> {
+    let starts = (0..count).map(|_| GrpcClient::start(first.rt(), options, &options.endpoints));
     join_all(starts).await.into_iter().collect()
 }
 
 /// Lets all clients put keys until `next` returns false. Calls `done` after each put.
-pub async fn run(clients: &[Client], puts: &Puts<'_>, next: impl AsyncFn() -> bool, done: impl Fn()) -> Measured {
-    let measured = RefCell::new(Measured::default());
+pub async fn run(
+    clients: &[GrpcClient],
+    puts: &Puts<'_>,
+    next: impl AsyncFn() -> bool,
+    done: impl Fn(),
+) -> PutMeasurements {
+    let measured = RefCell::new(PutMeasurements::default());
     let value = Bytes::from(vec![0; puts.value_bytes]);
     let work = clients.iter().map(async |client| {
         while next().await {
@@ -84,7 +89,7 @@ pub async fn run(clients: &[Client], puts: &Puts<'_>, next: impl AsyncFn() -> bo
 
 /// A rate limiter: it allows `per_second` puts in each second, evenly spaced, until the time is over.
 pub struct Pace<'a> {
-    client: &'a Client,
+    client: &'a GrpcClient,
     per_second: u32,
     count: Cell<u32>,
     limit: Duration,
@@ -93,7 +98,7 @@ pub struct Pace<'a> {
 
 impl<'a> Pace<'a> {
     /// Starts the rate limiter. It allows puts for the time `limit` from now.
-    pub fn new(client: &'a Client, per_second: u32, limit: Duration) -> Self {
+    pub fn new(client: &'a GrpcClient, per_second: u32, limit: Duration) -> Self {
         Self { client, per_second, count: Cell::new(0), limit, started: client.rt().mono_now() }
     }
 

@@ -11,9 +11,9 @@ use quorate_types::Quoted;
 
 use super::AVAILABLE;
 use crate::cli::{Body, Command, Section};
-use crate::client::Client;
+use crate::client::GrpcClient;
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
+use crate::options::GlobalOptions;
 use crate::screen::say;
 use crate::text::prefix_end;
 
@@ -38,7 +38,7 @@ fn workload(name: &str) -> Result<usize, Failure> {
 }
 
 /// Refuses to start if there are keys with the prefix, because they will be deleted.
-async fn require_empty(client: &Client, prefix: &str, program: &str) -> Result<(), Failure> {
+async fn require_empty(client: &GrpcClient, prefix: &str, program: &str) -> Result<(), Failure> {
     let range_end = prefix_end(prefix.as_bytes()).into();
     let request = RangeRequest { key: prefix.to_owned().into(), range_end, limit: 1, ..RangeRequest::default() };
     let found = client.read(async |link| link.kv().range(request.clone()).await).await?;
@@ -50,14 +50,14 @@ async fn require_empty(client: &Client, prefix: &str, program: &str) -> Result<(
 }
 
 /// Deletes the keys of a check, and returns the revision after that.
-async fn delete_keys(client: &Client, prefix: &str) -> Result<i64, Failure> {
+async fn delete_keys(client: &GrpcClient, prefix: &str) -> Result<i64, Failure> {
     let range_end = prefix_end(prefix.as_bytes()).into();
     let request = DeleteRangeRequest { key: prefix.to_owned().into(), range_end, prev_kv: false };
     let deleted = client.write(async |link| link.kv().delete_range(request.clone()).await).await?;
     Ok(deleted.header.unwrap_or_default().revision)
 }
 
-async fn compact(client: &Client, revision: i64) -> Result<(), Failure> {
+async fn compact(client: &GrpcClient, revision: i64) -> Result<(), Failure> {
     say!("Compacting with revision {revision}");
     let request = CompactionRequest { revision, physical: true };
     client.write(async |link| link.kv().compact(request).await).await?;
@@ -66,12 +66,12 @@ async fn compact(client: &Client, revision: i64) -> Result<(), Failure> {
 }
 
 /// Defragments all given endpoints.
-async fn defragment(client: &Client, options: &Options) -> Result<(), Failure> {
+async fn defragment(client: &GrpcClient, options: &GlobalOptions) -> Result<(), Failure> {
     for endpoint in &options.endpoints {
         let shown = Quoted(endpoint);
         say!("Defragmenting {shown}");
         let one =
-            Client::start(client.rt(), options, std::slice::from_ref(endpoint)).await?.within(Some(load::CLEAN_UP));
+            GrpcClient::start(client.rt(), options, std::slice::from_ref(endpoint)).await?.within(Some(load::CLEAN_UP));
         one.write(async |link| link.maintenance().defragment(DefragmentRequest {}).await).await?;
         say!("Defragmented {shown}");
     }

@@ -10,7 +10,7 @@ use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::{Exit, Failure};
-use crate::options::Options;
+use crate::options::GlobalOptions;
 use crate::screen::say;
 use crate::signals::Interrupt;
 
@@ -45,7 +45,7 @@ pub static PERF: Command = Command {
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let (per_second, clients) = WORKLOADS[workload(&invocation.flag(&LOAD))?];
     let prefix = invocation.flag(&PREFIX);
-    let options = Options::read(invocation)?;
+    let options = GlobalOptions::read(invocation)?;
     let interrupt = Interrupt::catch().map_err(|error| Failure::error(error.to_string()))?;
     with_client(&options, async |client| {
         require_empty(&client, &prefix, &invocation.program).await?;
@@ -77,7 +77,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     })
 }
 
-fn judge(measured: &load::Measured, throughput: f64, expected: u32) -> Result<(), Failure> {
+fn judge(measured: &load::PutMeasurements, throughput: f64, expected: u32) -> Result<(), Failure> {
     let mut passes = measured.errors.is_empty();
     if !passes {
         say!("FAIL: too many errors");

@@ -3,9 +3,9 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-use super::Client;
+use super::V2HttpClient;
 use super::error::V2CallError;
-use super::exchange::Answer;
+use super::exchange::V2HttpAnswer;
 use super::json::read;
 use super::request::{PASSWORD, Request};
 use crate::output::json::quoted;
@@ -59,18 +59,18 @@ impl Paths {
 
 /// Whether a request grants or revokes the permissions of a role, or the roles of a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum AuthChange {
     /// The permissions or roles are added.
     Grant,
     /// The permissions or roles are removed.
     Revoke,
 }
 
-impl Change {
+impl AuthChange {
     fn name(self) -> &'static str {
         match self {
-            Change::Grant => "grant",
-            Change::Revoke => "revoke",
+            AuthChange::Grant => "grant",
+            AuthChange::Revoke => "revoke",
         }
     }
 }
@@ -115,8 +115,8 @@ fn list(texts: Option<&[String]>) -> String {
     })
 }
 
-impl Client {
-    async fn auth(&mut self, request: Request) -> Result<Answer, V2CallError> {
+impl V2HttpClient {
+    async fn auth(&mut self, request: Request) -> Result<V2HttpAnswer, V2CallError> {
         let answer = self.send(&request).await?;
         match answer.status {
             200 | 201 => Ok(answer),
@@ -161,7 +161,7 @@ impl Client {
     }
 
     /// Gives roles to a user, or takes them away.
-    pub async fn change_user(&mut self, name: &str, change: Change, roles: &[String]) -> Result<(), V2CallError> {
+    pub async fn change_user(&mut self, name: &str, change: AuthChange, roles: &[String]) -> Result<(), V2CallError> {
         let fields = vec![("user", quoted(name)), ("roles", "null".into()), (change.name(), list(Some(roles)))];
         self.auth(Request::new("PUT", user_path(name)).with_json(fields)).await.map(drop)
     }
@@ -190,7 +190,7 @@ impl Client {
     }
 
     /// Adds permissions to a role, or removes them. Returns the role afterwards.
-    pub async fn change_role(&mut self, name: &str, change: Change, paths: &Paths) -> Result<Role, V2CallError> {
+    pub async fn change_role(&mut self, name: &str, change: AuthChange, paths: &Paths) -> Result<Role, V2CallError> {
         let none = Paths::default().json();
         let fields = vec![("role", quoted(name)), ("permissions", none), (change.name(), paths.json())];
         self.read_auth(Request::new("PUT", role_path(name)).with_json(fields)).await

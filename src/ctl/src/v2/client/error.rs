@@ -11,14 +11,14 @@ use quorate_types::io_error_text;
 
 /// Why a request to one server has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Attempt {
+pub struct FailedAttempt {
     /// The text for people.
     pub text: String,
     /// True if the server could not be reached, or did not answer.
     pub is_connection: bool,
 }
 
-impl Attempt {
+impl FailedAttempt {
     /// A failure that says nothing about the connection.
     pub fn other(text: impl Into<String>) -> Self {
         Self { text: text.into(), is_connection: false }
@@ -29,7 +29,7 @@ impl Attempt {
     }
 }
 
-impl From<DialError> for Attempt {
+impl From<DialError> for FailedAttempt {
     fn from(error: DialError) -> Self {
         match error {
             DialError::Lookup(host, source) => {
@@ -44,7 +44,7 @@ impl From<DialError> for Attempt {
     }
 }
 
-impl From<HttpError> for Attempt {
+impl From<HttpError> for FailedAttempt {
     fn from(error: HttpError) -> Self {
         if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
             return Self::other("EOF");
@@ -65,9 +65,9 @@ impl From<HttpError> for Attempt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum V2CallError {
     /// No server has answered as expected.
-    Cluster(Vec<Attempt>),
+    Cluster(Vec<FailedAttempt>),
     /// One server has failed, and the request must not be repeated at another one.
-    Attempt(Attempt),
+    Attempt(FailedAttempt),
     /// There was no answer within `--total-timeout`.
     TimedOut,
     /// The members have no URLs for clients.

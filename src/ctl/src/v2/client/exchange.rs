@@ -13,13 +13,13 @@ use quorate_runtime::Rt;
 use quorate_runtime::net::TlsClient;
 use quorate_tls::TlsDialer;
 
-use super::error::Attempt;
+use super::error::FailedAttempt;
 use super::request::Request;
-use super::url::Endpoint;
+use super::url::ServerUrl;
 
 /// The name and the password of a user.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Login {
+pub struct BasicAuth {
     /// The name.
     pub name: String,
     /// The password.
@@ -30,8 +30,12 @@ pub struct Login {
 pub type Connection = http1::SendRequest<Full<Bytes>>;
 
 /// Connects to a server.
-pub async fn connect(rt: &Rt, tls: Option<(&TlsDialer, String)>, endpoint: &Endpoint) -> Result<Connection, Attempt> {
-    let place = endpoint.place().map_err(Attempt::other)?;
+pub async fn connect(
+    rt: &Rt,
+    tls: Option<(&TlsDialer, String)>,
+    endpoint: &ServerUrl,
+) -> Result<Connection, FailedAttempt> {
+    let place = endpoint.place().map_err(FailedAttempt::other)?;
     let tls = tls.map(|(tls, host)| (tls as &dyn TlsClient, host));
     let (stream, _) = place.open(rt, tls).await?;
     let (connection, work) = http1::handshake(HyperStream::new(stream)).await?;
@@ -41,7 +45,7 @@ pub async fn connect(rt: &Rt, tls: Option<(&TlsDialer, String)>, endpoint: &Endp
 }
 
 /// The head of an answer, and the connection on which its body comes.
-pub struct Answering {
+pub struct PendingAnswer {
     head: http::response::Parts,
     body: Incoming,
     connection: Connection,
@@ -49,7 +53,7 @@ pub struct Answering {
 
 /// A server's HTTP answer, with its whole body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct V2HttpAnswer {
     /// The HTTP status.
     pub status: u16,
     /// The header `X-Etcd-Index`, or 0.
@@ -60,34 +64,34 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answering {
+impl PendingAnswer {
     /// Sends a request, and waits for the head of the answer. `target` is path and query.
     pub async fn to(
         mut connection: Connection,
-        endpoint: &Endpoint,
+        endpoint: &ServerUrl,
         request: &Request,
         target: &str,
-        login: Option<&Login>,
-    ) -> Result<Self, Attempt> {
+        login: Option<&BasicAuth>,
+    ) -> Result<Self, FailedAttempt> {
         let (content, content_type) = request.content();
         let mut message =
             http::Request::builder().method(request.method).uri(target).header(HOST, endpoint.authority());
         if let Some(content_type) = content_type {
             message = message.header(CONTENT_TYPE, content_type);
         }
-        if let Some(Login { name, password }) = login {
+        if let Some(BasicAuth { name, password }) = login {
             message = message.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{name}:{password}"))));
         }
-        let message = message.body(Full::new(content)).map_err(|error| Attempt::other(error.to_string()))?;
+        let message = message.body(Full::new(content)).map_err(|error| FailedAttempt::other(error.to_string()))?;
         let (head, body) = connection.send_request(message).await?.into_parts();
         Ok(Self { head, body, connection })
     }
 
     /// Reads the body. Returns the connection too, for the next request.
-    pub async fn finish(self) -> Result<(Answer, Connection), Attempt> {
+    pub async fn finish(self) -> Result<(V2HttpAnswer, Connection), FailedAttempt> {
         let text = |name: &str| self.head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (index, location) = (text("x-etcd-index").parse().unwrap_or_default(), text(LOCATION.as_str()).to_owned());
         let body = self.body.collect().await?.to_bytes();
-        Ok((Answer { status: self.head.status.as_u16(), index, location, body }, self.connection))
+        Ok((V2HttpAnswer { status: self.head.status.as_u16(), index, location, body }, self.connection))
     }
 }

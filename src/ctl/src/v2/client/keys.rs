@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer};
 
-use super::Client;
+use super::V2HttpClient;
 use super::error::V2CallError;
-use super::exchange::Answer;
-use super::request::{Body, Request};
+use super::exchange::V2HttpAnswer;
+use super::request::{Request, V2RequestBody};
 
 const KEYS: &str = "/v2/keys";
 
@@ -73,7 +73,7 @@ pub fn request(method: &'static str, key: &Bytes) -> Request {
 
 /// The condition that a key must meet before a write (`prevExist`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Before {
+pub enum KeyCondition {
     /// The key may exist or not.
     Any,
     /// The key must exist.
@@ -82,13 +82,13 @@ pub enum Before {
     Missing,
 }
 
-impl Before {
+impl KeyCondition {
     /// Adds the condition to a request.
     pub fn on(self, request: Request) -> Request {
         match self {
-            Before::Any => request,
-            Before::Exists => request.with("prevExist", true),
-            Before::Missing => Request { only_once: true, ..request.with("prevExist", false) },
+            KeyCondition::Any => request,
+            KeyCondition::Exists => request.with("prevExist", true),
+            KeyCondition::Missing => Request { only_once: true, ..request.with("prevExist", false) },
         }
     }
 }
@@ -103,11 +103,11 @@ impl Request {
         if ttl_secs > 0 {
             form.push(("ttl", ttl_secs.to_string().into_bytes()));
         }
-        Self { body: Body::Form(form), ..self }
+        Self { body: V2RequestBody::Form(form), ..self }
     }
 }
 
-impl Client {
+impl V2HttpClient {
     /// Sends a request for a key.
     pub async fn event(&mut self, request: &Request) -> Result<Event, V2CallError> {
         read(&self.send(request).await?)
@@ -127,7 +127,7 @@ impl Client {
     }
 }
 
-fn read(answer: &Answer) -> Result<Event, V2CallError> {
+fn read(answer: &V2HttpAnswer) -> Result<Event, V2CallError> {
     let not_json = |_| V2CallError::Answer(NOT_JSON.into());
     if matches!(answer.status, 200 | 201) {
         if answer.body.is_empty() {
@@ -144,8 +144,8 @@ fn read(answer: &Answer) -> Result<Event, V2CallError> {
 mod tests {
     use super::*;
 
-    fn answer(status: u16, body: &str) -> Answer {
-        Answer { status, index: 7, body: Bytes::copy_from_slice(body.as_bytes()), ..Answer::default() }
+    fn answer(status: u16, body: &str) -> V2HttpAnswer {
+        V2HttpAnswer { status, index: 7, body: Bytes::copy_from_slice(body.as_bytes()), ..V2HttpAnswer::default() }
     }
 
     #[test]

@@ -5,12 +5,12 @@ use quorate_runtime::clock::{Elapsed, timeout};
 use quorate_types::Quoted;
 use serde::Deserialize;
 
-use super::Client;
+use super::V2HttpClient;
 use super::error::V2CallError;
-use super::exchange::Answer;
+use super::exchange::V2HttpAnswer;
 use super::json::read;
 use super::request::Request;
-use super::url::Endpoint;
+use super::url::ServerUrl;
 
 /// The path of the members.
 pub const MEMBERS: &str = "/v2/members";
@@ -37,7 +37,7 @@ struct Members {
     members: Vec<Member>,
 }
 
-impl Client {
+impl V2HttpClient {
     /// All members, sorted by id.
     pub async fn members(&mut self) -> Result<Vec<Member>, V2CallError> {
         let answer = self.send(&Request::new("GET", MEMBERS)).await?;
@@ -52,7 +52,7 @@ impl Client {
 
     /// Asks the member at `url` whether it is healthy. The error has Go's text.
     pub async fn health(&self, url: &str) -> Result<bool, String> {
-        let server = Endpoint::parse(url)?;
+        let server = ServerUrl::parse(url)?;
         let request = Request::new("GET", "/health");
         let asked = async {
             let target = server.target(&request.path, &[]);
@@ -97,7 +97,7 @@ impl Health {
 }
 
 /// Returns the answer if its HTTP status is one of `statuses`, and an error otherwise.
-pub fn expect(answer: Answer, statuses: &[u16]) -> Result<Answer, V2CallError> {
+pub fn expect(answer: V2HttpAnswer, statuses: &[u16]) -> Result<V2HttpAnswer, V2CallError> {
     match statuses.contains(&answer.status) {
         true => Ok(answer),
         false => Err(V2CallError::Answer(format!("unexpected status code {}", answer.status))),

@@ -1,9 +1,9 @@
 //! A client for the v2 API of one cluster, with the rules of etcd's Go client:
 //!
-//! 1. [`Client::connect`] asks a server for all members, and uses the URLs that they advertise (`--no-sync` prevents
-//!    it).
-//! 2. [`Client::send`] tries the servers in turn, until one answers. A request that creates or deletes something is
-//!    sent once, because it may have been executed although its answer was lost.
+//! 1. [`V2HttpClient::connect`] asks a server for all members, and uses the URLs that they advertise (`--no-sync`
+//!    prevents it).
+//! 2. [`V2HttpClient::send`] tries the servers in turn, until one answers. A request that creates or deletes something
+//!    is sent once, because it may have been executed although its answer was lost.
 //! 3. Each server must begin to answer within `--timeout`, and all together within `--total-timeout`.
 //!
 //! [`request`] describes a request, [`exchange`] sends it, [`url`] writes its path, and [`json`] reads the answer.
@@ -25,40 +25,40 @@ use quorate_runtime::Rt;
 use quorate_runtime::clock::{MonoTime, timeout};
 use quorate_tls::TlsDialer;
 
-use super::failure::{Exit, plain, reported};
-use super::options::Options;
+use super::failure::{V2Exit, plain, reported};
+use super::options::V2GlobalOptions;
 use crate::client::dialer::load;
 use crate::failure::Failure;
-use error::{Attempt, V2CallError};
-use exchange::{Answer, Answering, Connection, Login, connect};
+use error::{FailedAttempt, V2CallError};
+use exchange::{BasicAuth, Connection, PendingAnswer, V2HttpAnswer, connect};
 use request::Request;
-use url::Endpoint;
+use url::ServerUrl;
 
 /// How many redirections are followed.
 const REDIRECTIONS_MAX: usize = 10;
 
 /// A client for one cluster.
-pub struct Client {
+pub struct V2HttpClient {
     rt: Rt,
-    options: Options,
-    endpoints: Vec<Endpoint>,
+    options: V2GlobalOptions,
+    endpoints: Vec<ServerUrl>,
     /// `None` if no endpoint uses TLS and no certificate was given.
     tls: Option<TlsDialer>,
     /// The position of the server that has answered last.
     current: usize,
     /// The last connection, with its server. etcd 3.4 refuses long URLs in the first request of a connection, but not
     /// in later ones.
-    idle: Option<(Endpoint, Connection)>,
+    idle: Option<(ServerUrl, Connection)>,
     /// When a call must be done; `None` for a watch.
     deadline: Option<MonoTime>,
 }
 
-impl Client {
+impl V2HttpClient {
     /// Creates a client and reads the certificate files. It does not connect yet.
-    pub fn new(rt: &Rt, options: Options) -> Result<Self, Failure> {
+    pub fn new(rt: &Rt, options: V2GlobalOptions) -> Result<Self, Failure> {
         let security = &options.security;
         let has_files = [&security.cert, &security.key, &security.cacert].iter().any(|file| !file.is_empty());
-        let tls = match has_files || options.endpoints.iter().any(Endpoint::is_secure) {
+        let tls = match has_files || options.endpoints.iter().any(ServerUrl::is_secure) {
             true => Some(load(rt, security).map_err(|text| plain(&text))?),
             false => None,
         };
@@ -69,7 +69,7 @@ impl Client {
     }
 
     /// Makes a client that knows the URLs of all members, unless `--no-sync` was given.
-    pub async fn connect(rt: &Rt, options: Options) -> Result<Self, Failure> {
+    pub async fn connect(rt: &Rt, options: V2GlobalOptions) -> Result<Self, Failure> {
         let mut client = Self::new(rt, options)?;
         if client.options.syncs {
             client.debug(|client| format!("start to sync cluster using endpoints({})", client.names(",")));
@@ -78,9 +78,9 @@ impl Client {
                     eprintln!("etcd cluster has no published client endpoints.");
                     let names = client.names(",");
                     eprintln!("Try '--no-sync' if you want to access non-published client endpoints({names}).");
-                    return Err(reported(Exit::Server, &error));
+                    return Err(reported(V2Exit::Server, &error));
                 }
-                Err(error) if error.is_connection() => return Err(reported(Exit::Connection, &error)),
+                Err(error) if error.is_connection() => return Err(reported(V2Exit::Connection, &error)),
                 // After another error, the given servers may still answer the command's request. A proxy is an example.
                 _ => {}
             }
@@ -103,7 +103,7 @@ impl Client {
     }
 
     fn names(&self, separator: &str) -> String {
-        self.endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(separator)
+        self.endpoints.iter().map(ServerUrl::to_string).collect::<Vec<_>>().join(separator)
     }
 
     /// From now on, the calls together may take `--total-timeout`.
@@ -124,7 +124,7 @@ impl Client {
             return Err(V2CallError::NoEndpoints);
         }
         let mut found =
-            urls.iter().map(|url| Endpoint::parse(url)).collect::<Result<Vec<_>, _>>().map_err(V2CallError::Answer)?;
+            urls.iter().map(|url| ServerUrl::parse(url)).collect::<Result<Vec<_>, _>>().map_err(V2CallError::Answer)?;
         let mut known = self.endpoints.clone();
         found.sort();
         known.sort();
@@ -135,7 +135,7 @@ impl Client {
     }
 
     /// Sends a request to the first server that answers it.
-    pub async fn send(&mut self, request: &Request) -> Result<Answer, V2CallError> {
+    pub async fn send(&mut self, request: &Request) -> Result<V2HttpAnswer, V2CallError> {
         let Some(deadline) = self.deadline else { return self.send_patiently(request).await };
         let now = self.rt.mono_now();
         if deadline <= now {
@@ -145,17 +145,17 @@ impl Client {
         timeout(&*rt, deadline.since(now), self.send_patiently(request)).await.unwrap_or(Err(V2CallError::TimedOut))
     }
 
-    async fn send_patiently(&mut self, request: &Request) -> Result<Answer, V2CallError> {
+    async fn send_patiently(&mut self, request: &Request) -> Result<V2HttpAnswer, V2CallError> {
         let (first, count) = (self.current, self.endpoints.len());
         let mut failed = Vec::new();
         for at in (0..count).map(|step| (first + step) % count) {
             let server = self.endpoints[at].clone();
             let answer = self.ask(&server, request).await.and_then(|answer| match answer.status {
-                500 | 503 => Err(Attempt::other(format!("client: etcd member {server} has no leader"))),
+                500 | 503 => Err(FailedAttempt::other(format!("client: etcd member {server} has no leader"))),
                 501.. => {
                     let status = http::StatusCode::from_u16(answer.status).ok();
                     let name = status.and_then(|status| status.canonical_reason()).unwrap_or_default();
-                    Err(Attempt::other(format!("client: etcd member {server} returns server error [{name}]")))
+                    Err(FailedAttempt::other(format!("client: etcd member {server} returns server error [{name}]")))
                 }
                 _ => Ok(answer),
             });
@@ -172,7 +172,7 @@ impl Client {
     }
 
     /// Sends a request to one server, and follows its redirections.
-    async fn ask(&mut self, endpoint: &Endpoint, request: &Request) -> Result<Answer, Attempt> {
+    async fn ask(&mut self, endpoint: &ServerUrl, request: &Request) -> Result<V2HttpAnswer, FailedAttempt> {
         let (mut server, mut target) = (endpoint.clone(), endpoint.target(&request.path, &request.query));
         self.debug(|_| format!("cURL Command: {}", request.curl(endpoint)));
         for _ in 0..=REDIRECTIONS_MAX {
@@ -183,9 +183,9 @@ impl Client {
             let limit = self.options.request_limit.filter(|_| !request.waits);
             let answering = match limit {
                 None => answering.await?,
-                Some(limit) => timeout(&*self.rt, limit, answering)
-                    .await
-                    .map_err(|_| Attempt::other(format!("client: endpoint {server} exceeded header timeout")))??,
+                Some(limit) => timeout(&*self.rt, limit, answering).await.map_err(|_| {
+                    FailedAttempt::other(format!("client: endpoint {server} exceeded header timeout"))
+                })??,
             };
             let (answer, connection) = answering.finish().await?;
             self.idle = Some((server.clone(), connection));
@@ -196,25 +196,25 @@ impl Client {
             self.debug(|_| format!("cURL Command: curl -X {} {place}", request.method));
             match place.find("://").and_then(|at| Some(at + 3 + place[at + 3..].find('/')?)) {
                 Some(path) => {
-                    server = Endpoint::parse(&place[..path]).map_err(Attempt::other)?;
+                    server = ServerUrl::parse(&place[..path]).map_err(FailedAttempt::other)?;
                     target = place[path..].to_owned();
                 }
                 None if place.starts_with('/') => target = place.clone(),
-                None => return Err(Attempt::other("location header not set")),
+                None => return Err(FailedAttempt::other("location header not set")),
             }
         }
-        Err(Attempt::other("client: too many redirects"))
+        Err(FailedAttempt::other("client: too many redirects"))
     }
 
     /// Sends a request to one server, and returns the head of its answer. `idle` is an open connection to it.
     async fn begin(
         &self,
         mut idle: Option<Connection>,
-        server: &Endpoint,
+        server: &ServerUrl,
         request: &Request,
         target: &str,
-        login: Option<&Login>,
-    ) -> Result<Answering, Attempt> {
+        login: Option<&BasicAuth>,
+    ) -> Result<PendingAnswer, FailedAttempt> {
         let host = self.options.server_name.as_deref().unwrap_or_else(|| server.host());
         let tls = self.tls.as_ref().filter(|_| server.is_secure()).map(|tls| (tls, host.to_owned()));
         if let Some(connection) = &mut idle
@@ -227,12 +227,12 @@ impl Client {
             Some(connection) => connection,
             None => connect(&self.rt, tls, server).await?,
         };
-        Answering::to(connection, server, request, target, login).await
+        PendingAnswer::to(connection, server, request, target, login).await
     }
 }
 
 /// The endpoints in a random order, so that clients use all members.
-fn shuffled(rt: &Rt, mut endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
+fn shuffled(rt: &Rt, mut endpoints: Vec<ServerUrl>) -> Vec<ServerUrl> {
     endpoints.sort_by_cached_key(|_| rt.random_u64());
     endpoints
 }

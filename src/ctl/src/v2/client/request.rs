@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_types::Quoted;
 
-use super::url::{Endpoint, form};
+use super::url::{ServerUrl, form};
 use crate::output::json::quoted;
 
 /// What [`Request::curl`] shows instead of a password.
@@ -15,7 +15,7 @@ pub const PASSWORD: &str = "password";
 
 /// The body of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Body {
+pub enum V2RequestBody {
     /// The request has no body.
     None,
     /// An HTML form.
@@ -34,7 +34,7 @@ pub struct Request {
     /// Names and values after the question mark.
     pub query: Vec<(&'static str, Vec<u8>)>,
     /// The body: nothing, a form or a JSON object.
-    pub body: Body,
+    pub body: V2RequestBody,
     /// True if the answer comes only after the next change of a key.
     pub waits: bool,
     /// If true, the request is not sent to another server after a failure, because it may have been executed.
@@ -44,7 +44,7 @@ pub struct Request {
 impl Request {
     /// A request for a path, without a query and a body.
     pub fn new(method: &'static str, path: impl Into<Vec<u8>>) -> Self {
-        Self { method, path: path.into(), query: Vec::new(), body: Body::None, waits: false, only_once: false }
+        Self { method, path: path.into(), query: Vec::new(), body: V2RequestBody::None, waits: false, only_once: false }
     }
 
     /// Adds a value to the query.
@@ -55,27 +55,27 @@ impl Request {
 
     /// Sets the body to a JSON object.
     pub fn with_json(self, fields: Vec<(&'static str, String)>) -> Self {
-        Self { body: Body::Json(fields), ..self }
+        Self { body: V2RequestBody::Json(fields), ..self }
     }
 
     /// The bytes of the body with their type.
     pub fn content(&self) -> (Bytes, Option<&'static str>) {
         match &self.body {
-            Body::None => (Bytes::new(), None),
-            Body::Form(values) => (form(values).into(), Some("application/x-www-form-urlencoded")),
-            Body::Json(fields) => (object(fields, false).into(), Some("application/json")),
+            V2RequestBody::None => (Bytes::new(), None),
+            V2RequestBody::Form(values) => (form(values).into(), Some("application/x-www-form-urlencoded")),
+            V2RequestBody::Json(fields) => (object(fields, false).into(), Some("application/json")),
         }
     }
 
     /// A command line for the program `curl` that sends the same request. Passwords are hidden.
-    pub fn curl(&self, endpoint: &Endpoint) -> String {
+    pub fn curl(&self, endpoint: &ServerUrl) -> String {
         let target = endpoint.target(&self.path, &self.query);
         let server = endpoint.to_string();
         let server = server.splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
         let body = match &self.body {
-            Body::None => None,
-            Body::Form(values) => Some(form(values)),
-            Body::Json(fields) => Some(object(fields, true)),
+            V2RequestBody::None => None,
+            V2RequestBody::Form(values) => Some(form(values)),
+            V2RequestBody::Json(fields) => Some(object(fields, true)),
         };
         let body = body.map(|body| format!(" -d {}", Quoted(&body))).unwrap_or_default();
         format!("curl -X {} {server}{target}{body}", self.method)
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn curl_lines_hide_passwords() {
-        let endpoint = Endpoint::parse("http://ann:secret@a:1").unwrap();
+        let endpoint = ServerUrl::parse("http://ann:secret@a:1").unwrap();
         let user = vec![("user", quoted("ann")), (PASSWORD, quoted("secret")), ("roles", "null".into())];
         let request = Request::new("PUT", "/v2/auth/users/ann").with_json(user);
         assert_eq!(request.content().0, r#"{"user":"ann","password":"secret","roles":null}"#);

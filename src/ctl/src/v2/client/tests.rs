@@ -9,25 +9,25 @@ use std::time::Duration;
 use quorate_runtime_tokio::TokioRuntime;
 
 use super::error::V2CallError;
-use super::exchange::Login;
-use super::keys::{Before, request};
-use super::url::Endpoint;
-use super::{Client, Options};
-use crate::options::Security;
+use super::exchange::BasicAuth;
+use super::keys::{KeyCondition, request};
+use super::url::ServerUrl;
+use super::{V2GlobalOptions, V2HttpClient};
+use crate::options::TlsOptions;
 
 const FOUND: &str = r#"{"action":"get","node":{"key":"/a","value":"1","modifiedIndex":4,"createdIndex":4}}"#;
 
 /// A server that gives a fixed answer, and records the heads of the requests that it receives.
-struct Server {
-    endpoint: Endpoint,
+struct FixedServer {
+    endpoint: ServerUrl,
     heads: Receiver<String>,
 }
 
-impl Server {
+impl FixedServer {
     /// Answers each request with this status line, these headers and this body. Without a status line it never answers.
     fn start(status: &'static str, headers: String, body: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let endpoint = Endpoint::parse(&listener.local_addr().unwrap().to_string()).unwrap();
+        let endpoint = ServerUrl::parse(&listener.local_addr().unwrap().to_string()).unwrap();
         let (sender, heads) = channel();
         let answer = format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
         thread::spawn(move || {
@@ -61,20 +61,20 @@ fn serve(mut reader: BufReader<TcpStream>, heads: &Sender<String>, answer: &[u8]
 }
 
 /// Runs `test` with a client that tries the endpoints in this order.
-fn with_client(endpoints: &[&Endpoint], test: impl AsyncFnOnce(Client)) {
-    let endpoints: Vec<Endpoint> = endpoints.iter().map(|endpoint| (*endpoint).clone()).collect();
-    let options = Options {
+fn with_client(endpoints: &[&ServerUrl], test: impl AsyncFnOnce(V2HttpClient)) {
+    let endpoints: Vec<ServerUrl> = endpoints.iter().map(|endpoint| (*endpoint).clone()).collect();
+    let options = V2GlobalOptions {
         endpoints: endpoints.clone(),
-        security: Security::default(),
+        security: TlsOptions::default(),
         server_name: None,
-        login: Some(Login { name: "ann".into(), password: "secret".into() }),
+        login: Some(BasicAuth { name: "ann".into(), password: "secret".into() }),
         request_limit: Some(Duration::from_millis(300)),
         total_limit: Duration::from_secs(20),
         syncs: false,
         debug: false,
     };
     TokioRuntime::run(1, async |rt| {
-        let mut client = Client::new(&rt, options).unwrap();
+        let mut client = V2HttpClient::new(&rt, options).unwrap();
         client.endpoints = endpoints;
         test(client).await;
     });
@@ -82,7 +82,7 @@ fn with_client(endpoints: &[&Endpoint], test: impl AsyncFnOnce(Client)) {
 
 #[test]
 fn a_request_that_changes_something_is_not_repeated() {
-    let (broken, good) = (Server::start("500 x", "".into(), ""), Server::start("200 OK", "".into(), FOUND));
+    let (broken, good) = (FixedServer::start("500 x", "".into(), ""), FixedServer::start("200 OK", "".into(), FOUND));
     with_client(&[&broken.endpoint, &good.endpoint], async |mut client| {
         let event = client.event(&request("GET", &"a".into())).await.unwrap();
         assert_eq!((event.node.value.as_str(), broken.requests(), good.requests()), ("1", 1, 1));
@@ -91,7 +91,7 @@ fn a_request_that_changes_something_is_not_repeated() {
         assert_eq!((broken.requests(), good.requests()), (0, 1));
     });
     with_client(&[&broken.endpoint, &good.endpoint], async |mut client| {
-        let failed = client.event(&Before::Missing.on(request("PUT", &"a".into()))).await.unwrap_err();
+        let failed = client.event(&KeyCondition::Missing.on(request("PUT", &"a".into()))).await.unwrap_err();
         assert_eq!(failed.to_string(), format!("client: etcd member {} has no leader", broken.endpoint));
         assert_eq!((broken.requests(), good.requests()), (1, 0));
     });
@@ -99,7 +99,7 @@ fn a_request_that_changes_something_is_not_repeated() {
 
 #[test]
 fn a_server_that_hangs_is_left_in_time() {
-    let (silent, good) = (Server::start("", "".into(), ""), Server::start("200 OK", "".into(), FOUND));
+    let (silent, good) = (FixedServer::start("", "".into(), ""), FixedServer::start("200 OK", "".into(), FOUND));
     with_client(&[&silent.endpoint, &good.endpoint], async |mut client| {
         assert!(client.event(&request("GET", &"a".into())).await.is_ok());
         client.endpoints.truncate(1);
@@ -115,9 +115,9 @@ fn a_server_that_hangs_is_left_in_time() {
 
 #[test]
 fn a_redirection_takes_no_password_to_another_server() {
-    let other = Server::start("200 OK", "".into(), FOUND);
+    let other = FixedServer::start("200 OK", "".into(), FOUND);
     let location = format!("Location: {}/v2/keys/b\r\n", other.endpoint);
-    let first = Server::start("307 x", location, "");
+    let first = FixedServer::start("307 x", location, "");
     with_client(&[&first.endpoint], async |mut client| {
         assert!(client.event(&request("GET", &"a".into())).await.is_ok());
         let (asked, redirected) = (first.heads.recv().unwrap(), other.heads.recv().unwrap());

@@ -14,7 +14,7 @@ const PLAIN_IN_PATHS: &[u8] = b"$&+,/:;=@";
 
 /// The URL of a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Endpoint {
+pub struct ServerUrl {
     scheme: String,
     /// The host, and the port if there is one.
     authority: String,
@@ -22,7 +22,7 @@ pub struct Endpoint {
     path: String,
 }
 
-impl Endpoint {
+impl ServerUrl {
     /// Reads a URL. `http` is assumed if there is no scheme. A user's name in it is ignored, as in etcdctl.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
@@ -99,7 +99,7 @@ impl Endpoint {
     }
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for ServerUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}{}", self.scheme, self.authority, self.path)
     }
@@ -156,7 +156,7 @@ mod tests {
             ("unix:///run/etcd.sock", "unix:///run/etcd.sock", Ok(Place::Unix("/run/etcd.sock".into()))),
             ("foo://a:1", "foo://a:1", Err("unsupported protocol scheme \"foo\"".to_owned())),
         ] {
-            let endpoint = Endpoint::parse(text).unwrap();
+            let endpoint = ServerUrl::parse(text).unwrap();
             assert_eq!((endpoint.to_string().as_str(), endpoint.place()), (shown, place), "{text}");
         }
         for (text, error) in [
@@ -164,13 +164,13 @@ mod tests {
             ("http://a b:1", "parse \"http://a b:1\": invalid character \" \" in host name"),
             (":", "parse \":\": no host in the URL"),
         ] {
-            assert_eq!(Endpoint::parse(text), Err(error.to_owned()));
+            assert_eq!(ServerUrl::parse(text), Err(error.to_owned()));
         }
     }
 
     #[test]
     fn paths_are_cleaned_and_escaped_as_in_go() {
-        let endpoint = Endpoint::parse("a:1").unwrap();
+        let endpoint = ServerUrl::parse("a:1").unwrap();
         for (path, target) in [
             ("/v2/keys/ü b/%/&?#", "/v2/keys/%C3%BC%20b/%25/&%3F%23"),
             ("/v2/keys//x/./y/../z/", "/v2/keys/x/z/"),
@@ -180,7 +180,7 @@ mod tests {
         ] {
             assert_eq!(endpoint.target(path.as_bytes(), &[]), target);
         }
-        let behind = Endpoint::parse("http://a/etcd/").unwrap();
+        let behind = ServerUrl::parse("http://a/etcd/").unwrap();
         assert_eq!(behind.target(b"/v2/keys", &[("wait", b"true".into())]), "/etcd/v2/keys?wait=true");
     }
 

@@ -10,7 +10,7 @@ use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::failure::Exit;
+use crate::v2::failure::V2Exit;
 
 static DATA_DIR: Flag = Flag::text(&["data-dir"], "Path to the etcd data dir");
 static WAL_DIR: Flag = Flag::text(&["wal-dir"], "Path to the etcd wal dir");
@@ -45,7 +45,7 @@ fn backup(call: &Call) -> Result<(), Failure> {
     with_runtime(async |rt| {
         back_up(&rt, request, &log).await.map_err(|text| {
             log(&text);
-            Failure::Printed(Exit::Arguments as u8)
+            Failure::Printed(V2Exit::Arguments as u8)
         })
     })
 }

@@ -10,10 +10,10 @@ use crate::failure::Failure;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::Client;
+use crate::v2::client::V2HttpClient;
 use crate::v2::client::members::Member;
-use crate::v2::failure::{Exit, reported};
-use crate::v2::options::Options;
+use crate::v2::failure::{V2Exit, reported};
+use crate::v2::options::V2GlobalOptions;
 
 static FOREVER: Flag = Flag::switch(&["forever", "f"], "forever check the health every 10 second until CTRL+C");
 
@@ -35,11 +35,11 @@ fn check(call: &Call) -> Result<(), Failure> {
         super::watch::end_at_interrupt()?;
     }
     with_runtime(async |rt: Rt| {
-        let mut client = Client::new(&rt, Options::read(&rt, call).await?)?;
+        let mut client = V2HttpClient::new(&rt, V2GlobalOptions::read(&rt, call).await?)?;
         client.print_endpoints();
         let members = client.members().await.map_err(|error| {
             say!("cluster may be unhealthy: failed to list members");
-            reported(Exit::Server, &error)
+            reported(V2Exit::Server, &error)
         })?;
         loop {
             let mut healthy = 0;
@@ -48,7 +48,7 @@ fn check(call: &Call) -> Result<(), Failure> {
             }
             say!("cluster is {}", summary(healthy, members.len()));
             if !forever {
-                return if healthy == members.len() { Ok(()) } else { Err(Failure::Printed(Exit::Unhealthy as u8)) };
+                return if healthy == members.len() { Ok(()) } else { Err(Failure::Printed(V2Exit::Unhealthy as u8)) };
             }
             say!("\nnext check after 10 second...\n");
             rt.sleep(PAUSE).await;
@@ -65,7 +65,7 @@ fn summary(healthy: usize, all: usize) -> &'static str {
 }
 
 /// Asks a member at its first URL that answers, and prints the result.
-async fn is_healthy(client: &Client, member: &Member) -> bool {
+async fn is_healthy(client: &V2HttpClient, member: &Member) -> bool {
     let Member { id, client_urls, .. } = member;
     if client_urls.is_empty() {
         say!("member {id} is unreachable: no available published client urls");

@@ -4,8 +4,8 @@
 use super::{TTL, answered, key, with_client};
 use crate::failure::Failure;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::keys::{Before, request};
-use crate::v2::options::Form;
+use crate::v2::client::keys::{KeyCondition, request};
+use crate::v2::options::V2OutputForm;
 use crate::v2::output::show;
 
 /// `mkdir`
@@ -14,7 +14,7 @@ pub static MKDIR: Command = Command {
     about: "make a new directory",
     arguments: "<key>",
     flags: &[&TTL],
-    body: Body::Run(|call| write(call, Before::Missing)),
+    body: Body::Run(|call| write(call, KeyCondition::Missing)),
     ..Command::EMPTY
 };
 
@@ -24,7 +24,7 @@ pub static SETDIR: Command = Command {
     about: "create a new directory or update an existing directory TTL",
     arguments: "<key>",
     flags: &[&TTL],
-    body: Body::Run(|call| write(call, Before::Any)),
+    body: Body::Run(|call| write(call, KeyCondition::Any)),
     ..Command::EMPTY
 };
 
@@ -34,16 +34,16 @@ pub static UPDATEDIR: Command = Command {
     about: "update an existing directory",
     arguments: "<key> <value>",
     flags: &[&TTL],
-    body: Body::Run(|call| write(call, Before::Exists)),
+    body: Body::Run(|call| write(call, KeyCondition::Exists)),
     ..Command::EMPTY
 };
 
-fn write(call: &Call, before: Before) -> Result<(), Failure> {
+fn write(call: &Call, before: KeyCondition) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let request = before.on(request("PUT", &key(call)?).with("dir", true));
         let event = answered(client.event(&request.with_value(None, call.flags.int(&TTL))).await)?;
-        match Form::of(call) {
-            Form::Simple => {}
+        match V2OutputForm::of(call) {
+            V2OutputForm::Simple => {}
             form => show(&event, &form),
         }
         Ok(())

@@ -9,9 +9,9 @@ use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::Client;
-use crate::v2::failure::{Exit, failed, plain};
-use crate::v2::options::Options;
+use crate::v2::client::V2HttpClient;
+use crate::v2::failure::{V2Exit, failed, plain};
+use crate::v2::options::V2GlobalOptions;
 
 static RECURSIVE: Flag = Flag::switch(&["recursive", "r"], "watch all values for key and child keys");
 
@@ -27,9 +27,9 @@ pub static EXEC_WATCH: Command = Command {
 
 fn exec_watch(call: &Call) -> Result<(), Failure> {
     with_runtime(async |rt: Rt| {
-        let options = Options::read(&rt, call).await?;
-        let client = Client::connect(&rt, options).await?;
-        let missing = || failed(Exit::Arguments, "key and command to exec required");
+        let options = V2GlobalOptions::read(&rt, call).await?;
+        let client = V2HttpClient::connect(&rt, options).await?;
+        let missing = || failed(V2Exit::Arguments, "key and command to exec required");
         let (key, command) = call.arguments.split_first().ok_or_else(missing)?;
         let command = match command {
             [first, rest @ ..] if &first[..] == b"--" => rest,

@@ -9,7 +9,7 @@ use crate::v2::cli::{Body, Call, Command};
 use crate::v2::client::keys::{Event, Node, request};
 use crate::v2::client::request::Request;
 use crate::v2::failure::plain;
-use crate::v2::options::Form;
+use crate::v2::options::V2OutputForm;
 use crate::v2::output::show;
 
 static SORT: Flag = Flag::switch(&["sort"], "returns result in sorted order");
@@ -50,7 +50,7 @@ fn get(call: &Call) -> Result<(), Failure> {
         if event.node.dir {
             return Err(plain(&format!("{}: is a directory", event.node.key)));
         }
-        show(&event, &Form::of(call));
+        show(&event, &V2OutputForm::of(call));
         Ok(())
     })
 }
@@ -59,8 +59,8 @@ fn ls(call: &Call) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let key = call.arguments.first().cloned().unwrap_or_else(|| "/".into());
         let event = answered(client.event(&with_flags(request("GET", &key), call)).await)?;
-        match Form::of(call) {
-            Form::Simple => print(names(&event, call.flags.switch(&SLASHES)).as_bytes()),
+        match V2OutputForm::of(call) {
+            V2OutputForm::Simple => print(names(&event, call.flags.switch(&SLASHES)).as_bytes()),
             form => show(&event, &form),
         }
         Ok(())

@@ -21,10 +21,10 @@ use crate::failure::Failure;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::Client;
+use crate::v2::client::V2HttpClient;
 use crate::v2::client::keys::request;
-use crate::v2::failure::{Exit, failed};
-use crate::v2::options::Options;
+use crate::v2::failure::{V2Exit, failed};
+use crate::v2::options::V2GlobalOptions;
 
 static SNAP: Flag = Flag::text(&["snap"], "Path to the valid etcd 0.4.x snapshot.");
 static HIDDEN: Flag = Flag::texts(&["hidden"], "Hidden key spaces to import from snapshot");
@@ -80,7 +80,7 @@ fn import(call: &Call) -> Result<(), Failure> {
     let path = call.flags.text(&SNAP);
     let refused = |text: String| {
         say!("{text}");
-        Failure::Printed(Exit::Arguments as u8)
+        Failure::Printed(V2Exit::Arguments as u8)
     };
     if path.is_empty() {
         return Err(refused("no snapshot file provided (use --snap)".into()));
@@ -92,13 +92,13 @@ fn import(call: &Call) -> Result<(), Failure> {
     collect(&root, now, &mut keys);
     for hidden in call.flags.texts(&HIDDEN) {
         let node = find(&root, &hidden);
-        let node = node.ok_or_else(|| failed(Exit::Server, format!("100: Key not found ({hidden}) [0]")))?;
+        let node = node.ok_or_else(|| failed(V2Exit::Server, format!("100: Key not found ({hidden}) [0]")))?;
         collect(node, now, &mut keys);
     }
     let clients = usize::try_from(call.flags.int(&CLIENTS)).unwrap_or_default().max(1);
     say!("starting to import snapshot {path} with {clients} clients");
     with_runtime(async |rt: Rt| {
-        let options = Options::read(&rt, call).await?;
+        let options = V2GlobalOptions::read(&rt, call).await?;
         let parts = keys.chunks(keys.len().div_ceil(clients).max(1));
         try_join_all(parts.map(|part| write(&rt, options.clone(), part))).await
     })?;
@@ -106,8 +106,8 @@ fn import(call: &Call) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn write(rt: &Rt, options: Options, keys: &[Key]) -> Result<(), Failure> {
-    let mut client = Client::connect(rt, options).await?;
+async fn write(rt: &Rt, options: V2GlobalOptions, keys: &[Key]) -> Result<(), Failure> {
+    let mut client = V2HttpClient::connect(rt, options).await?;
     for Key { key, value, ttl_secs } in keys {
         client.start_clock();
         let request = request("PUT", &Bytes::copy_from_slice(key.as_bytes()));

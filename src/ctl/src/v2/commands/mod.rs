@@ -20,11 +20,11 @@ use quorate_runtime::Rt;
 
 use super::cli::flag::Flag;
 use super::cli::{Call, Program};
-use super::client::Client;
+use super::client::V2HttpClient;
 use super::client::error::V2CallError;
 use super::client::keys::Event;
-use super::failure::{Exit, failed, plain, reported};
-use super::options::{GLOBAL, Options};
+use super::failure::{V2Exit, failed, plain, reported};
+use super::options::{GLOBAL, V2GlobalOptions};
 use crate::client::with_runtime;
 use crate::failure::Failure;
 
@@ -59,26 +59,26 @@ pub static PROGRAM: Program = Program {
 static TTL: Flag = Flag::int(&["ttl"], "key time-to-live in seconds");
 
 /// Runs `work` with a client that knows all members.
-fn with_client(call: &Call, work: impl AsyncFnOnce(Client) -> Result<(), Failure>) -> Result<(), Failure> {
+fn with_client(call: &Call, work: impl AsyncFnOnce(V2HttpClient) -> Result<(), Failure>) -> Result<(), Failure> {
     with_runtime(async |rt: Rt| {
-        let options = Options::read(&rt, call).await?;
-        work(Client::connect(&rt, options).await?).await
+        let options = V2GlobalOptions::read(&rt, call).await?;
+        work(V2HttpClient::connect(&rt, options).await?).await
     })
 }
 
 /// Runs `work` with a client for members, users or roles. An error of a call is printed as it is.
-fn with_admin(call: &Call, work: impl AsyncFnOnce(Client) -> Result<(), V2CallError>) -> Result<(), Failure> {
+fn with_admin(call: &Call, work: impl AsyncFnOnce(V2HttpClient) -> Result<(), V2CallError>) -> Result<(), Failure> {
     with_client(call, async |client| work(client).await.map_err(|error| plain(&error)))
 }
 
 /// The first argument, a key.
 fn key(call: &Call) -> Result<Bytes, Failure> {
-    call.arguments.first().cloned().ok_or_else(|| failed(Exit::Arguments, "key required"))
+    call.arguments.first().cloned().ok_or_else(|| failed(V2Exit::Arguments, "key required"))
 }
 
 /// Returns the event of a call for a key. If the call has failed, prints the error and returns the failure.
 fn answered(event: Result<Event, V2CallError>) -> Result<Event, Failure> {
-    event.map_err(|error| reported(Exit::Server, &error))
+    event.map_err(|error| reported(V2Exit::Server, &error))
 }
 
 /// Fails if the command was given arguments.

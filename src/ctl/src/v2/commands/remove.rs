@@ -7,7 +7,7 @@ use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
 use crate::v2::client::keys::request;
 use crate::v2::client::request::Request;
-use crate::v2::options::Form;
+use crate::v2::options::V2OutputForm;
 use crate::v2::output::show;
 
 static DIR: Flag = Flag::switch(&["dir"], "removes the key if it is an empty directory or a key-value pair");
@@ -56,8 +56,8 @@ fn remove(call: &Call, with_conditions: impl FnOnce(Request) -> Request) -> Resu
     with_client(call, async |mut client| {
         let request = Request { only_once: true, ..with_conditions(request("DELETE", &key(call)?)) };
         let event = answered(client.event(&request).await)?;
-        match Form::of(call) {
-            Form::Simple if event.node.dir => {}
+        match V2OutputForm::of(call) {
+            V2OutputForm::Simple if event.node.dir => {}
             form => show(&event, &form),
         }
         Ok(())

@@ -6,8 +6,8 @@ use crate::failure::Failure;
 use crate::screen::{print, say};
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::Client;
-use crate::v2::client::auth::{Change, Paths, Role};
+use crate::v2::client::V2HttpClient;
+use crate::v2::client::auth::{AuthChange, Paths, Role};
 use crate::v2::client::error::V2CallError;
 use crate::v2::client::url::clean;
 use crate::v2::failure::plain;
@@ -93,7 +93,7 @@ static GRANT: Command = Command {
     about: "grant path matches to an etcd role",
     arguments: "<role>",
     flags: &[&GRANTED_PATH, &GRANT_READ, &GRANT_WRITE, &GRANT_BOTH],
-    body: Body::Run(|call| change(call, Change::Grant)),
+    body: Body::Run(|call| change(call, AuthChange::Grant)),
     ..Command::EMPTY
 };
 
@@ -102,12 +102,15 @@ static REVOKE: Command = Command {
     about: "revoke path matches for an etcd role",
     arguments: "<role>",
     flags: &[&REVOKED_PATH, &REVOKE_READ, &REVOKE_WRITE, &REVOKE_BOTH],
-    body: Body::Run(|call| change(call, Change::Revoke)),
+    body: Body::Run(|call| change(call, AuthChange::Revoke)),
     ..Command::EMPTY
 };
 
 /// Runs `work` with a client and the name of a role.
-fn with_role(call: &Call, work: impl AsyncFnOnce(Client, String) -> Result<(), V2CallError>) -> Result<(), Failure> {
+fn with_role(
+    call: &Call,
+    work: impl AsyncFnOnce(V2HttpClient, String) -> Result<(), V2CallError>,
+) -> Result<(), Failure> {
     let name = only_argument(call, "Please provide a role name")?;
     with_admin(call, async |client| {
         client.print_endpoints();
@@ -121,12 +124,12 @@ fn text(role: &Role) -> String {
     format!("Role: {}\nKV Read:\n{read}KV Write:\n{write}", role.role)
 }
 
-fn change(call: &Call, change: Change) -> Result<(), Failure> {
+fn change(call: &Call, change: AuthChange) -> Result<(), Failure> {
     let paths = paths(call).map_err(|text| plain(&text))?;
     with_role(call, async |mut client, name| {
         let before = client.role(&name).await?;
         if client.change_role(&name, change, &paths).await? == before {
-            let done = if change == Change::Grant { "granted" } else { "revoked" };
+            let done = if change == AuthChange::Grant { "granted" } else { "revoked" };
             print(format!("Role unchanged; already {done}").as_bytes());
         }
         say!("Role {name} updated");

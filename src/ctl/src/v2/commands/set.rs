@@ -9,10 +9,10 @@ use super::{TTL, answered, key, with_client};
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::keys::{Before, request};
+use crate::v2::client::keys::{KeyCondition, request};
 use crate::v2::client::request::Request;
-use crate::v2::failure::{Exit, failed};
-use crate::v2::options::Form;
+use crate::v2::failure::{V2Exit, failed};
+use crate::v2::options::V2OutputForm;
 use crate::v2::output::show;
 
 static SWAP_VALUE: Flag = Flag::text(&["swap-with-value"], "previous value");
@@ -69,13 +69,13 @@ fn set(call: &Call) -> Result<(), Failure> {
 }
 
 fn update(call: &Call) -> Result<(), Failure> {
-    write(call, |key| Before::Exists.on(request("PUT", key)))
+    write(call, |key| KeyCondition::Exists.on(request("PUT", key)))
 }
 
 fn mk(call: &Call) -> Result<(), Failure> {
     write(call, |key| match call.flags.switch(&IN_ORDER) {
         true => request("POST", key),
-        false => Before::Missing.on(request("PUT", key)),
+        false => KeyCondition::Missing.on(request("PUT", key)),
     })
 }
 
@@ -85,12 +85,12 @@ fn write(call: &Call, request: impl FnOnce(&Bytes) -> Request) -> Result<(), Fai
         let key = key(call)?;
         let value = match call.arguments.get(1) {
             Some(value) => value.clone(),
-            None => read_value().ok_or_else(|| failed(Exit::Arguments, "value required"))?,
+            None => read_value().ok_or_else(|| failed(V2Exit::Arguments, "value required"))?,
         };
         client.start_clock();
         let request = request(&key).with_value(Some(value), call.flags.int(&TTL));
         let event = answered(client.event(&request).await)?;
-        show(&event, &Form::of(call));
+        show(&event, &V2OutputForm::of(call));
         Ok(())
     })
 }

@@ -7,8 +7,8 @@ use crate::password;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::Client;
-use crate::v2::client::auth::Change;
+use crate::v2::client::V2HttpClient;
+use crate::v2::client::auth::AuthChange;
 use crate::v2::client::error::V2CallError;
 use crate::v2::failure::plain;
 use crate::v2::options::with_password;
@@ -82,7 +82,7 @@ static GRANT: Command = Command {
     about: "grant roles to an etcd user",
     arguments: "<user>",
     flags: &[&ROLES],
-    body: Body::Run(|call| change(call, Change::Grant)),
+    body: Body::Run(|call| change(call, AuthChange::Grant)),
     ..Command::EMPTY
 };
 
@@ -91,7 +91,7 @@ static REVOKE: Command = Command {
     about: "revoke roles for an etcd user",
     arguments: "<user>",
     flags: &[&ROLES],
-    body: Body::Run(|call| change(call, Change::Revoke)),
+    body: Body::Run(|call| change(call, AuthChange::Revoke)),
     ..Command::EMPTY
 };
 
@@ -116,7 +116,10 @@ fn name(call: &Call) -> Result<String, Failure> {
 }
 
 /// Runs `work` with a client and the name of a user.
-fn with_user(call: &Call, work: impl AsyncFnOnce(Client, String) -> Result<(), V2CallError>) -> Result<(), Failure> {
+fn with_user(
+    call: &Call,
+    work: impl AsyncFnOnce(V2HttpClient, String) -> Result<(), V2CallError>,
+) -> Result<(), Failure> {
     let name = name(call)?;
     with_admin(call, async |client| {
         client.print_endpoints();
@@ -142,7 +145,7 @@ fn set_password(
     })
 }
 
-fn change(call: &Call, change: Change) -> Result<(), Failure> {
+fn change(call: &Call, change: AuthChange) -> Result<(), Failure> {
     let lists = call.flags.texts(&ROLES);
     let roles: Vec<String> = lists.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect();
     if roles.is_empty() {

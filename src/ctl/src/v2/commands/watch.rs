@@ -13,10 +13,10 @@ use crate::failure::Failure;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
-use crate::v2::client::Client;
+use crate::v2::client::V2HttpClient;
 use crate::v2::client::keys::Event;
 use crate::v2::failure::plain;
-use crate::v2::options::Form;
+use crate::v2::options::V2OutputForm;
 use crate::v2::output::show;
 
 static FOREVER: Flag = Flag::switch(&["forever", "f"], "forever watch a key until CTRL+C");
@@ -36,7 +36,7 @@ pub static WATCH: Command = Command {
 
 fn watch(call: &Call) -> Result<(), Failure> {
     with_client(call, async |client| {
-        let (recursive, form) = (call.flags.switch(&RECURSIVE), Form::of(call));
+        let (recursive, form) = (call.flags.switch(&RECURSIVE), V2OutputForm::of(call));
         let mut events = Events::new(client, key(call)?, recursive, call.flags.int(&AFTER_INDEX))?;
         loop {
             let event = events.next().await?;
@@ -62,7 +62,7 @@ pub fn end_at_interrupt() -> Result<(), Failure> {
 
 /// The changes of a key. Ctrl-C ends the program with success while they are awaited.
 pub struct Events {
-    client: Client,
+    client: V2HttpClient,
     key: Bytes,
     recursive: bool,
     /// The index from which the watch goes on; 0 means the next new change.
@@ -71,7 +71,7 @@ pub struct Events {
 
 impl Events {
     /// Begins after the change with the index `after`, or with the next change if it is 0.
-    pub fn new(mut client: Client, key: Bytes, recursive: bool, after: i64) -> Result<Self, Failure> {
+    pub fn new(mut client: V2HttpClient, key: Bytes, recursive: bool, after: i64) -> Result<Self, Failure> {
         end_at_interrupt()?;
         client.stop_clock();
         let from = if after == 0 { 0 } else { after.cast_unsigned().wrapping_add(1) };
