@@ -2,8 +2,8 @@
 //!
 //! 1. [`V2HttpClient::connect`] asks a server for all members, and uses the URLs that they advertise (`--no-sync`
 //!    prevents it).
-//! 2. [`V2HttpClient::send`] tries the servers in turn, until one answers. A request that creates or deletes something
-//!    is sent once, because it may have been executed although its answer was lost.
+//! 2. [`V2HttpClient::send`] tries the servers in turn, until one answers. A request that deletes a key, or requires
+//!    that a key is new, is sent once (`only_once`), because it may have been executed although its answer was lost.
 //! 3. Each server must begin to answer within `--timeout`, and all together within `--total-timeout`.
 //!
 //! [`request`] describes a request, [`exchange`] sends it, [`url`] writes its path, and [`json`] reads the answer.
