@@ -1,4 +1,4 @@
-//! `version` and `completion`.
+//! The commands `version` and `completion`, which read no files. `execute` in `lib.rs` runs them.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::cli::{self, Values};
 use crate::failure::Outcome;
 use crate::output;
 
-/// Prints the version of etcdutl that this program stands for.
+/// Prints the version of etcdutl that this program is compatible with, and Quorate's own version.
 pub fn version(program: &str) -> Outcome {
     let api = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(api, _patch)| api);
     output::write_out(&format!(

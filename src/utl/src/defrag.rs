@@ -1,4 +1,5 @@
 //! `defrag`: copies the database of a stopped member into a smaller file, with the code that a running member uses.
+//! `execute` in `lib.rs` runs the command.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Why a command failed: the text for the operator, and the exit code.
+//! Why a command failed: the text for the operator, and the exit code. Every command returns a `Failure`, and `run` in
+//! `lib.rs` prints it.
 
 use std::fmt::Display;
 use std::io;
@@ -62,7 +63,7 @@ impl Failure {
     }
 }
 
-/// The errors of the other crates say what to do themselves.
+/// Converts errors of the other crates. They get no advice, because their own texts say what to do.
 macro_rules! from_errors {
     ($($error:ty),*) => {$(
         impl From<$error> for Failure {

@@ -1,4 +1,5 @@
-//! `hashkv`: the hash over all keys and their history.
+//! `hashkv`: prints the hash over all keys and their history, and changes no file. `execute` in `lib.rs` runs the
+//! command. `convert` compares the old database with the new one by the same hash.
 
 use std::path::Path;
 
@@ -79,7 +80,8 @@ pub fn of_file(rt: &Rt, path: &Path, revision: i64) -> Outcome<HashKv> {
     hash.map_err(failed)
 }
 
-/// etcdutl's texts for refused revisions do not begin with the name of the server.
+/// Turns a read error into a failure without the prefix `etcdserver: `, which etcdutl's texts for refused revisions
+/// lack.
 fn failed(error: ReadError) -> Failure {
     let text = error.to_string();
     Failure::new(text.strip_prefix("etcdserver: ").unwrap_or(&text))

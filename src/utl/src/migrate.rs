@@ -1,5 +1,9 @@
-//! `migrate`: in etcd, rewrites the database for another version. Quorate's database has a format of its own, which
-//! every release since reads, whichever version of etcd its cluster speaks. So nothing needs to be rewritten.
+//! `migrate`: checks the target version and the data directory, and changes nothing. `execute` in `lib.rs` runs the
+//! command.
+//!
+//! etcdutl's `migrate` rewrites the database for another version. Quorate's database has a format of its own, which
+//! does not depend on the version of etcd that the cluster speaks, and which all later releases read. So nothing needs
+//! to be rewritten.
 
 use std::path::Path;
 

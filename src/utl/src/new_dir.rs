@@ -1,4 +1,5 @@
 //! Writes a new data directory, so that a crash leaves one that is recognised as unfinished, or none.
+//! `snapshot restore` and the backup commands use it.
 //!
 //! A marker file is in the directory until all of its content is durable. A member refuses to start as long as it is
 //! there. The next command that writes to the same directory removes what the interrupted one has left.

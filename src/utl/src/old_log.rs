@@ -1,4 +1,5 @@
-//! The log of etcd 2, whose records have no padding. Since etcd 3.0 each record begins at a multiple of eight bytes.
+//! Adds padding to the log of etcd 2, whose records have none. Since etcd 3.0 each record begins at a multiple of eight
+//! bytes. `convert` and `backup` do so in memory, before they open a log of etcd.
 //!
 //! An etcd 3 goes on writing in the file that an etcd 2 has begun. So one file can have records of both kinds.
 
@@ -32,7 +33,7 @@ pub fn pad(rt: &Rt, wal_dir: &Path) -> Outcome {
     Ok(())
 }
 
-/// Returns the file with padding. `None` if nothing is missing. A record that is cut off at the end of the file was
+/// Returns the file with padding. `None` if no padding is missing. A record that is cut off at the end of the file was
 /// never acknowledged, and is left out, as in etcd 2.
 fn padded(file: &[u8]) -> Option<Vec<u8>> {
     let (mut new, mut rest, mut is_changed) = (Vec::new(), file, false);

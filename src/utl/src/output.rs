@@ -1,4 +1,5 @@
-//! The output formats of `--write-out`.
+//! The output formats of `--write-out`, with etcdutl's layouts. `snapshot status` and `hashkv` print their answers in
+//! them. Other commands use `write_out` for plain text.
 
 use std::io::{self, Write};
 

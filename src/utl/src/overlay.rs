@@ -1,4 +1,5 @@
-//! A disk that changes nothing. What is written stays in memory, above the real files.
+//! A disk that changes nothing. What is written stays in memory, above the real files. Commands that only read a
+//! member, such as `check`, `dump` and `convert` for its source, get it from `read_only`.
 //!
 //! A member that starts finishes what a crash has interrupted: it cuts off the torn end of its log, renames a received
 //! database, and repairs the database. On this disk the tools run the same code, and see the data as the next start
@@ -53,7 +54,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Overlay {
-    /// The file as it is seen from above. Its first change needs no other call.
+    /// Returns the layer of a file, through which it is read and changed. The first call for a path opens the real
+    /// file.
     fn layer(&self, names: &mut Names, path: &Path) -> io::Result<Arc<Mutex<Layer>>> {
         if let Some(known) = names.files.get(path) {
             return known.clone().ok_or_else(|| io::ErrorKind::NotFound.into());
@@ -165,7 +167,7 @@ impl Layer {
     }
 }
 
-/// The pages that a range of bytes touches: the page, the offset in it, and the part of the range.
+/// Splits a range of bytes by pages. Each item has the number of the page, the offset in it, and the part of the range.
 fn parts(at: u64, len: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {

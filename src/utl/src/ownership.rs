@@ -1,5 +1,5 @@
-//! Keeps the owner of a data directory. The tools usually run as root, and the member as another user, who could not
-//! open root's files.
+//! Gives new files to the owner of the data directory. The tools usually run as root, and the member as another user,
+//! who could not open root's files. So each command that writes a member's files calls it.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,5 @@
-//! Progress bars on stderr, only if it is a terminal and the file is large.
+//! Progress bars on stderr, only if it is a terminal and the file is large. `snapshot`, `convert` and `backup` show
+//! them while they read or write a database.
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 
 use crate::with_disk::WithDisk;
 
-/// Smaller files are read before anyone looks at the bar.
+/// Smaller files get no bar, because they are read too quickly for it to be seen.
 const SHOWN_FROM_BYTES: u64 = 64 << 20;
 
 /// A bar for work that reads `total_bytes`. It disappears when it is dropped.
@@ -31,7 +32,7 @@ pub fn reading(rt: &Rt, file: &Path, bar: &ProgressBar) -> Rt {
     })
 }
 
-/// The real disk. It tells how far one file was read.
+/// The real disk, on which each read of one file moves a progress bar.
 struct Watched {
     below: Rt,
     file: PathBuf,

@@ -1,4 +1,5 @@
-//! etcd's Raft snapshots: the files `member/snap/*.snap`. Up to etcd 3.5 they contain all keys of the v2 API.
+//! Finds and reads etcd's Raft snapshots: the files `member/snap/*.snap`. Up to etcd 3.5 they contain all keys of the
+//! v2 API. `convert` and `backup` use it to find the snapshot from which a log of etcd continues.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,8 +23,8 @@ pub struct SnapFile {
 }
 
 impl SnapFile {
-    /// The newest snapshot up to the entry `at_most` that is intact and that the log knows. After a crash, the log can
-    /// lack the newest one. `log` is told which files are passed over, and why.
+    /// The newest snapshot up to the entry `at_most` that is intact and has a record in the log. After a crash, the log
+    /// can lack the newest one. `log` receives a line for each file that is skipped, with the reason.
     pub fn newest(
         rt: &Rt,
         snap_dir: &Path,

@@ -1,4 +1,5 @@
-//! The data directory of a member that does not run.
+//! Finds out whether a data directory belongs to Quorate or to etcd, and locks it. As long as a command holds the lock,
+//! no member can start on the directory. The commands that need a stopped member call it before they read the files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The first bytes of a redb file.
 const REDB_MAGIC: &[u8] = b"redb";
 
-/// Whose files a directory has.
+/// The program to which the files of a directory belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     Quorate,
@@ -36,13 +37,13 @@ impl Owner {
         }
     }
 
-    /// Finds out whose directory it is. A directory without a member is an error, with the text that etcdutl has for
-    /// it.
+    /// Finds the owner of a data directory. A directory without a member is an error, with the text that etcdutl has
+    /// for it.
     pub fn of(data_dir: &Path) -> Outcome<Self> {
         Self::of_member(data_dir, None)
     }
 
-    /// Finds out whose directory it is. `wal_dir` is the log's own directory, if it has one.
+    /// Finds the owner of a data directory. `wal_dir` is the log's own directory, if it has one.
     pub fn of_member(data_dir: &Path, wal_dir: Option<&Path>) -> Outcome<Self> {
         let member = data_dir.join("member");
         let with_log = || wal_dir.filter(|wal_dir| is_of_etcd_2(&member, wal_dir)).map(|_| Self::Etcd);
@@ -67,7 +68,7 @@ fn is_of_etcd_2(member_dir: &Path, wal_dir: &Path) -> bool {
     !is_ours && (has(&member_dir.join("snap"), ".snap") || has(wal_dir, ".wal"))
 }
 
-/// A file with the state of a member.
+/// The format of a file with the state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DatabaseKind {
     /// Quorate's database.

@@ -1,5 +1,5 @@
 //! A small member for tests: a few hundred entries in a log of several segments, and a database that is a little
-//! behind.
+//! behind. The tests of `backup`, `check`, `convert` and `snapshot` use it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,12 +28,12 @@ const ALL_DUE: MonoTime = MonoTime::from_nanos(u64::MAX);
 /// What distinguishes one member's data from another's.
 #[derive(Clone, Copy, Debug)]
 pub struct History {
-    /// The ids follow from it.
+    /// The cluster's token, from which the ids are computed.
     pub token: &'static str,
     pub term: u64,
     /// Entries after the founding.
     pub entries: u64,
-    /// The entries at the end that the database does not contain.
+    /// The number of entries at the end of the log that the database does not contain.
     pub behind: u64,
     pub cluster_version: &'static str,
 }

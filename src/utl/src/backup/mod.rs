@@ -1,4 +1,6 @@
-//! The commands `quorateutl backup` and `quoratectl backup`, which copy a data directory.
+//! The commands `quorateutl backup` and `quoratectl backup`, which copy a data directory. `execute` in `lib.rs` calls
+//! `run` for the first one, and `quorate-ctl` calls `back_up` for the second. The table names the module that makes the
+//! copy.
 //!
 //! | directory | `quorateutl backup` | `quoratectl backup` |
 //! |---|---|---|
@@ -34,7 +36,7 @@ pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, to: &Path, 
     }
 }
 
-/// What `quoratectl backup` copies.
+/// The directories and options of `quoratectl backup`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRequest {
     /// The data directory, of Quorate or of etcd.
@@ -50,10 +52,9 @@ pub struct BackupRequest {
 }
 
 /// `quoratectl backup`: copies a data directory of Quorate or of etcd. The copy is the first member of another cluster.
-/// `log` is told what is left out, and the new ids.
+/// `log` receives a line for each entry that is left out, and one with the new ids.
 ///
-/// # Errors
-/// What is wrong, and what to do.
+/// # Errors The text says what is wrong, and what the operator can do.
 pub async fn back_up(rt: &Rt, request: BackupRequest, log: &dyn Fn(&str)) -> Result<(), String> {
     let copied = copy_with_new_ids(rt, request, log).await;
     copied.map_err(|failure| [Some(failure.what), failure.advice].into_iter().flatten().collect::<Vec<_>>().join("\n"))

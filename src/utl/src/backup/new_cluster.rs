@@ -29,7 +29,7 @@ pub async fn copy_running(rt: &Rt, data_dir: &Path, new: MemberConfig, log: &dyn
     // The snapshot is about as large as the database.
     let bar = progress::bar("saving", rt.metadata(&database).map_err(Failure::io("stat", &database))?.len_bytes);
     let request = SnapshotRequest::create(rt, data_dir).await.map_err(Failure::new)?;
-    // If the name is gone, the member has opened the file already.
+    // If the request's file cannot be removed, its name is gone: the member has opened the file already.
     if let Err(failure) = give_to_owner_of(&database, &request.path())
         && rt.remove_file(&request.path()).is_ok()
     {

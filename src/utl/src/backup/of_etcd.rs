@@ -1,8 +1,9 @@
-//! Copies the data directory of an etcd, as `etcdctl backup` did in versions up to 3.5.
+//! Copies the data directory of an etcd, as `etcdctl backup` did in versions up to 3.5. `quoratectl backup` calls it
+//! through `back_up`.
 //!
 //! The copy is the newest Raft snapshot and the log after it, with new ids. So a member that starts on it with
 //! `--force-new-cluster` is the first one of another cluster, and never disturbs the old one. Entries about members are
-//! replaced by empty ones. The keys of the v3 API are copied only if that is wanted.
+//! replaced by empty ones. The keys of the v3 API are copied only with `with_v3`.
 //!
 //! etcd may run meanwhile. Only the v3 keys need its database, which is locked until it stops.
 
@@ -29,10 +30,10 @@ use crate::{old_log, overlay};
 const MEMBERSHIP: [&[u8]; 3] = [b"cluster", b"members", b"members_removed"];
 const META: &[u8] = b"meta";
 const CONSISTENT_INDEX: &[u8] = b"consistent_index";
-/// Raft's configuration, in `meta`. Etcd 3.5 and newer write it.
+/// Raft's configuration, in `meta`. etcd 3.5 and newer write it.
 const CONF_STATE: &[u8] = b"confState";
 
-/// What is copied to where.
+/// The source, the destination and the options of a copy of etcd's data directory.
 pub struct Request<'a> {
     /// The data directory of the etcd.
     pub data_dir: &'a Path,
@@ -42,16 +43,16 @@ pub struct Request<'a> {
     pub new: &'a MemberConfig,
     /// Whether to copy the keys of the v3 API.
     pub with_v3: bool,
-    /// Is told what is left out.
+    /// Receives messages for the operator, for example one for each entry that is left out.
     pub log: &'a dyn Fn(&str),
 }
 
-/// Makes the copy.
+/// Copies etcd's data directory into the new directories, with new ids.
 pub async fn run(rt: &Rt, request: Request<'_>) -> Outcome {
     let Request { data_dir, wal_dir, new, with_v3, log } = request;
     check_empty(&new.snap_dir())?;
     let snap_dir = data_dir.join("member/snap");
-    // The log may be in use. On this disk, opening it changes nothing.
+    // The log may be in use. On the read-only overlay, opening it changes nothing.
     let above = overlay::read_only(rt);
     old_log::pad(&above, &wal_dir)?;
     let snapshot = SnapFile::newest(&above, &snap_dir, &wal_dir, LogIndex(u64::MAX), log)?;
@@ -96,7 +97,7 @@ pub async fn run(rt: &Rt, request: Request<'_>) -> Outcome {
     new_dir.finish()
 }
 
-/// A request of the v2 API in the log, as far as it matters here.
+/// The fields of a v2 request in the log that decide whether it is copied.
 #[derive(Clone, PartialEq, Message)]
 struct V2Request {
     #[prost(string, tag = "2")]
@@ -109,7 +110,8 @@ struct V2Request {
 #[derive(Clone, PartialEq, Message)]
 struct Present {}
 
-/// A request in the log. Requests of the v2 API stand alone, or in this message.
+/// The fields of a request in the log that decide whether it is copied. Requests of the v2 API stand alone, or in this
+/// message.
 #[derive(Clone, PartialEq, Message)]
 struct LoggedRequest {
     #[prost(message, optional, tag = "2")]
@@ -132,7 +134,7 @@ pub fn leave_out(entries: &mut [raftpb::Entry], with_v3: bool, log: &dyn Fn(&str
     }
 }
 
-/// If an entry is not copied, says why.
+/// The message for an entry that is not copied. `None` if the entry is copied.
 fn left_out(entry: &raftpb::Entry, with_v3: bool) -> Option<String> {
     if entry.r#type() != raftpb::EntryType::EntryNormal {
         return Some("ignoring EntryConfChange raft entry".into());
@@ -185,7 +187,7 @@ enum Piece<'a> {
 
 type Visit<'a> = &'a mut dyn FnMut(Piece<'_>) -> Outcome;
 
-/// Visits everything except what describes the old cluster.
+/// Visits all buckets and pairs, except those that describe the old cluster.
 fn visit_data(reader: &Reader, visit: Visit<'_>) -> Outcome {
     for (name, bucket) in reader.buckets().filter(|(name, _)| !MEMBERSHIP.contains(name)) {
         visit(Piece::Bucket(name))?;
@@ -199,7 +201,7 @@ fn visit_data(reader: &Reader, visit: Visit<'_>) -> Outcome {
     Ok(())
 }
 
-/// Writes a database. `pieces` is called twice, and must visit the same each time.
+/// Writes a database. `pieces` is called twice, and must visit the same buckets and pairs each time.
 fn write_database(rt: &Rt, path: &Path, pieces: impl Fn(Visit<'_>) -> Outcome) -> Outcome {
     let mut planner = Planner::new(PAGE_BYTES);
     pieces(&mut |piece| {

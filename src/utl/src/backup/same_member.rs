@@ -15,7 +15,7 @@ use crate::ownership::give_to_owner_of;
 use crate::stopped::Claimed;
 use crate::{overlay, progress};
 
-/// The ends of the names that are copied. Other files are temporary.
+/// The suffixes of the files that are copied. Other files are temporary.
 const COPIED: [&str; 2] = [".redb", ".wal"];
 
 /// Copies the member, and then opens the copy once to see that a member could start on it.

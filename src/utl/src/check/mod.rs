@@ -1,8 +1,8 @@
-//! `check`: examines the files of a stopped member, and changes none of them.
+//! `check`: examines the files of a stopped member, and changes none of them. `execute` in `lib.rs` runs the command.
 //!
-//! Everything is read that the member would ever read, and what a start would repair is repaired in memory. So only
-//! real damage is reported, and not the traces of a crash. Then log and database are compared: they must belong to the
-//! same member, and agree about the last entry that both have.
+//! The command reads everything that the member would ever read. It makes the repairs of a start in memory only. So
+//! only real damage is reported, and not the traces of a crash. Then log and database are compared: they must belong to
+//! the same member, and agree about the last entry that both have.
 
 #[cfg(test)]
 mod tests;
@@ -25,23 +25,23 @@ use crate::output::{self, Format};
 use crate::overlay;
 use crate::stopped::{Patience, locked, runs_on};
 
-/// What to do about damage that has no sentence of its own.
+/// The advice for damage that has no advice of its own.
 const ADVICE: &str = "Restore this member from a snapshot or a backup, or remove it from the cluster and add it again with an \
                       empty data directory";
 
-/// The learners that a cluster may have do not matter here, because all changes were accepted before.
+/// No limit on the number of learners, because the cluster has accepted all changes in the log before.
 const ANY_LEARNERS: usize = usize::MAX;
 
 /// The result of an examination.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Findings {
-    /// Each sentence says what is wrong, where, and what to do.
+    /// One text for each fault. It says what is wrong, where, and what to do.
     pub faults: Vec<String>,
-    /// What is there, if it could be read.
+    /// Lines that describe the log and the database, as far as they could be read.
     pub summary: Vec<String>,
 }
 
-/// Examines a data directory and prints the findings. An error if there are faults.
+/// Examines a data directory and prints the findings. Fails if there are faults.
 pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patience: Patience, format: Format) -> Outcome {
     let findings = examine(rt, data_dir, wal_dir, patience).await?;
     match format {
@@ -97,7 +97,7 @@ pub async fn examine(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patienc
         Err(error) => findings.add(error.to_string()),
     }
     let database = config.database_path();
-    // A new layer, because the database is opened once more.
+    // A new overlay, because the database is opened once more.
     match verify_database(&overlay::read_only(rt), &database) {
         Ok(faults) => faults.iter().for_each(|what| findings.add(format!("{}: {what}. {ADVICE}", database.display()))),
         Err(error) => findings.add(error.to_string()),
@@ -114,7 +114,7 @@ fn has_applied(rt: &Rt, config: &MemberConfig) -> bool {
 
 impl Findings {
     fn add(&mut self, fault: String) {
-        // The member's own code may report what was found before.
+        // The member's own code may report a fault that an earlier step has found.
         if !self.faults.contains(&fault) {
             self.faults.push(fault);
         }

@@ -15,7 +15,7 @@ const NARROW: Rows = TableDefinition::new("narrow");
 const LEASE: TableDefinition<'static, u64, &'static [u8]> = TableDefinition::new("lease");
 const META: TableDefinition<'static, &'static str, &'static [u8]> = TableDefinition::new("meta");
 
-/// What a case does to the copy of the directory, and a part of the text that must report it.
+/// One kind of damage: its name, a part of the text that must report it, and the function that causes it.
 type Case = (&'static str, &'static str, Box<dyn Fn(&Path)>);
 
 fn case(what: &'static str, text: &'static str, damage: impl Fn(&Path) + 'static) -> Case {

@@ -1,4 +1,5 @@
-//! All commands and flags, with their help texts.
+//! All commands and flags, with their help texts. `cli::parse` parses the command line with them, and `about` generates
+//! the completion scripts from them.
 
 use clap::builder::ValueParser;
 use clap::{Arg, ArgAction, Command, ValueHint};
@@ -6,7 +7,7 @@ use clap::{Arg, ArgAction, Command, ValueHint};
 /// The default of `--initial-cluster`. As in etcdutl, it does not follow `--name`.
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 
-/// The whole command line.
+/// Describes all commands and flags to clap.
 pub fn all(program: &str) -> Command {
     let log_formats = "In a format other than json, there is one readable line for each.";
     Command::new(program.to_owned())

@@ -1,4 +1,4 @@
-//! Turns clap's errors into those of etcdutl.
+//! Turns clap's errors into those of etcdutl. `cli::parse` calls it when clap rejects a command line.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 

@@ -1,4 +1,5 @@
-//! The command line: which commands and flags there are, and the errors of etcdutl for wrong ones.
+//! The command line: which commands and flags there are, and the errors of etcdutl for wrong ones. `run` in `lib.rs`
+//! calls `parse` before it runs a command.
 //!
 //! clap only splits the command line. Values are read here, because their errors are Go's. Both forms of a value are
 //! accepted (`--name=x` and `--name x`), flags may stand anywhere, and the beginning of a command's name is enough.

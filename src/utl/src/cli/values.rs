@@ -1,4 +1,5 @@
-//! Reads the values of a command's flags. Errors have the texts of Go's flag package and of cobra.
+//! Reads the values of a command's flags. Errors have the texts of Go's flag package and of cobra. `execute` in
+//! `lib.rs` builds the options of each command from these values.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -32,7 +33,7 @@ impl Values {
         self.matches.get_many::<OsString>("words").into_iter().flatten().map(PathBuf::from).collect()
     }
 
-    /// The only argument.
+    /// The only argument that is no flag. Fails unless there is exactly one.
     pub fn only_word(&self) -> Outcome<PathBuf> {
         let words = self.words();
         match <[PathBuf; 1]>::try_from(words) {
@@ -46,17 +47,17 @@ impl Values {
         Failure::new(what).advise(run_help(&self.command))
     }
 
-    /// A text; empty if the flag is not set.
+    /// The value of a flag as text; empty if the flag is not set.
     pub fn text(&self, name: &str) -> String {
         self.raw(name).map(|value| value.to_string_lossy().into_owned()).unwrap_or_default()
     }
 
-    /// The bytes of a text; none if the flag is not set.
+    /// The value of a flag as bytes; empty if the flag is not set.
     pub fn bytes(&self, name: &str) -> Vec<u8> {
         self.raw(name).map(|value| value.as_encoded_bytes().to_vec()).unwrap_or_default()
     }
 
-    /// A path. `None` if the flag is missing or empty.
+    /// The value of a flag as a path. `None` if the flag is missing or empty.
     pub fn path(&self, name: &str) -> Option<PathBuf> {
         self.raw(name).filter(|value| !value.is_empty()).map(PathBuf::from)
     }
@@ -77,7 +78,7 @@ impl Values {
         Ok(PathBuf::from(self.text(name)))
     }
 
-    /// A flag that is on or off.
+    /// The value of a flag that is on or off, in the spellings that Go accepts.
     pub fn switch(&self, name: &str) -> Outcome<bool> {
         match self.text(name).as_str() {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -86,7 +87,7 @@ impl Values {
         }
     }
 
-    /// A number from 0 on. `None` if the flag is not set.
+    /// The value of a flag as an unsigned number. `None` if the flag is not set.
     pub fn number(&self, name: &str) -> Outcome<Option<u64>> {
         let Some(text) = self.raw(name).map(|value| value.to_string_lossy()) else { return Ok(None) };
         text.parse().map(Some).map_err(|_| {

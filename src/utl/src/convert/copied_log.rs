@@ -1,8 +1,8 @@
-//! The log in a copy that `etcdctl backup` made.
+//! Reads the log in a copy that `etcdctl backup` made. `from_etcd` calls it if a log looks damaged to `Wal::open`.
 //!
-//! It begins with the entry after the snapshot, and the record of that snapshot stands at its end. In the log of a
-//! member, a record without the entry before it means that a leader has sent the snapshot, and then the entries up to
-//! there do not count.
+//! Such a log begins with the entry after the snapshot, and has the record of that snapshot at its end. The rules for a
+//! member's log would discard these entries: there, a snapshot record whose entry is not in the log means that a leader
+//! has sent the snapshot, and that the entries before the record do not count.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use quorate_runtime::Rt;
 
 use crate::failure::Outcome;
 
-/// What the log contains after its snapshot.
+/// The ids, the hard state, and the entries of a log after its snapshot.
 #[derive(Default)]
 pub struct CopiedLog {
     pub metadata: walpb::Metadata,

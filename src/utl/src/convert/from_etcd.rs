@@ -1,7 +1,8 @@
-//! Reads the data directory of a stopped etcd, and writes the files of Quorate.
+//! Reads the data directory of a stopped etcd, and writes the files of Quorate. `convert` calls it for `--to quorate`,
+//! and for a member that starts on a directory of etcd.
 //!
 //! etcd's database is rarely up to date with the log, and after a `kill -9` it is behind by up to some thousand
-//! entries. It says which entry is the last one that it contains. The later ones go into the new log, and the member
+//! entries. The database records the index of its last entry. The later entries go into the new log, and the member
 //! applies them when it starts.
 //!
 //! An etcd that has received a snapshot writes it beside its database, then a snapshot record into the log, and then
@@ -44,7 +45,7 @@ pub struct EtcdMember {
     entries: Vec<raftpb::Entry>,
     /// The keys of the v2 API after the last entry in the database.
     v2: Option<V2Keys>,
-    /// The members as the keys of the v2 API have them. An etcd 2 has them nowhere else.
+    /// The members, as etcd records them in keys of the v2 API. An etcd 2 has them nowhere else.
     membership: Membership,
     /// The files of the v2 API that become keys of the v3 API.
     to_v3: Option<ToV3>,
@@ -54,7 +55,7 @@ pub struct EtcdMember {
     _wal: Option<Wal>,
 }
 
-/// What `--to-v3` needs.
+/// The keys that `--to-v3` converts, and whether the member leaves its cluster by that.
 struct ToV3 {
     files: Vec<V2File>,
     /// True if the cluster has other members, which will not have the new keys.
@@ -95,7 +96,7 @@ impl EtcdMember {
             true => Some(find_database(rt, &live, newest)?),
             false => None,
         };
-        // The database, or what was committed, has the keys up to this entry.
+        // The last entry that the database contains. Without a database, the last committed entry.
         let until = found.as_ref().map_or(commit, |(_, position)| position.index);
         let (base, mut replay, v2_bytes) = match &found {
             Some((_, position)) if !position.may_have_v2 => (newest, None, 0),
@@ -170,7 +171,7 @@ impl EtcdMember {
 
 impl ToV3 {
     /// Applies all entries that stay in the log, and takes the requests of the v2 API out of them. Entries that may not
-    /// be committed are dropped, unless this member alone decides on that.
+    /// be committed are dropped, unless this member is the only one of its cluster.
     fn take(
         data_dir: &Path,
         replay: Option<&mut V2Replay>,
@@ -251,7 +252,7 @@ fn find_database(rt: &Rt, live: &Path, newest: SnapshotPosition) -> Outcome<(Pat
     Ok((received, position))
 }
 
-/// The error for a log that does not begin with the first entry, if no snapshot has what was before.
+/// The error for a log that does not begin with the first entry, if no snapshot covers the missing entries.
 fn no_snapshot(snap: &Path, wal: &Path) -> Failure {
     Failure::new(format!(
         "{} has no intact snapshot (*.snap) from which the log in {} continues, so keys of the v2 API would be lost",

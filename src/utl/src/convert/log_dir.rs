@@ -1,4 +1,5 @@
-//! Replaces the log of a member whose log has a directory of its own (`--wal-dir`).
+//! Replaces the log of a member whose log has a directory of its own (`--wal-dir`). `swap` calls it as the last step of
+//! a conversion.
 //!
 //! ```text
 //! /log/*.wal             the log
@@ -7,8 +8,8 @@
 //! ```
 //!
 //! Such a directory is often a volume, which cannot be renamed. So the files move one by one. This begins when
-//! [`Swap`](super::swap::Swap) has exchanged the member's directories. The new one has a marker, with which no member
-//! starts. After a crash the next conversion finds the marker, and moves the other files.
+//! [`Swap`](super::swap::Swap) has exchanged the member's directories. The new directory has a marker, with which no
+//! member starts. After a crash the next conversion finds the marker, and moves the other files.
 
 use std::fs;
 use std::io;
@@ -35,11 +36,11 @@ pub fn outside<'a>(data_dir: &Path, wal_dir: Option<&'a Path>) -> Outcome<Option
     }
 }
 
-/// The names of one conversion.
+/// The paths that a conversion uses inside the log's own directory.
 pub struct LogDir {
     dir: PathBuf,
     new: PathBuf,
-    /// The old files, as long as some of them may be in `dir`.
+    /// The old files move here. It is renamed to `kept` once none of them is left in `dir`.
     leaving: PathBuf,
     kept: PathBuf,
 }

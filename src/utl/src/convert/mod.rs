@@ -8,6 +8,9 @@
 //!    become keys of the v3 API (`to_v3`).
 //! 3. `swap` exchanges the two directories in one step. So a crash leaves the old member or the new one, both complete.
 //!    The original gets a name of its own, and stays. A log with a directory of its own follows: `log_dir`.
+//!
+//! `execute` in `lib.rs` calls `run` for the command. The server program calls `convert_for_start` before a member
+//! starts.
 
 mod copied_log;
 mod from_etcd;
@@ -114,7 +117,7 @@ pub struct ConvertOptions {
     pub data_dir: PathBuf,
     /// The log's own directory, if the member runs with `--wal-dir`.
     pub wal_dir: Option<PathBuf>,
-    /// Whose directory it becomes.
+    /// The program that will own the directory.
     pub to: Owner,
     pub patience: Patience,
     /// Turn keys of the v2 API into keys of the v3 API.
@@ -130,10 +133,11 @@ pub async fn run(rt: &Rt, options: &ConvertOptions) -> Outcome {
     Ok(())
 }
 
-/// Where the steps are reported.
+/// A function that reports one step to the operator.
 type Say<'a> = &'a dyn Fn(String) -> Outcome;
 
-/// Returns where the original files are, unless it was only a dry run.
+/// Converts the directory, or finishes an interrupted conversion. Returns where the original files are, or `None` after
+/// a dry run.
 async fn convert(rt: &Rt, options: &ConvertOptions, say: Say<'_>) -> Outcome<Option<Original>> {
     let (data_dir, to) = (options.data_dir.as_path(), options.to);
     let swaps = [to, other(to)].map(|done| Swap::new(data_dir, None, done));

@@ -1,4 +1,5 @@
-//! Replaces the directory of a member by a new one in one step.
+//! Replaces the directory of a member by a new one in one step. `convert` calls it, also to finish a conversion that a
+//! crash has interrupted.
 //!
 //! ```text
 //! default.etcd/member              the member
@@ -8,7 +9,8 @@
 //!
 //! Both directories are complete when they are exchanged. So a crash before the exchange leaves the old member and some
 //! new files, which the next conversion removes. A crash after it leaves the new member, and the old files under the
-//! wrong name, which the next conversion changes. Whose files a directory has tells the two cases apart.
+//! wrong name, which the next conversion changes. The next conversion tells the two cases apart by the kind of files in
+//! `member.to-quorate`: Quorate's or etcd's.
 //!
 //! Some members need more steps after the exchange: those whose log has a [directory of its own](super::log_dir). Then
 //! the new directory has a marker with the path of that directory, and no member starts until the last step is done.
@@ -33,7 +35,7 @@ use super::{name, other};
 use crate::failure::{Failure, Outcome};
 use crate::stopped::Owner;
 
-/// The names of one conversion.
+/// The paths that a conversion uses inside the data directory.
 pub struct Swap {
     data_dir: PathBuf,
     member: PathBuf,
@@ -47,7 +49,7 @@ pub struct Swap {
 /// Where the original files are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Original {
-    /// What was the folder `member`.
+    /// The new path of the old folder `member`.
     pub member: PathBuf,
     /// The log, if it had a directory of its own.
     pub log: Option<PathBuf>,
@@ -61,7 +63,7 @@ impl fmt::Display for Original {
 }
 
 impl Swap {
-    /// `wal_dir` is the log's own directory, if it has one.
+    /// The paths for converting `data_dir` for `to`. `wal_dir` is the log's own directory, if it has one.
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>, to: Owner) -> Self {
         Self {
             data_dir: data_dir.to_path_buf(),
@@ -73,7 +75,7 @@ impl Swap {
         }
     }
 
-    /// Whose files the member gets.
+    /// The program that will own the member's files.
     pub fn to(&self) -> Owner {
         self.to
     }

@@ -1,5 +1,5 @@
 //! Reads the data directory of a stopped member of Quorate, and writes the files of etcd: its database, its log, and
-//! the Raft snapshot with which etcd begins to read the log.
+//! the Raft snapshot with which etcd begins to read the log. `convert` calls it for `--to etcd`.
 
 use std::path::Path;
 

@@ -1,7 +1,8 @@
-//! `--to-v3`: turns the keys of the v2 API into keys of the v3 API.
+//! `--to-v3`: turns the keys of the v2 API into keys of the v3 API. `from_etcd` calls it when it writes the new log.
 //!
 //! The new log gets entries that put these keys, as if a client had done so after the last entry. The member applies
-//! them when it starts. Before that they are applied here, above the files, to see whether all of them succeed.
+//! them when it starts. Before that they are applied here, in memory only (`overlay`), to see whether all of them
+//! succeed.
 //!
 //! Other members would not have these entries. So a member of a larger cluster must then start with
 //! `--force-new-cluster`, and becomes the first one of a new cluster.
@@ -24,7 +25,7 @@ use super::v2_keys;
 use crate::failure::{Failure, Outcome};
 use crate::overlay;
 
-/// What one transaction puts.
+/// The most keys, and the most bytes of keys and values, that one transaction puts.
 const KEYS_MAX: usize = 1000;
 const BYTES_MAX: usize = 1 << 20;
 

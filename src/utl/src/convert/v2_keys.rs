@@ -1,5 +1,5 @@
-//! The keys of the v2 API, which are not in etcd's database: they are in its last Raft snapshot and in the log after
-//! it.
+//! Rebuilds the keys of the v2 API from etcd's last Raft snapshot and the log after it, because etcd's database does
+//! not have them. `from_etcd` calls it.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use quorate_types::LogIndex;
 use crate::failure::{Failure, Outcome};
 use crate::snap_file::SnapFile;
 
-/// The keys at some entry.
+/// The keys of the v2 API in a Raft snapshot, and the position of that snapshot.
 pub struct Base {
     pub position: SnapshotPosition,
     pub keys: V2Replay,
@@ -43,7 +43,7 @@ pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) 
     Ok(Base { position, keys, bytes: data.len() as u64 })
 }
 
-/// Applies entries. Raft must have committed them.
+/// Applies entries to the keys of the v2 API. Raft must have committed them.
 pub fn apply<'a>(replay: &mut V2Replay, entries: impl Iterator<Item = &'a raftpb::Entry>) -> Outcome {
     for entry in entries {
         replay.apply(&command(entry)?).map_err(|what| {

@@ -1,5 +1,5 @@
 //! `dump db`: prints the content of a database: the state, members, alarms, leases, users and roles, and all changes of
-//! keys that were not compacted yet.
+//! keys that were not compacted yet. `execute` in `lib.rs` runs the command.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ use crate::stopped::{Claimed, Patience};
 pub struct RecordFilter {
     pub from_revision: Option<u64>,
     pub to_revision: Option<u64>,
-    /// The type, or none for all.
+    /// The type of the records; empty for all types.
     pub kind: String,
     /// The beginning of the key.
     pub prefix: Vec<u8>,
@@ -79,7 +79,7 @@ fn values_of(change: &Change<'_>) -> Vec<(&'static str, Value)> {
     values
 }
 
-/// Everything except the changes of keys.
+/// The lines for all records except the changes of keys.
 fn small_records(view: &View) -> Vec<Line> {
     let (index, term) = view.applied();
     let mut lines = vec![Line {

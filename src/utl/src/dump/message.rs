@@ -1,5 +1,6 @@
 //! Turns a request of the log into values that can be printed. Any kind of request works, because the fields are read
-//! from the descriptions of the messages.
+//! from the descriptions of the messages. `dump wal` calls it for each entry. Passwords, their hashes and tokens are
+//! never shown.
 
 use std::sync::LazyLock;
 
@@ -20,11 +21,11 @@ const SECRETS: [&str; 4] = ["password", "hashed_password", "hashedPassword", "si
 
 /// A decoded request.
 pub struct Request {
-    /// What is asked for, as in `lease-grant`; `empty` if nothing is.
+    /// The kind of request, such as `lease-grant`; `empty` if no field is set.
     pub kind: String,
-    /// Its fields.
+    /// The fields of the request.
     pub content: Json,
-    /// All keys in it.
+    /// All keys that the request names.
     pub keys: Vec<Vec<u8>>,
 }
 

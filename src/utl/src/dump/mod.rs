@@ -1,4 +1,5 @@
-//! `dump`: prints the log or the database of a stopped member, one line for each record.
+//! `dump`: prints the log or the database of a stopped member, one line for each record. The subcommands `wal` and `db`
+//! share the output formats in this file.
 
 pub mod db;
 mod message;

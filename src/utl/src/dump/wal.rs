@@ -1,5 +1,5 @@
 //! `dump wal`: prints the entries of a log in the order in which they were written. An entry that was replaced by a
-//! later leader is printed too, before the one that replaced it.
+//! later leader is printed too, before the one that replaced it. `execute` in `lib.rs` runs the command.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ use crate::output::Format;
 pub struct EntryFilter {
     pub from_index: Option<u64>,
     pub to_index: Option<u64>,
-    /// The type, or none for all.
+    /// The type of the entries; empty for all types.
     pub kind: String,
     /// The beginning of the keys.
     pub prefix: Vec<u8>,

@@ -1,4 +1,5 @@
-//! The SHA-256 at the end of a saved snapshot.
+//! Verifies the SHA-256 at the end of a saved snapshot. `snapshot status` and `snapshot restore` call it to refuse a
+//! damaged file.
 
 use std::path::Path;
 
@@ -11,10 +12,10 @@ use crate::progress;
 
 const SHA_BYTES: usize = 32;
 const CHUNK_BYTES: usize = 1 << 20;
-/// The pages of a database are a multiple of this.
+/// The size of a database is a multiple of this. So the length of a file shows whether a checksum follows.
 const SECTOR_BYTES: u64 = 512;
 
-/// What the end of a file says about its content.
+/// The result of `verify` for a file that has no wrong checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checksum {
     Right,

@@ -1,4 +1,5 @@
-//! Snapshot files: what is in one, and how it becomes the data directory of a new cluster's member.
+//! Opens and writes snapshot files, which have the format of etcd's database. The commands `snapshot status` and
+//! `snapshot restore` are the submodules. `hashkv` also opens such files, and `convert` and `backup` write them.
 
 mod checksum;
 pub mod restore;
@@ -28,7 +29,7 @@ pub fn open(rt: &Rt, path: &Path) -> Outcome<Reader> {
     })
 }
 
-/// Returns an error if a running etcd uses the file. What is read from it then would be of different times.
+/// Returns an error if a running etcd uses the file. Reads of it would then mix states of different times.
 pub fn refuse_live(path: &Path) -> Outcome {
     let file = fs::File::open(path).map_err(Failure::io("open", path))?;
     match file.try_lock_shared() {

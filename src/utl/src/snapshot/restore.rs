@@ -1,4 +1,5 @@
-//! `snapshot restore`: makes the data directory of a new cluster's member from a snapshot.
+//! `snapshot restore`: makes the data directory of a new cluster's member from a snapshot. `execute` in `lib.rs` runs
+//! the command.
 //!
 //! The member gets the ids that etcdutl would compute from the same flags. Its log begins with one entry for each
 //! member of the new cluster, and with a snapshot record after them. So a member that is added later gets the restored

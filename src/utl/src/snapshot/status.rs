@@ -1,4 +1,5 @@
-//! `snapshot status`: hash, revision, number of keys, size and version of a snapshot.
+//! `snapshot status`: prints hash, revision, number of keys, size and version of a snapshot. `execute` in `lib.rs` runs
+//! the command.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{self, Answer, Format};
 use crate::progress;
 
-/// The first 8 bytes of a row's key are its revision. A deletion has one byte more than other rows.
+/// The length of a row's key, whose first 8 bytes are its revision. The key of a deletion has one byte more.
 const ROW_KEY_BYTES: usize = 17;
 
 /// What etcdutl tells about a snapshot.

@@ -115,7 +115,7 @@ fn after_a_crash_the_next_conversion_moves_the_other_files() {
     });
 }
 
-/// The real disk, until some names were changed. Then no name changes any more.
+/// The real disk, on which all renames and removals fail after a given number of them, as if the power were gone.
 struct Dying {
     below: Rt,
     changes_left: AtomicUsize,

@@ -28,7 +28,7 @@ const FILES: [(&str, &str); 6] = [
     ("/quo\"te/_hidden", "\"<&>\\ é"),
 ];
 
-/// The last index, as etcd has told it.
+/// The last index of the v2 store in the fixture, as etcd reported it.
 const INDEX: u64 = 21;
 
 const SNAPSHOTS: [&str; 2] = ["0000000000000002-000000000000000b.snap", "0000000000000002-0000000000000016.snap"];
