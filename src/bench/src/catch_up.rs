@@ -1,4 +1,5 @@
 //! `quorate-bench catch-up`: how long a follower needs to catch up, and what that costs the clients of the leader.
+//! `main` calls `run` for this subcommand.
 //!
 //! 1. Three members start on this machine and are filled with keys.
 //! 2. The leader's highest rate of puts is measured, and then its latency at half that rate. This is the quiet case.

@@ -1,4 +1,5 @@
-//! The command line of `quorate-bench`: its subcommands and their options. [`subcommand`] parses and checks them.
+//! The command line of `quorate-bench`: its subcommands and their options. `main` calls [`subcommand`], which parses
+//! and checks them.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
@@ -319,7 +320,8 @@ fn run(matches: &ArgMatches, workload: Workload, extent: Extent, rate_hz: Option
     Ok(Subcommand::Run { spec, tls: tls(matches, &endpoints)?, json })
 }
 
-/// The user. As in etcdctl, the password stands behind a colon in `--user`, or in `--password`.
+/// The user to log in as, if one is given. As in etcdctl, the password stands behind a colon in `--user`, or in
+/// `--password`.
 fn login(matches: &ArgMatches) -> anyhow::Result<Option<Login>> {
     let (user, password) = (get::<String>(matches, "user")?, get::<String>(matches, "password")?);
     let (name, password) = match user.split_once(':') {

@@ -1,4 +1,4 @@
-//! Orderly exit after Ctrl-C and SIGTERM.
+//! Orderly exit after Ctrl-C and SIGTERM. `compare`, `catch-up` and the reference servers install the handlers.
 //!
 //! The signal only sets a flag. Loops call [`check`], and its error ends the program through the normal return path. So
 //! every value is dropped, and the servers under measurement are stopped.

@@ -1,7 +1,7 @@
 //! `quorate-bench` puts load on etcd v3 servers, and reports throughput, latency, CPU time and memory.
 //!
-//! - `put`, `get`, `serializable-get`, `scan`, `cas`, `txn` run one workload on a running server. `load` fills it
-//!   first.
+//! - `put`, `get`, `serializable-get`, `scan`, `cas`, `txn`, `connect`, `v2-put` and `v2-get` run one workload on a
+//!   running server. `load` fills it first.
 //! - `server echo` and `server floor` are reference servers. They show what the wire and the disk cost without a store.
 //! - `compare` measures quorate, the reference servers and etcd in alternating rounds, and checks the project's goals.
 //! - `catch-up` measures what a follower that catches up costs the clients of the leader.

@@ -1,4 +1,5 @@
-//! CPU time and memory of processes, read from Linux's `/proc`.
+//! CPU time and memory of processes, read from Linux's `/proc`. The load generator measures the servers and itself with
+//! it, and `compare` measures a restarted server.
 
 use std::fs;
 use std::time::Duration;

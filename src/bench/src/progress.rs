@@ -1,4 +1,5 @@
-//! The progress bar of a run. It is drawn on stderr, and only if stderr is a terminal.
+//! The progress bar of a run. It is drawn on stderr, and only if stderr is a terminal. The monitor in `generator` moves
+//! it.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Results of the load generator: a table for people, JSON for programs.
+//! Results of the load generator: a table for people, JSON for programs. `generator` fills them in, and `main`,
+//! `compare` and `catch-up` print them.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,7 @@ pub struct RunResult {
     pub conflicts: u64,
     /// CPU time of this program per operation, in microseconds.
     pub generator_cpu_us_per_op: f64,
-    /// What the server process used; `None` if its pid was not given.
+    /// CPU time and memory of the server process; `None` if its pid was not given.
     pub server: Option<ServerUse>,
 }
 
@@ -66,7 +67,7 @@ impl Latency {
     }
 }
 
-/// What the server process used during the measurement.
+/// CPU time and memory of the server process during the measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct ServerUse {
     /// CPU time per operation, in microseconds.

@@ -16,7 +16,7 @@ pub struct Goal {
     pub quorate: f64,
     /// The figure of the other server, or of the quiet case.
     pub other: f64,
-    /// The bound of `measured`.
+    /// The limit that `measured` must keep, from above or from below.
     pub limit: f64,
     /// Quorate's figure divided by the other one, or their difference.
     pub measured: f64,
@@ -108,8 +108,8 @@ pub fn cluster_goals(medians: &Medians) -> Vec<Goal> {
     .collect()
 }
 
-/// The goals for a leader while a follower catches up. Each pair holds the quiet figure and the one meanwhile: p99 of
-/// puts in µs, and the leader's memory in bytes.
+/// The goals for a leader while a follower catches up. Each pair holds the figure of the quiet case and the one during
+/// the catch-up: p99 of puts in µs, and the leader's memory in bytes.
 pub fn catch_up_goals(p99_us: (f64, f64), memory_bytes: (f64, f64)) -> Vec<Goal> {
     [
         goal("p99 of the leader's puts ≤ 3 × quiet", Some(p99_us.1), Some(p99_us.0), TimesAtMost(3.0)),

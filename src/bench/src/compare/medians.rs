@@ -1,4 +1,4 @@
-//! Samples of all rounds, and their medians.
+//! Samples of all rounds, and their medians. `compare` prints the medians, and `goals` judges them.
 
 use serde::Serialize;
 
@@ -35,7 +35,7 @@ pub struct MemorySample {
 pub struct Medians {
     /// One item for each server and workload, in the order of the first round.
     pub runs: Vec<RunMedian>,
-    /// One item for each server that stores keys.
+    /// One item for each server that stores keys, and for each API (v3, v2) with which it was filled.
     pub memory: Vec<MemoryMedian>,
 }
 
@@ -52,7 +52,7 @@ pub struct RunMedian {
     pub p999_us: f64,
     pub server_cpu_us_per_op: Option<f64>,
     pub generator_cpu_us_per_op: f64,
-    /// The sum of all rounds.
+    /// The number of refused requests, added up over all rounds.
     pub refused: u64,
 }
 

@@ -1,4 +1,5 @@
-//! `quorate-bench compare`: quorate, the reference servers and etcd in alternating rounds.
+//! `quorate-bench compare`: quorate, the reference servers and etcd in alternating rounds. `main` calls `run` for this
+//! subcommand.
 //!
 //! Absolute figures differ by a factor of two between machines, and between hours on one machine. Ratios hold if both
 //! servers are measured within minutes. So each round measures every server, and each round begins with another one.
@@ -18,8 +19,8 @@
 //! spread over its members, and only puts and gets are measured.
 //!
 //! Servers are filled with plain puts. Transactions of 100 puts halve the speed of later reads on etcd 3.4, and that
-//! would be unfair: it keeps the last 100,000 entries in memory, however large they are, and each read copies a buffer
-//! as long as the largest batch so far.
+//! would be unfair: etcd keeps the last 100,000 entries in memory, however large they are, and each read copies a
+//! buffer as long as the largest batch so far.
 
 pub mod goals;
 mod medians;

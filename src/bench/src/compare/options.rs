@@ -1,4 +1,5 @@
-//! Options that `compare` and `catch-up` have in common, and the directories and addresses that follow from them.
+//! Options that `compare` and `catch-up` have in common, and the directories and addresses that follow from them. `cli`
+//! builds them from the command line.
 
 use std::fs;
 use std::io;
@@ -13,7 +14,7 @@ use super::server_kind::ServerKind;
 use crate::generator::grpc::Endpoint;
 use crate::tls::SecureClient;
 
-/// The certificate of a server, and its clients.
+/// The certificate and key of a server, and the TLS client that connects to it.
 #[derive(Clone, Debug)]
 pub struct Security {
     pub cert_file: PathBuf,

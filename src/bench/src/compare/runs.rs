@@ -1,4 +1,5 @@
-//! Runs of the load generator on one server: filling it with keys, and one workload after the other.
+//! Runs of the load generator on one server: filling it with keys, and one workload after the other. `compare` uses
+//! them for each of its measurements.
 
 use anyhow::ensure;
 

@@ -1,4 +1,5 @@
-//! Servers with TLS and users: what an encrypted request with a login costs.
+//! Measures what a request costs over TLS and with a login. `compare` calls it in each round for each single member
+//! that stores keys.
 //!
 //! The certificate is a new one for the curve P-256. Only the server has one, and clients do not verify it: that part
 //! of a handshake is theirs, and the measurement is about the server. Sessions are never resumed, as in Go's clients.
@@ -27,7 +28,7 @@ use crate::tls::SecureClient;
 /// The user as whom all calls are made.
 const ROOT: &str = "root";
 
-/// Clients that open connections, each with a single one at a time.
+/// The numbers of clients and connections for the workload `connect`. Each client opens one connection at a time.
 const CONNECTING: (usize, usize) = (10, 10);
 
 /// Starts a server with TLS on an empty directory, makes clients log in, fills it with keys, and measures it.

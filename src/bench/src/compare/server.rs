@@ -1,4 +1,4 @@
-//! The processes of a server under measurement.
+//! Starts and stops the processes of a server under measurement, for `compare` and `catch-up`.
 //!
 //! [`Server::start`] returns when every member answers a linearizable get. Dropping a [`Server`] kills its processes,
 //! so that none is left after an error.
@@ -142,7 +142,7 @@ impl Server {
         self.children.iter().map(Child::id).collect()
     }
 
-    /// Kills a member without warning, as a power failure would.
+    /// Kills a member with SIGKILL, and waits until its process has ended.
     pub fn kill_member(&mut self, member: usize) -> anyhow::Result<()> {
         self.children[member].kill().context("cannot kill a member")?;
         self.children[member].wait()?;

@@ -1,7 +1,8 @@
-//! The v2 API, which etcd serves up to version 3.5 if `--enable-v2` is set.
+//! Measures the v2 API, which etcd serves up to version 3.5 if `--enable-v2` is set. `compare` calls it in each round
+//! for each single member that stores keys.
 //!
-//! Gets read the member's own state, as clients of this API usually do. In the memory round the first answer after the
-//! restart is one through a quorum.
+//! Gets read the member's own state, as clients of this API usually do. In the memory round the first get after the
+//! restart is a quorum read.
 
 use super::options::Options;
 use super::runs::{RunPlan, all_accepted, fill_spec, run_all};

@@ -1,4 +1,5 @@
-//! A small gRPC client for unary calls, directly on h2.
+//! A small gRPC client for unary calls, directly on h2. The workloads send their requests with it. `compare` and
+//! `catch-up` also use it to set servers up and to ask for their state.
 //!
 //! The load generator shares the machine with the server that it measures, so its own CPU time distorts the result. The
 //! generated clients start a task and box several futures for each call. Here a call is one HTTP/2 stream in the
@@ -143,8 +144,7 @@ impl RequestTemplate {
 pub struct Endpoint {
     /// Its address.
     pub address: SocketAddr,
-    /// What makes connections with TLS, and the host for which the server's certificate must be valid. `None` for plain
-    /// TCP.
+    /// The TLS client, and the host for which the server's certificate must be valid. `None` for plain TCP.
     pub tls: Option<(Arc<dyn TlsClient>, String)>,
 }
 

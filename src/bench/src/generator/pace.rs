@@ -1,4 +1,4 @@
-//! The times at which operations start.
+//! The times at which operations start. Each client of the load generator asks it before each operation.
 //!
 //! *Closed loop:* a client starts its next operation when the last one is answered.
 //!

@@ -1,4 +1,5 @@
-//! A client for etcd's v2 API. HTTP/1.1 carries one request at a time, so each client has a connection of its own.
+//! A client for etcd's v2 API. HTTP/1.1 carries one request at a time, so each client has a connection of its own. The
+//! v2 workloads use it, and `compare` reads a key with it after a restart.
 //!
 //! The client writes its requests itself, and keeps nothing of an answer but its status. It shares the cores with the
 //! server, and a general HTTP client would take nearly as much of them as the server that is measured.
@@ -13,18 +14,18 @@ use tokio::net::TcpStream;
 
 use super::grpc::CallError;
 
-/// The most headers of an answer.
+/// The highest number of headers in an answer.
 const HEADERS_MAX: usize = 32;
 
-/// The least room for one read.
+/// The buffer has at least this much room before each read.
 const READ_BYTES: usize = 4096;
 
 /// A client's connection.
 pub struct V2Client {
     stream: TcpStream,
-    /// What follows the path in a get.
+    /// The rest of a get request after its path.
     get_end: String,
-    /// What follows the path in a put, with the form.
+    /// The rest of a put request after its path, including the body.
     put_end: String,
     /// The request, and then its answer.
     buffer: Vec<u8>,

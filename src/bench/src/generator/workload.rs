@@ -1,4 +1,5 @@
-//! The workloads: which requests a client sends, on which keys.
+//! The workloads: which requests a client sends, on which keys. The load generator (`generator`) calls `operate` in the
+//! task of each client.
 
 use std::ops::ControlFlow;
 

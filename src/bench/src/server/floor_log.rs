@@ -1,4 +1,5 @@
-//! The log of the reference server `floor`: one write and one `fdatasync` for each batch of puts.
+//! The log of the reference server `floor`: one write and one `fdatasync` for each batch of puts. The KV service in
+//! `server` appends each write to it before it answers.
 //!
 //! 1. The task of a put queues its record, and waits.
 //! 2. The batcher, a task, takes all queued records and gives them to the log's thread in one buffer.
@@ -45,11 +46,11 @@ struct Record {
     durable: oneshot::Sender<()>,
 }
 
-/// Sends tasks that may go on to the reactor on which they wait.
+/// A queue to one reactor. Each message lists the tasks there whose records are durable now.
 type WakeQueue = mpsc::UnboundedSender<Vec<oneshot::Sender<()>>>;
 
 thread_local! {
-    /// The queue of this reactor. The first put on the reactor creates it.
+    /// The wake queue of this reactor. The first put on the reactor creates it.
     static WAKE_QUEUE: RefCell<Option<WakeQueue>> = const { RefCell::new(None) };
 }
 

@@ -1,4 +1,5 @@
-//! Reference servers: the costs that every KV server has, without a store.
+//! Reference servers: the costs that every KV server has, without a store. `main` runs one for the subcommand `server`,
+//! and `compare` starts such processes.
 //!
 //! *echo* answers every request at once. It does only HTTP/2, gRPC and protobuf, so no server with the same serving
 //! code can be faster. Reads are compared with it.
