@@ -7,6 +7,8 @@
 //!
 //! Members also raise alarms by themselves at any time. These are judged only in runs in which only clients take alarms
 //! back: there, an alarm that a client has seen stands until a client has taken it back.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +99,7 @@ struct AlarmCalls<'a> {
 }
 
 impl AlarmCalls<'_> {
-    /// Checks what a call from `start` to `end` was told: that the alarm `stands`, or that it does not.
+    /// Checks that a call from `start` to `end` may have seen the alarm (if `stands`), or may have missed it (if not).
     fn judge(&self, stands: bool, start: SimTime, end: SimTime) -> Result<(), String> {
         let (same, opposite) = if stands { (&self.raised, &self.taken_back) } else { (&self.taken_back, &self.raised) };
         // True if a call that explains the observation may have taken effect between `since` and `end`.

@@ -1,4 +1,5 @@
-//! The input of the checkers: the evidence of a run, and the history that follows from it.
+//! The input of the checkers: the evidence of a run, and the history that follows from it. `checkers::judge` makes one
+//! `Case` for a run, and passes it to every checker.
 
 use std::cell::OnceCell;
 
@@ -9,7 +10,7 @@ use crate::world::clock::SimTime;
 
 /// A run that is judged. The history is replayed at most once, for all checkers.
 pub struct Case<'a> {
-    /// What the run has left.
+    /// The evidence that the run has left.
     pub evidence: &'a Evidence,
     truth: OnceCell<Result<Truth<'a>, String>>,
 }
@@ -23,7 +24,7 @@ pub(super) struct Truth<'a> {
 }
 
 impl<'a> Case<'a> {
-    /// The case of a run.
+    /// Wraps the evidence of a run. The history is replayed when a checker first needs it.
     pub fn of(evidence: &'a Evidence) -> Self {
         Self { evidence, truth: OnceCell::new() }
     }

@@ -4,6 +4,8 @@
 //! This holds for the clients of the simulator, which follow all rules of HTTP/2. A connection may still end because
 //! the network breaks it, the member's process dies, or the client closes it. It may also end if the member's clock
 //! leaps during the handshake, because a handshake has a time limit.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker};
 use crate::world::cluster::CLIENT_PORT;

@@ -269,7 +269,7 @@ impl DoctoredHistory {
         self
     }
 
-    /// The answer to "who leads?" at this moment, or `None` if no member leads.
+    /// The answer to a Leader request at this moment, or `None` if the election has no leader.
     fn leader_now(&self, name: &str) -> Option<v3electionpb::LeaderResponse> {
         let rows = self.model.rows_with_prefix(&queue::prefix(name.as_bytes()), self.model.revision());
         let first = rows.into_iter().min_by_key(|row| row.create_revision)?;
@@ -296,7 +296,7 @@ impl DoctoredHistory {
         self
     }
 
-    /// Tells the newest observer who leads.
+    /// Sends the current leader to the newest observer.
     pub fn told(&mut self, name: &str) -> &mut Self {
         let told = self.leader_now(name).expect("there is a leader");
         let at = at_ms(self.now_ms);

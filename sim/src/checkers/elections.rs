@@ -1,11 +1,13 @@
 //! The checker `elections`: at each revision an election has at most one leader, the owner of its oldest key.
 //!
 //! - A Campaign is answered when all older keys of the election are gone. (If the caller's own lease ends meanwhile,
-//!   etcd does not tell.)
+//!   etcd does not report that.)
 //! - A Proclaim has put its value at the revision in its answer, and a Leader tells the leader at that revision.
 //! - An observer is told of each leader that it finds, and of each value that this leader proclaims, in order.
 //! - If a request is refused because there is no leader, or because its key does not lead, this was true at some moment
 //!   of the call.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use bytes::Bytes;
 use quorate_proto::mvccpb::KeyValue;
@@ -149,8 +151,8 @@ impl ElectionJudge<'_> {
         for (number, (at, response)) in observation.told.iter().enumerate() {
             let told = decode_row(&response.kv)?;
             let header = revision_of(response.header.as_ref());
-            // The first response is as new as any read, unless the observer had to wait for a leader. Later ones come
-            // as values change.
+            // The first response is as fresh as a linearizable read, unless the observer had to wait for a leader.
+            // Later ones come as values change.
             let is_read = number == 0 && header > told.mod_revision;
             let since = if is_read { observation.start } else { SimTime::default() };
             self.truth.check_told(header, since, *at)?;
@@ -213,7 +215,8 @@ mod tests {
     const ONE: i64 = LEASES[0];
     const OTHER: i64 = LEASES[1];
 
-    /// First no member leads. Then one client leads, proclaims a value and resigns. Then another client leads.
+    /// First the election has no leader. Then one client leads, proclaims a value and resigns. Then another client
+    /// leads.
     fn history() -> DoctoredHistory {
         let mut history = DoctoredHistory::default();
         history.grant(ONE, 10).grant(OTHER, 10).leader("post");
@@ -247,7 +250,7 @@ mod tests {
         answer
     }
 
-    /// The positions of the calls in that history.
+    /// The positions of the calls in `history()`.
     const CAMPAIGN: usize = 1;
     const LEADER: usize = 2;
     const PROCLAIM: usize = 3;
@@ -269,7 +272,7 @@ mod tests {
         assert!(judged(&history).unwrap_err().contains("its turn came at revision 5, which was made later"));
         history.elections[1].end = history.elections[2].end;
         assert_eq!(judged(&history), Ok(()));
-        // If the caller's own key is gone by then, it is not told.
+        // If the caller's own key is gone by then, the campaign still succeeds.
         history.end_lease(OTHER);
         assert_eq!(judged(&history), Ok(()));
     }

@@ -1,5 +1,7 @@
 //! The checker `equal_tellings`: at the end of a run every member tells clients the same about the cluster, and its
 //! true name and URLs. After a restart of all members the answers are the same, except that leases may have ended.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::{Case, Checker};
 
-/// What one member tells clients about the cluster.
+/// One member's answers about the cluster: its members, alarms, version and leases.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Telling {
     /// The name with which the member was started.
@@ -42,7 +44,8 @@ impl Telling {
             == (&other.members, &other.alarms, &other.cluster_version, &other.leases)
     }
 
-    /// True if this may be told after a restart of all members, when `before` was told before it.
+    /// True if these answers are allowed after a restart of all members. `before` has the answers from before the
+    /// restart.
     fn may_follow(&self, before: &Self) -> bool {
         let is_known = |(id, lease): (&i64, &(i64, Vec<Bytes>))| before.leases.get(id) == Some(lease);
         (&self.members, &self.cluster_version) == (&before.members, &before.cluster_version)

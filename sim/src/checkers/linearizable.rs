@@ -12,7 +12,10 @@
 //! begins after a compaction cannot see the compacted revisions, and a refusal because of a compaction needs one that
 //! had begun.
 //!
-//! If a majority is lost for good, it may have refused a request because of a compaction that is lost as well.
+//! If a majority of the members is lost for good, one of them may have refused a request because of a compaction that
+//! was lost with them.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeSet;
 
@@ -125,7 +128,7 @@ impl KvJudge<'_> {
     }
 
     fn check_refusal(&self, operation: &Operation, message: &str) -> Result<(), String> {
-        // The checker `rights` judges these.
+        // The checker `rights` judges refusals about rights.
         if is_about_rights(message) {
             return Ok(());
         }
@@ -259,7 +262,7 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").forget_last().delete("a").forget_last().read_all();
         assert_eq!(verdict(&history), Ok(()));
-        // A write that never happened needs no place.
+        // A write that never happened needs no revision.
         history.put("b", "2");
         let mut evidence = history.evidence();
         evidence.operations.last_mut().unwrap().outcome = Outcome::Unknown;

@@ -6,8 +6,11 @@
 //! key is gone. Real time must agree with both.
 //!
 //! It follows that two clients never own a lock at the same revision, and that the second becomes the owner only after
-//! the first has lost its key. The replay finds out who deleted that key, and the checker `leases` decides if a lease
-//! could end at that time. A write that depends on the owner's create revision is a transaction like any other.
+//! the first has lost its key. The replay finds the call or the lease that deleted that key, and the checker `leases`
+//! decides if a lease could end at that time. A write that depends on the owner's create revision is a transaction like
+//! any other.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::case::Truth;
 use super::{Case, Checker};

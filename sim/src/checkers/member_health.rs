@@ -1,5 +1,7 @@
 //! The checker `member_health`: a member starts after every crash, and stops only if it is asked to or killed. If the
 //! simulator had failed its disk, it may stop by itself.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker};
 

@@ -1,6 +1,8 @@
 //! The checker `members`: a linearizable list of members contains every change that was answered before the call began.
 //! An added member is in it, a removed one is not, a promoted learner votes, and each member has the URLs that it was
 //! given last.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,7 @@ pub struct MembersChecker;
 /// The calls that changed one member, without refused ones.
 #[derive(Default)]
 struct MemberCalls<'a> {
-    /// The first call that was told of this member.
+    /// The first call whose answer lists this member.
     seen: Option<&'a OperatorCall>,
     removed: Vec<&'a OperatorCall>,
     promoted: Vec<&'a OperatorCall>,
@@ -70,7 +72,7 @@ fn listed(call: &OperatorCall) -> &[pb::Member] {
 }
 
 impl MemberCalls<'_> {
-    /// Checks what `call` was told about this member: its entry in the list, or `None` if the list lacks it.
+    /// Checks the answer to `call` for this member. `member` is its entry in the list, or `None` if the list lacks it.
     fn judge(&self, call: &OperatorCall, member: Option<&pb::Member>) -> Result<(), String> {
         let was_before = |change: &&OperatorCall| change.effective_end() < call.start;
         let Some(member) = member else {

@@ -7,6 +7,8 @@
 //!   revision, a compaction at it may leave a second hash, as in etcd.
 //! - A successful MoveLeader means that the chosen member has led.
 //! - An accepted downgrade goes down by a single version.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +36,7 @@ struct StatusCall<'a> {
 /// Reads one number from a status.
 type StatusNumber = fn(&pb::StatusResponse) -> u64;
 
-/// The numbers of a member that never fall.
+/// The numbers in a member's status that never fall.
 const RISING: &[(&str, StatusNumber)] = &[
     ("revision", |status| revision(status) as u64),
     ("term", |status| status.raft_term),

@@ -4,6 +4,8 @@
 //! It works without the model. If a linearizable call begins after another one has ended, its answer does not contain a
 //! smaller revision. Terms are compared for each member separately, because a member that campaigns without success is
 //! ahead of a leader that has not heard of it.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 

@@ -2,11 +2,14 @@
 //!
 //! A simple token has a random part, and the number of its login. Two random parts have hardly a letter in the same
 //! place. If they have many, the other letters of the next token could be tried out.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker};
 use crate::history::auth::AuthAnswer;
 
-/// Two random parts of sixteen letters have so many letters in common about once in 10^13 pairs.
+/// The most letters that two tokens may have in the same places. Two random parts of sixteen letters have so many
+/// letters in common about once in 10^13 pairs.
 const COMMON_LETTERS_MAX: usize = 9;
 
 /// Checks that secrets stay secret.

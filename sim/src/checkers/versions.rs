@@ -4,6 +4,8 @@
 //! - The version is never higher than what the oldest member speaks.
 //! - It becomes lower only if an operator has enabled a downgrade to exactly that version.
 //! - In the end it is the version of the oldest member.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //! It works without the model. Values are unique, so a value identifies the branch of the transaction that put it. If a
 //! read shows this value at revision r, it must show every other key of the branch at revision r or later, as far as it
 //! covers these keys. Transactions that also delete keys are left to the checker `linearizable`.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

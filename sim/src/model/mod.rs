@@ -109,7 +109,7 @@ impl Model {
         Ok(())
     }
 
-    /// The difference that `changes`, made right after revision `before`, make for a reader of both revisions. A key
+    /// The difference that a reader sees between revision `before` and the next one, if that makes `changes`. A key
     /// that was created and deleted at once does not show.
     pub fn effect(&self, before: i64, changes: &KeyChanges) -> RevisionDiff {
         let mut diff: RevisionDiff =
@@ -344,7 +344,7 @@ fn compare_row(compare: &pb::Compare, row: &KeyValue) -> bool {
     }
 }
 
-/// Checks what is wrong with a request in any state.
+/// Checks the rules for a request that do not depend on the state of the store.
 fn check(request: &KvRequest) -> Result<(), Error> {
     match request {
         KvRequest::Range(range) if range.key.is_empty() => Err(Error::EmptyKey),

@@ -1,4 +1,5 @@
-//! The answer to a Range: filters, order, limit, and the parts that are left out.
+//! The model's answer to a Range: filters, order, limit, and the parts that are left out. The model calls it for each
+//! Range, also inside a transaction.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};

@@ -1,3 +1,5 @@
+//! Tests that the model follows etcd's rules for revisions, ranges and transactions.
+
 use super::*;
 use crate::checkers::doctored::{everything, put_op};
 

@@ -1,4 +1,5 @@
-//! The slow twin of the v2 store: a map of paths. It shares no code with the product.
+//! A simple and slow model of the v2 store: a map of paths. It shares no code with the real store. The checker `v2`
+//! replays all requests on it, and compares the answers.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store/store.go`.
 
@@ -20,10 +21,10 @@ pub struct ModelNode {
     pub expires_at: Option<i64>,
 }
 
-/// What a request has changed.
+/// One change of a key that a request has made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// What was done.
+    /// The kind of the change.
     pub action: Action,
     /// The index of the change.
     pub index: u64,
@@ -39,14 +40,14 @@ pub struct Change {
     pub removed: Vec<String>,
 }
 
-/// The store.
+/// The model of the v2 store: all nodes, the index and the time.
 #[derive(Clone, Debug, Default)]
 pub struct V2Model {
     /// The index of the last change.
     pub index: u64,
     /// All nodes by their paths. Directories that always exist are not here.
     pub nodes: BTreeMap<String, ModelNode>,
-    /// The latest time that a `SYNC` has told.
+    /// The latest time that a `SYNC` entry has carried.
     time: i64,
 }
 

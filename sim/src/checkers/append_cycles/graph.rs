@@ -1,4 +1,5 @@
-//! The graph of dependencies between operations, and the search for cycles in it.
+//! The graph of dependencies between operations, and the search for cycles in it. The checker `append_cycles` builds it
+//! from the lists of a history.
 //!
 //! Its nodes are operations, and two kinds of helper nodes that keep the number of edges small:
 //!
@@ -14,13 +15,13 @@ use crate::history::{KvRequest, Operation, Outcome};
 /// Why one operation comes before another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DependencyKind {
-    /// It wrote the version before the one that the other wrote.
+    /// The first operation wrote the version before the one that the second wrote.
     WriteWrite,
-    /// It wrote the version that the other read.
+    /// The first operation wrote the version that the second read.
     WriteRead,
-    /// It read the version before the one that the other wrote.
+    /// The first operation read the version before the one that the second wrote.
     ReadWrite,
-    /// It ended before the other began.
+    /// The first operation ended before the second began.
     Time,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Dependency {
 }
 
 impl Dependency {
-    /// The reason in words.
+    /// Describes the dependency for a report.
     pub(super) fn tell(self, lists: &ListEvidence) -> String {
         let key = lists.keys.get(self.key);
         let key = key.map_or_else(String::new, |key| format!(" of {}", String::from_utf8_lossy(key)));
@@ -286,7 +287,7 @@ impl DependencyGraph {
     }
 }
 
-/// True if the request may read an old state. Real time then puts nothing before it.
+/// True if the request may read an old state. Real time then does not order it after any other operation.
 fn may_be_old(request: &KvRequest) -> bool {
     request.is_serializable() || matches!(request, KvRequest::Range(range) if range.revision > 0)
 }

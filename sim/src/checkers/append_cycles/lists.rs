@@ -1,4 +1,5 @@
-//! What a history tells about lists: appends, reads, and how each list grew.
+//! Collects the appends and reads of lists in a history, and checks that all versions of a list agree. The checker
+//! `append_cycles` builds its graph from the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -308,7 +309,7 @@ impl<'a> ListEvidence<'a> {
         Ok(())
     }
 
-    /// How each list grew. Every version that was read or written must fit.
+    /// How each list grew. Fails unless every version that was read or written is a prefix of the longest one.
     pub(super) fn histories(&self) -> Result<Vec<ListHistory>, String> {
         let happened = self.appends.iter().filter(|append| append.fate == AppendFate::Happened);
         let written = happened.map(|append| (append.key, &append.list, append.operation));

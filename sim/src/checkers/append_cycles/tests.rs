@@ -158,7 +158,8 @@ fn an_unanswered_append_happened_completely_or_not_at_all() {
     operations[1].outcome = Outcome::Unknown;
     assert_eq!(verdict(operations.clone()), Ok(()));
     operations.push(txn(150, 160, &[Read("l001", ""), Read("l002", "")]));
-    // The deletion may take effect at any time after its start, but what was read of it had happened.
+    // An unanswered transaction may take effect at any time after its start. But one of its appends was read earlier,
+    // so the other one had happened, too.
     must_say(operations, "real time is violated");
 }
 
@@ -199,7 +200,7 @@ fn linearizable_calls_must_agree_with_real_time() {
     };
     must_say(stale(false), "real time is violated");
     assert_eq!(verdict(stale(true)), Ok(()));
-    // No operation can see what was asked for later.
+    // No operation can see a write that began after its end.
     let mut early = stale(true);
     (early[2].start, early[2].end) = (SimTime::default(), SimTime::default());
     early[0].start = SimTime::from_nanos(5);

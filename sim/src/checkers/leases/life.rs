@@ -1,4 +1,5 @@
-//! Everything that a run tells about each lease: its grants, its renewals, its end, and when it had which keys.
+//! Collects everything that a run tells about each lease: its grants, its renewals, its end, and when it had which
+//! keys. The checker `leases` judges calls by it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::checkers::replay::{Replay, RevisionMaker};
 use crate::history::Outcome;
 use crate::history::lease::{LeaseAnswer, LeaseCall, LeaseRequest};
 
-/// One lease id.
+/// The calls and revisions that concern one lease id.
 #[derive(Default)]
 pub(super) struct LeaseLife<'a> {
     pub(super) lease: i64,

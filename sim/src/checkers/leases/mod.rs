@@ -6,14 +6,16 @@
 //!   a clock has leapt forward, this is not demanded.
 //! - *Not too late.* When all faults are over, a lease that is not renewed ends within its TTL and the recovery limit.
 //!   The time counts from when there must be a leader, because a new leader starts the TTL anew.
-//! - *At once.* All keys of a lease are deleted in one revision. The replay takes no other revision for the end of a
-//!   lease.
+//! - *At once.* All keys of a lease are deleted in one revision. The replay accepts only such a revision as the end of
+//!   a lease.
 //! - *For good.* A call that begins after the end cannot renew the lease, revoke it, or attach a key to it. A call that
 //!   ended before the lease can have ended is not told that it does not exist.
 //! - An answer names the lease that was asked for, its granted TTL, and only keys that were attached to it.
 //!
 //! If an id was granted twice, its times are not judged, because the two leases cannot be told apart. TimeToLive and
 //! Leases may show an old state, because no quorum confirms them.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 mod life;
 #[cfg(test)]
@@ -58,7 +60,7 @@ impl Checker for LeasesChecker {
     }
 }
 
-/// For each revision the latest linearizable call that was told that it is the newest.
+/// For each revision, the last linearizable call whose answer names it as the newest revision.
 fn latest_reads<'a>(evidence: &'a Evidence, replay: &Replay) -> Vec<Option<&'a Operation>> {
     let mut latest: Vec<Option<&Operation>> = vec![None; replay.last() as usize + 1];
     for operation in evidence.operations.iter().filter(|operation| !operation.request.is_serializable()) {

@@ -1,5 +1,5 @@
 //! When each revision existed, for demands on real time: no answer may contain a revision before its maker had begun,
-//! or an old revision when a newer one already existed.
+//! or an old revision when a newer one already existed. The checkers get these times from `Case::truth`.
 
 use std::ops::RangeInclusive;
 
@@ -10,9 +10,9 @@ use crate::world::clock::SimTime;
 /// For each revision the earliest and the latest time at which it can have come to exist. A revision exists only if all
 /// lower ones do.
 pub struct RevisionTimes {
-    /// The earliest times: the makers of this revision and of all lower ones had begun.
+    /// For each revision, the time at which the makers of this revision and of all lower ones had begun.
     begun: Vec<SimTime>,
-    /// The latest times: this revision or a higher one was in an answer or an event.
+    /// For each revision, the time at which it or a higher one was first in an answer or an event.
     existed: Vec<SimTime>,
 }
 

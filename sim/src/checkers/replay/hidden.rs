@@ -1,5 +1,5 @@
-//! Revisions that no answered write claims and that could not be read, because a member compacted them by itself before
-//! the harness looked.
+//! Derives the changes of a revision that no answered write claims and that could not be read, because a member
+//! compacted it by itself before the harness looked. `Replay::new` calls it.
 //!
 //! Members report the request that made a revision when they apply it ([`Evidence::committed`]). The model says what
 //! that request changes. So if the store applied it differently, later reads contradict the model.
@@ -14,7 +14,8 @@ use crate::model::Model;
 /// The changes of `revision`, as the model derives them from the committed request. `model` is in the state before.
 pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<RevisionDiff, String> {
     let unread = || format!("no answer claims revision {revision}, and it was not read before it was compacted");
-    // Reading the changes of a revision also takes the state before it.
+    // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision
+    // itself hides them, too.
     let may_be_hidden = evidence.auto_compactions.iter().any(|compaction| compaction.revision >= revision);
     let encoded = evidence.committed.get(&revision).filter(|_| may_be_hidden).ok_or_else(unread)?;
     let committed = InternalRaftRequest::decode(&encoded[..])

@@ -1,11 +1,12 @@
 //! The order of all writes, and what each revision changed. Answers contain revisions, so the history is replayed
-//! instead of searched. Most checkers compare with this replay.
+//! instead of searched. Most checkers compare with this replay, which they get from `Case::truth`.
 //!
 //! 1. An answered write names its revision, which is its place in the order.
 //! 2. If no answered write claims a revision, it was made by a write with an unknown outcome. Its changes were read
 //!    from the store ([`Evidence::taps`]). If it was compacted too early for that, they are what the committed request
-//!    does (`hidden`). An unanswered write with exactly this effect becomes its maker. Values are unique, but deletions
-//!    are not, so a matching gives each such revision a maker of its own. All other unanswered writes never happened.
+//!    does (`hidden`). An unanswered write with exactly this effect becomes its *maker*: the write that made it. Values
+//!    are unique, but deletions are not, so a matching gives each such revision a maker of its own. All other
+//!    unanswered writes never happened.
 //! 3. The model executes the writes in this order. It must give the same answers, byte for byte.
 //!
 //! Some revisions have no KV request. The end of a lease deletes all its keys and nothing else, once for each time that
@@ -43,13 +44,14 @@ pub(super) struct Replay<'a> {
     pub(super) made: Vec<MadeRevision<'a>>,
 }
 
-/// One revision.
+/// One revision of the replayed history, with its maker and its changes.
 pub(super) struct MadeRevision<'a> {
-    /// What made it.
+    /// The call or the end of a lease that made the revision.
     pub(super) by: RevisionMaker<'a>,
-    /// It was not made before this time. If there are several possible makers, this is the start of the first.
+    /// The revision was not made before this time. If there are several possible makers, this is the start of the
+    /// first.
     pub(super) start: SimTime,
-    /// Its changes.
+    /// The changes of the revision.
     pub(super) changes: KeyChanges,
     /// True if the changes are in the order in which they were made. Otherwise they are in the order of keys, and each
     /// key occurs once.
@@ -65,7 +67,7 @@ pub(super) enum RevisionMaker<'a> {
     Unknown(&'a Operation),
     /// A call of the lock service or the election service.
     Service(ServiceCall<'a>),
-    /// The end of this lease. With `certain` no call could have had the same effect.
+    /// The end of this lease. If `certain` is true, no call could have had the same effect.
     LeaseEnd { lease: i64, certain: bool },
 }
 

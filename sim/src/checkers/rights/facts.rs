@@ -1,4 +1,5 @@
-//! Who had which rights when, as far as the calls of the Auth service tell.
+//! Derives from the calls of the Auth service which user had which rights at which time. The checker `rights` judges
+//! calls by it.
 //!
 //! A right consists of facts: the user has a role, and the role has a permission. Each fact is made by some calls and
 //! ended by others. The outcome of a call may be unknown, and a call takes effect at some moment between its beginning
@@ -15,7 +16,7 @@ use crate::history::access::{KeyRange, ROOT};
 use crate::history::auth::{AuthCall, AuthRequest};
 use crate::world::clock::SimTime;
 
-/// Something that is true from one call until another. Refused calls are left out.
+/// A statement about users or roles that is true from one call until another. Refused calls are left out.
 #[derive(Default)]
 pub struct Fact<'a> {
     made: Vec<&'a AuthCall>,
@@ -48,17 +49,17 @@ type Permission<'a> = (&'a Bytes, &'a Bytes, i32);
 /// All facts about users, roles and permissions.
 #[derive(Default)]
 pub struct Rights<'a> {
-    /// Authentication is on.
+    /// The fact that authentication is on.
     pub enabled: Fact<'a>,
-    /// Each user exists.
+    /// For each user, the fact that it exists.
     pub users: BTreeMap<&'a str, Fact<'a>>,
-    /// Each user has this password.
+    /// For each user and password, the fact that the user has this password.
     pub passwords: BTreeMap<(&'a str, &'a str), Fact<'a>>,
-    /// Each role exists.
+    /// For each role, the fact that it exists.
     pub roles: BTreeMap<&'a str, Fact<'a>>,
-    /// Each user has this role.
+    /// For each user and role, the fact that the user has this role.
     pub granted: BTreeMap<(&'a str, &'a str), Fact<'a>>,
-    /// Each role has this permission.
+    /// For each role and permission, the fact that the role has this permission.
     pub permissions: BTreeMap<&'a str, BTreeMap<Permission<'a>, Fact<'a>>>,
 }
 
@@ -93,7 +94,7 @@ impl<'a> Rights<'a> {
         fact.made.push(call);
     }
 
-    /// Adds `call` to the facts that it ends. All facts must be known.
+    /// Adds `call` to the facts that it ends. `note_beginning` must have seen all calls before.
     fn note_end(&mut self, call: &'a AuthCall) {
         match &call.request {
             AuthRequest::Disable => self.enabled.ended.push(call),
@@ -142,12 +143,12 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// True if the user has the role `root`, as far as facts hold.
+    /// True if the user has the role `root`. `holds` decides which facts count.
     pub fn is_root(&self, user: &str, holds: impl Fn(&Fact) -> bool) -> bool {
         self.granted.get(&(user, ROOT)).is_some_and(holds)
     }
 
-    /// True if the user may read all `keys`, or write them if `writes`, as far as facts hold.
+    /// True if the user may read all `keys`, or write them if `writes`. `holds` decides which facts count.
     pub fn covers(&self, user: &str, writes: bool, keys: &KeyRange, holds: impl Fn(&Fact) -> bool) -> bool {
         if self.is_root(user, &holds) {
             return true;

@@ -1,8 +1,8 @@
 //! The checker `rights`: while authentication is on, each user can do exactly what its roles allow. The calls of the
-//! Auth service tell who had which rights when (see [`facts`]).
+//! Auth service tell which user had which rights at which time (see [`facts`]).
 //!
-//! - No call is answered that its user had no right to at any moment of the call. The same holds for calls without a
-//!   token, and with a token that a change of users had withdrawn before.
+//! - A call is answered only if its user had the right to it at some moment of the call. A call without a token has no
+//!   rights, nor has one with a token that a change of users had withdrawn before.
 //! - No call is refused with "permission denied" if its user had the right to it during the whole call.
 //! - A watch gets no event of a key that its user could not read at any moment since the event's revision. It is
 //!   neither refused nor cancelled if its user could read all its keys.
@@ -11,9 +11,11 @@
 //! - The Auth service tells the truth about users, roles and permissions, takes no wrong password, and counts each
 //!   change once.
 //!
-//! Some calls are answered from what the member holds, however far behind it is. They are judged by the revision in
+//! Some calls are answered from the member's own state, however far behind that is. They are judged by the revision in
 //! their answer: the member knew all changes that were made before that revision. Without a revision, they are judged
 //! by the token: a member accepts it only once it knows of the login, and so of all changes before that.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 mod facts;
 mod ranges;
@@ -78,7 +80,7 @@ struct RightsJudge<'a> {
     rights: Rights<'a>,
     /// The history of the keys. `None` if the writes have no valid order.
     truth: Option<&'a Truth<'a>>,
-    /// No member had authentication on before.
+    /// Before this time, no member had authentication on.
     first_enabled: SimTime,
 }
 
@@ -116,7 +118,8 @@ impl RightsJudge<'_> {
         }
     }
 
-    /// The member that answered knew all changes of users from before this time. `None` if the answer does not tell.
+    /// Returns a time such that the member that answered knew all earlier changes of users. `None` if the answer does
+    /// not tell.
     fn decided_after(&self, access: &Access, revision: i64) -> Option<SimTime> {
         match self.truth {
             _ if !access.is_local => Some(access.start),
@@ -419,14 +422,14 @@ fn names(request: &AuthRequest) -> (&str, &str) {
 /// True if the call may have raised the auth revision.
 fn may_count(call: &AuthCall) -> bool {
     let changes = match &call.request {
-        // These raise it only if they change something.
+        // These calls raise the auth revision only if they change something.
         AuthRequest::Disable | AuthRequest::GrantRole(_) => true,
         _ => counts(call),
     };
     changes && !matches!(call.outcome, Outcome::Refused { .. })
 }
 
-/// True if the call has raised the auth revision if it was answered.
+/// True if a call of this kind always raises the auth revision when it is answered.
 fn counts(call: &AuthCall) -> bool {
     matches!(
         call.request,

@@ -1,4 +1,5 @@
-//! Ranges of keys as intervals, to compare what a call touches with what its user may touch.
+//! Ranges of keys as intervals, to compare what a call touches with what its user may touch. The checker `rights` uses
+//! them.
 
 /// The keys from `first` on and before `end`. Without an end these are all keys from `first` on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,7 +12,7 @@ impl KeyInterval {
     /// The keys of a range in a request or a permission.
     pub fn new(key: &[u8], range_end: &[u8]) -> Self {
         let end = match range_end {
-            // The next key after a single one is the same with a zero byte.
+            // The next key after `key` is `key` with a zero byte appended.
             [] => Some([key, b"\0"].concat()),
             [0] => None,
             end => Some(end.to_vec()),

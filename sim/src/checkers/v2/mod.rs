@@ -8,11 +8,13 @@
 //! - *Writes and quorum reads are linearizable.* They have no lower index than any answer that came before them, and a
 //!   write has a higher one.
 //! - *A member's own state never goes back*, as long as its process lives.
-//! - *Watches* (`watches`) get every event of their keys once and in order, or end. Only what is older than the
-//!   history is refused.
+//! - *Watches* (`watches`) get every event of their keys once and in order, or end. A watch is refused only if it
+//!   starts before the oldest index of the history.
 //! - *Times to live* (`times`) count by the leader's clock, and no clock that is set has an influence on them.
 //!
 //! After a declared loss nothing is judged, because the reports before it are gone.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 #[cfg(test)]
 mod tests;
@@ -51,7 +53,7 @@ impl Checker for V2Checker {
     }
 }
 
-/// The calls with an answer, and the index that it names. Watches are judged apart.
+/// The calls with an answer, and the index that it names. Watches are left out, because `watches` judges them.
 fn told(evidence: &Evidence) -> impl Iterator<Item = (&V2Call, &V2Answer, u64)> {
     evidence.v2.iter().filter_map(|call| {
         let answer = call.answer().filter(|_| !matches!(call.request, V2Request::Watch { .. }))?;
@@ -131,7 +133,7 @@ fn judge(model: &V2Model, changes: &Changes, call: &V2Call, answer: &V2Answer) -
     }
 }
 
-/// True if a node as clients see it is this one of the model.
+/// True if `node`, as a client sees it, equals the model's node `model` at `key`.
 fn is_same(node: &Node, key: &str, model: &ModelNode) -> bool {
     (node.key.as_str(), &node.value, node.is_dir) == (key, &model.value, model.value.is_none())
         && (node.modified_index, node.created_index) == (model.modified, model.created)

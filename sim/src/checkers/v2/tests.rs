@@ -1,3 +1,5 @@
+//! True histories of v2 keys, each falsified in one way.
+
 use quorate_store::v2::{Action, Error};
 
 use super::*;

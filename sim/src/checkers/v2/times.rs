@@ -1,7 +1,8 @@
-//! Times to live of v2 keys. A key lives for its time after the request, by the leader's monotonic clock.
+//! The part of the checker `v2` that judges times to live. A key lives for its time after the request, by the leader's
+//! monotonic clock.
 //!
-//! The member that gets a request knows the leader's time only from the log, so small deviations are allowed. After a
-//! start a member knows less. So only times are judged in which no process was started.
+//! The member that gets a request knows the leader's time only from the log, so small deviations are allowed. A member
+//! that has just started knows that time less exactly. So only periods in which no process was started are judged.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use super::{Changes, Evidence, Sightings, is_expiry, told};
 use crate::history::v2::{V2Call, V2Request, V2Told};
 use crate::world::clock::SimTime;
 
-/// The largest deviation.
+/// The largest allowed deviation from a time to live, in addition to the error of the clocks.
 const TOLERANCE: Duration = Duration::from_secs(2);
 
 /// The longest time until a leader that was cut off is replaced. No key expires while there is no leader.
 const ELECTS_WITHIN: Duration = Duration::from_secs(2);
 
-/// So long after the start of a process its time may deviate more.
+/// For this long after the start of a process, its time may deviate more.
 const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
 /// Checks that keys do not expire too early, and in quiet runs also not too late.
@@ -48,7 +49,8 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             if node.expiration.is_none() {
                 continue;
             }
-            // Not the index that the node names: a directory keeps its old one when it gets another time to live.
+            // The last change is looked up by key, not by the index that the node names: a directory keeps its old one
+            // when it gets another time to live.
             let change = changes.range(..=index).rev().find(|(_, change)| change.key == node.key);
             let Some((write, ttl)) = change.and_then(|(index, _)| writes.get(index)) else { continue };
             let age = call.start.since(write.end);

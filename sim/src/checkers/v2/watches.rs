@@ -1,4 +1,5 @@
-//! Watches of v2 keys: what they must get, and what they may get.
+//! The part of the checker `v2` that judges watches. A watch must get every event of its keys once and in order, and no
+//! other event.
 
 use quorate_store::v2::ErrorCode;
 
@@ -13,13 +14,14 @@ const HISTORY_LEN: u64 = 1000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gets {
     Yes,
-    /// It depends on whether the watch was open when the event happened. A hidden key is told from the history, and so
-    /// is the removal of a directory in which the watched key did not exist.
+    /// The watcher gets the event only if it is served from the history, not if the watch was open when the event
+    /// happened. That holds for a hidden key, and for the removal of a directory in which the watched key did not
+    /// exist.
     Perhaps,
     No,
 }
 
-/// What a watcher of `path` gets of `change`.
+/// Whether a watcher of `path` gets the event of `change`.
 fn gets(change: &Change, path: &str, is_recursive: bool) -> Gets {
     let is_below = |key: &str, dir: &str| key.strip_prefix(dir).is_some_and(|below| below.starts_with('/'));
     if change.is_refresh {

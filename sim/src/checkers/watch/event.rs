@@ -1,4 +1,5 @@
-//! The events that one revision must send to a watch, and the comparison with those that it sent.
+//! The events that one revision must send to a watch, and the comparison with those that it sent. The checker `watch`
+//! calls it for each watch.
 
 use std::ops::RangeInclusive;
 
@@ -16,7 +17,7 @@ use crate::world::clock::SimTime;
 /// The changes of one revision that concern a watch.
 pub(super) struct ExpectedEvents<'a> {
     pub(super) revision: i64,
-    /// When the watch got them.
+    /// When the watch got the events.
     pub(super) told_at: Option<SimTime>,
     changes: Vec<(&'a [u8], Option<&'a KeyValue>)>,
     made: &'a MadeRevision<'a>,

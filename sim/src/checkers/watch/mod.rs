@@ -19,6 +19,8 @@
 //! - A cancellation has a reason: the client asked for it, the request is invalid, the next events were compacted, or
 //!   the user has no right to the keys.
 //! - When all faults are over, every change arrives within the recovery limit.
+//!
+//! `checkers::judge` runs this checker on the evidence of each run.
 
 mod event;
 #[cfg(test)]
@@ -250,7 +252,7 @@ impl<'a> WatchJudge<'a> {
                 Ok(())
             };
         }
-        // The checker `rights` judges these.
+        // The checker `rights` judges cancellations about rights.
         if is_about_rights(&response.cancel_reason) && !self.evidence.auth.is_empty() {
             return Ok(());
         }

@@ -364,12 +364,13 @@ fn a_change_that_the_compacted_revision_itself_overwrote_may_be_missing() {
     assert_eq!(without_the_put(&history), Ok(()));
 }
 
-/// The deletion of `key` after its put in the same transaction, which inner transactions make possible.
+/// The operation of a transaction that deletes `key`.
 fn delete_op(key: &str) -> pb::RequestOp {
     let delete = pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() };
     pb::RequestOp { request: Some(pb::request_op::Request::RequestDeleteRange(delete)) }
 }
 
+/// Puts `key` and then deletes it in the same transaction, which inner transactions make possible.
 fn put_and_deleted(key: &str, value: &str) -> Vec<pb::RequestOp> {
     let nested = |success| {
         let txn = pb::TxnRequest { success, ..Default::default() };
