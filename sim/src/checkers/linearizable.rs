@@ -241,7 +241,10 @@ mod tests {
             let old = history.last_answer();
             history.put("a", "2").call(read);
             history.doctor_last(|answer| *answer = old);
-            assert_eq!(verdict(&history).is_ok(), serializable, "{:?}", verdict(&history));
+            match serializable {
+                true => assert_eq!(verdict(&history), Ok(())),
+                false => assert!(verdict(&history).unwrap_err().contains("a stale answer")),
+            }
         }
     }
 

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_goes_down_only_if_somebody_asks_for_it() {
+    fn a_version_goes_down_only_if_an_operator_asks_for_it() {
         let lower = decided(25, "3.7", "3.6");
         assert!(judged(lower, Vec::new()).unwrap_err().contains("nobody has asked for"));
         let asked = |outcome| {

@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_comes_from_the_command_line() {
+    fn the_command_line_sets_the_load() {
         let line =
             "quorate-bench put --endpoints http://127.0.0.1:1,127.0.0.1:2 --clients 7 --rate 100 --duration 1500ms";
         let matches = command().try_get_matches_from(line.split(' ')).unwrap();

@@ -111,7 +111,10 @@ fn a_call_during_the_change_of_a_right_may_have_either_result() {
             true => history.call_as("ann", put("b")),
             false => history.refuse_as("ann", put("b"), Error::PermissionDenied),
         };
-        assert_eq!(verdict(&history).is_ok(), !is_served);
+        match is_served {
+            true => assert!(verdict(&history).unwrap_err().contains("was served without a right to")),
+            false => assert_eq!(verdict(&history), Ok(())),
+        }
         history.accesses.last_mut().unwrap().start = revoked.start;
         assert_eq!(verdict(&history), Ok(()));
     }

@@ -424,7 +424,10 @@ fn the_order_that_a_watch_was_told_decides_between_two_possible_ones() {
         *at = SimTime::from_nanos(1_000_000_000);
         last.events.drain(..2 - told_events);
         assert_eq!(verdict(&asked, watch.clone()), Ok(()), "{told_events}");
-        assert_eq!(verdict(&by_txn, watch).is_ok(), told_events == 2);
+        match told_events {
+            2 => assert_eq!(verdict(&by_txn, watch), Ok(())),
+            _ => assert!(verdict(&by_txn, watch).unwrap_err().contains("told of 1 changes")),
+        }
     }
 }
 

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_made_or_missed() {
+    fn a_goal_is_reached_only_within_its_bound() {
         let made = |bound| goal("", Some(80.0), Some(100.0), bound).unwrap().passed;
         assert!(made(TimesAtLeast(0.75)) && !made(TimesAtLeast(0.9)));
         assert!(made(TimesAtMost(0.85)) && !made(TimesAtMost(0.6)));

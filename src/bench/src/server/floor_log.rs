@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_answered_is_in_the_file() {
+    fn an_answered_put_is_in_the_file() {
         let dir = tempfile::tempdir().unwrap();
         TokioRuntime::run(1, |rt| async move {
             let log = FloorLog::start(&rt, dir.path()).unwrap();

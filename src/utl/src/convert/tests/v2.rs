@@ -116,7 +116,7 @@ fn expected() -> Vec<(String, String)> {
 }
 
 #[test]
-fn keys_of_the_v2_api_come_along() {
+fn a_conversion_keeps_the_keys_of_the_v2_api() {
     run(|rt| async move {
         for is_etcd_2 in [false, true] {
             let dir = etcd();
