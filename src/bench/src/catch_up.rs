@@ -23,9 +23,9 @@ use quorate_proto::etcdserverpb::{StatusRequest, StatusResponse};
 use serde::Serialize;
 
 use crate::compare::goals::{self, Goal};
-use crate::compare::server::Server;
+use crate::compare::server::MeasuredServer;
 use crate::compare::{self, ServerKind};
-use crate::generator::grpc::{Channel, Endpoint, Rpc};
+use crate::generator::grpc::{Channel, DialTarget, Rpc};
 use crate::generator::workload::{KeyOrder, KeySpace, Workload};
 use crate::generator::{self, Extent, LoadSpec};
 use crate::interrupt;
@@ -47,10 +47,10 @@ const PATIENCE: Duration = Duration::from_secs(600);
 
 /// Options of `quorate-bench catch-up`.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct CatchUpOptions {
     /// The servers, their keys, the load, and the length of a measurement. `rounds` and the options for memory are not
     /// used.
-    pub servers: compare::Options,
+    pub servers: compare::CompareOptions,
     /// Number of log entries that the follower misses.
     pub behind: u64,
 }
@@ -70,7 +70,7 @@ struct CatchUpResult {
 }
 
 /// Measures each server and prints the result. Fails if `--check` was given and quorate missed a goal.
-pub fn run(options: &Options) -> anyhow::Result<()> {
+pub fn run(options: &CatchUpOptions) -> anyhow::Result<()> {
     interrupt::note_signals()?;
     let mut missed = 0;
     for kind in &options.servers.servers {
@@ -89,14 +89,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn measure(kind: ServerKind, options: &Options) -> anyhow::Result<CatchUpResult> {
+fn measure(kind: ServerKind, options: &CatchUpOptions) -> anyhow::Result<CatchUpResult> {
     let note = |text: String| {
         if !options.servers.json {
             eprintln!("{}: {text}", kind.name());
         }
     };
     let setting = &options.servers;
-    let mut server = Server::start_empty(kind, setting)?;
+    let mut server = MeasuredServer::start_empty(kind, setting)?;
     let reactor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let leader = reactor.block_on(leader(&server.addresses))?;
     let spec = LoadSpec {
@@ -181,7 +181,7 @@ fn measure(kind: ServerKind, options: &Options) -> anyhow::Result<CatchUpResult>
 
 async fn status(address: SocketAddr) -> anyhow::Result<StatusResponse> {
     let asking = async {
-        let mut channel = Channel::connect(Endpoint { address, tls: None }).await?;
+        let mut channel = Channel::connect(DialTarget { address, tls: None }).await?;
         Ok(StatusResponse::decode(channel.call(Rpc::Status, &StatusRequest::default()).await?)?)
     };
     tokio::time::timeout(Duration::from_secs(5), asking).await.context("no answer within 5 s")?

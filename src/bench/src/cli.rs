@@ -39,9 +39,9 @@ pub enum Subcommand {
         reactors: usize,
     },
     /// Compares several servers.
-    Compare(compare::Options),
+    Compare(compare::CompareOptions),
     /// Measures what a follower that catches up costs.
-    CatchUp(catch_up::Options),
+    CatchUp(catch_up::CatchUpOptions),
 }
 
 const WORKLOADS: [(&str, &str); 9] = [
@@ -251,12 +251,12 @@ pub fn subcommand(matches: &ArgMatches) -> anyhow::Result<Subcommand> {
         }),
         "compare" => Ok(Subcommand::Compare(compare_options(matches)?)),
         "catch-up" => {
-            let servers = compare::Options { members: 3, ..measured_servers(matches)? };
+            let servers = compare::CompareOptions { members: 3, ..measured_servers(matches)? };
             ensure!(
                 servers.servers.iter().all(|server| server.stores()),
                 "--servers: only quorate and etcd store keys"
             );
-            Ok(Subcommand::CatchUp(catch_up::Options { servers, behind: *get::<u64>(matches, "behind")? }))
+            Ok(Subcommand::CatchUp(catch_up::CatchUpOptions { servers, behind: *get::<u64>(matches, "behind")? }))
         }
         "load" if matches.get_flag("v2") => {
             run(matches, Workload::V2Load, Extent::Operations(*get::<u64>(matches, "key-count")?), None)
@@ -357,10 +357,10 @@ fn tls(matches: &ArgMatches, endpoints: &[&String]) -> anyhow::Result<Option<(Bo
     Ok(Some((Box::new(settings), hosts.collect())))
 }
 
-fn measured_servers(matches: &ArgMatches) -> anyhow::Result<compare::Options> {
+fn measured_servers(matches: &ArgMatches) -> anyhow::Result<compare::CompareOptions> {
     let beside = std::env::current_exe()?.with_file_name("quorate");
     let servers = matches.get_many::<String>("servers").context("no --servers")?;
-    Ok(compare::Options {
+    Ok(compare::CompareOptions {
         quorate: matches.get_one::<PathBuf>("quorate").cloned().unwrap_or(beside),
         etcd: get::<PathBuf>(matches, "etcd")?.clone(),
         servers: servers.map(|name| compare::ServerKind::named(name)).collect::<anyhow::Result<_>>()?,
@@ -384,8 +384,8 @@ fn measured_servers(matches: &ArgMatches) -> anyhow::Result<compare::Options> {
     })
 }
 
-fn compare_options(matches: &ArgMatches) -> anyhow::Result<compare::Options> {
-    let mut options = compare::Options {
+fn compare_options(matches: &ArgMatches) -> anyhow::Result<compare::CompareOptions> {
+    let mut options = compare::CompareOptions {
         members: size(matches, "members")?,
         rounds: size(matches, "rounds")?,
         memory_key_count: *get::<u64>(matches, "memory-key-count")?,

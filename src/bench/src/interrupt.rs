@@ -13,15 +13,15 @@ static ASKED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 /// The error of [`check`] after a signal.
 #[derive(Debug)]
-pub struct Interrupted;
+pub struct InterruptError;
 
-impl std::fmt::Display for Interrupted {
+impl std::fmt::Display for InterruptError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("interrupted")
     }
 }
 
-impl std::error::Error for Interrupted {}
+impl std::error::Error for InterruptError {}
 
 /// Makes SIGINT and SIGTERM set the flag instead of ending the process. A second signal ends it at once.
 pub fn note_signals() -> io::Result<()> {
@@ -33,10 +33,10 @@ pub fn note_signals() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns [`Interrupted`] if a signal has arrived.
-pub fn check() -> Result<(), Interrupted> {
+/// Returns [`InterruptError`] if a signal has arrived.
+pub fn check() -> Result<(), InterruptError> {
     match ASKED.get() {
-        Some(asked) if asked.load(Ordering::Relaxed) => Err(Interrupted),
+        Some(asked) if asked.load(Ordering::Relaxed) => Err(InterruptError),
         _ => Ok(()),
     }
 }

@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use anyhow::ensure;
 
 use crate::cli::Subcommand;
-use crate::interrupt::Interrupted;
+use crate::interrupt::InterruptError;
 
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     match cli::subcommand(&matches).and_then(perform) {
         Ok(()) => ExitCode::SUCCESS,
         // The status that a shell reports for a program that Ctrl-C ended.
-        Err(error) if error.is::<Interrupted>() => ExitCode::from(130),
+        Err(error) if error.is::<InterruptError>() => ExitCode::from(130),
         Err(error) => {
             eprintln!("quorate-bench: {error:#}");
             ExitCode::FAILURE

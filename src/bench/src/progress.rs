@@ -9,13 +9,13 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::generator::Extent;
 
 /// A progress bar for one run of the load generator.
-pub struct Progress {
+pub struct RunProgress {
     bar: ProgressBar,
     extent: Extent,
     last: Cell<(Duration, u64)>,
 }
 
-impl Progress {
+impl RunProgress {
     /// Creates the bar for a run of length `extent`. If `wanted` is false, it stays hidden.
     pub fn new(wanted: bool, name: &str, extent: Extent) -> Self {
         let (length, unit) = match &extent {

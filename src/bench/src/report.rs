@@ -28,7 +28,7 @@ pub struct RunResult {
     pub per_second: f64,
     /// Latencies of the operations that succeeded; the workload `load` counts requests. In an open loop, latency begins
     /// when the operation was due.
-    pub latency: Latency,
+    pub latency: LatencySummary,
     /// Number of refusals by the server, for each error text.
     pub refused: BTreeMap<String, u64>,
     /// Number of compare-and-puts that found a newer revision and started again.
@@ -41,7 +41,7 @@ pub struct RunResult {
 
 /// Latencies in microseconds.
 #[derive(Clone, Debug, Serialize)]
-pub struct Latency {
+pub struct LatencySummary {
     pub min_us: f64,
     pub mean_us: f64,
     pub p50_us: f64,
@@ -51,7 +51,7 @@ pub struct Latency {
     pub max_us: f64,
 }
 
-impl Latency {
+impl LatencySummary {
     /// Summarizes a histogram of nanoseconds. All values are 0 if it is empty.
     pub fn of(nanos: &Histogram<u64>) -> Self {
         let at = |quantile: f64| nanos.value_at_quantile(quantile) as f64 / 1e3;

@@ -12,21 +12,21 @@ fn program() -> Command {
     Command::new(env!("CARGO_BIN_EXE_quorate-bench"))
 }
 
-struct Server {
+struct ReferenceProcess {
     child: Child,
     endpoint: String,
 }
 
-impl Server {
+impl ReferenceProcess {
     /// Starts a reference server on a free port, and waits until it prints its address.
-    fn start(kind: &str, dir: &Path) -> Server {
+    fn start(kind: &str, dir: &Path) -> ReferenceProcess {
         let mut command = program();
         command.args(["server", kind, "--listen", "127.0.0.1:0", "--data-dir"]).arg(dir).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let mut said = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut said).unwrap();
         let endpoint = said.trim_end().strip_prefix("listening on ").expect("it says where it listens").to_owned();
-        Server { child, endpoint }
+        ReferenceProcess { child, endpoint }
     }
 
     fn bench(&self, line: &str) -> Value {
@@ -36,7 +36,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for ReferenceProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -51,7 +51,7 @@ fn json(output: Output) -> Value {
 #[test]
 fn every_workload_runs_and_counts_its_operations() {
     let dir = tempfile::tempdir().unwrap();
-    let floor = Server::start("floor", dir.path());
+    let floor = ReferenceProcess::start("floor", dir.path());
     for workload in ["put", "get", "serializable-get", "scan", "cas", "txn"] {
         let measured = floor.bench(&format!("{workload} --total 500 --clients 20 --connections 3 --threads 2"));
         assert_eq!(measured["workload"], workload);
@@ -72,7 +72,7 @@ fn every_workload_runs_and_counts_its_operations() {
 #[test]
 fn an_open_loop_keeps_its_rate() {
     let dir = tempfile::tempdir().unwrap();
-    let echo = Server::start("echo", dir.path());
+    let echo = ReferenceProcess::start("echo", dir.path());
     let measured = echo.bench("get --rate 500 --duration 1s --warmup 100ms --clients 20");
     let per_second = measured["per_second"].as_f64().unwrap();
     assert!((450.0..=550.0).contains(&per_second), "{measured}");

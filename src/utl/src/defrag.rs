@@ -10,7 +10,7 @@ use quorate_types::HumanBytes;
 
 use crate::failure::{Failure, Outcome};
 use crate::ownership::give_to_owner_of;
-use crate::stopped::{Claimed, Patience};
+use crate::stopped::{ClaimedMember, Patience};
 
 /// All jobs of the database are due at this time.
 const ALL_DUE: MonoTime = MonoTime::from_nanos(u64::MAX);
@@ -24,7 +24,7 @@ pub async fn run(rt: &Rt, data_dir: &Path, patience: Patience) -> Outcome {
 }
 
 async fn defragment(rt: &Rt, data_dir: &Path, patience: Patience) -> Outcome {
-    let claimed = Claimed::take(rt, data_dir, None, patience).await?;
+    let claimed = ClaimedMember::take(rt, data_dir, None, patience).await?;
     let path = claimed.config.database_path();
     let len_bytes = || rt.metadata(&path).map(|found| found.len_bytes).map_err(Failure::io("stat", &path));
     let before_bytes = len_bytes()?;

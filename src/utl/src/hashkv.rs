@@ -9,19 +9,19 @@ use quorate_types::Revision;
 use serde::Serialize;
 
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, Answer, Format};
+use crate::output::{self, CommandOutput, Format};
 use crate::overlay;
-use crate::stopped::{Claimed, DatabaseKind, Owner, Patience};
+use crate::stopped::{ClaimedMember, DatabaseKind, Owner, Patience};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Hash {
+struct HashOutput {
     hash: u32,
     hash_revision: i64,
     compact_revision: i64,
 }
 
-impl Answer for Hash {
+impl CommandOutput for HashOutput {
     fn columns(&self) -> Vec<(&'static str, String)> {
         vec![
             ("hash", self.hash.to_string()),
@@ -44,11 +44,11 @@ pub async fn run(rt: &Rt, path: &Path, revision: i64, patience: Patience, format
     let is_dir = rt.metadata(path).map_err(Failure::io("stat", path))?.is_dir;
     let above = overlay::read_only(rt);
     let hash = if is_dir && Owner::of(path)? == Owner::Quorate {
-        let claimed = Claimed::take(&above, path, None, patience).await?;
+        let claimed = ClaimedMember::take(&above, path, None, patience).await?;
         let member = claimed.look(rt)?;
         member.store.reader().view().hash_kv(Revision(revision)).map_err(failed)?
     } else if let Some(data_dir) = data_dir_of(path) {
-        let _claimed = Claimed::take(&above, data_dir, None, patience).await?;
+        let _claimed = ClaimedMember::take(&above, data_dir, None, patience).await?;
         of_file(rt, path, revision)?
     } else {
         let database = if is_dir { path.join("member/snap/db") } else { path.to_path_buf() };
@@ -56,7 +56,7 @@ pub async fn run(rt: &Rt, path: &Path, revision: i64, patience: Patience, format
         of_file(rt, &database, revision)?
     };
     let HashKv { hash, hash_revision, compact_revision, .. } = hash;
-    output::print(&Hash { hash, hash_revision: hash_revision.0, compact_revision: compact_revision.0 }, format)
+    output::print(&HashOutput { hash, hash_revision: hash_revision.0, compact_revision: compact_revision.0 }, format)
 }
 
 /// The data directory to which this database of Quorate belongs.

@@ -44,7 +44,7 @@ mod with_disk;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::{Parsed, Values};
+use cli::{CliAction, Values};
 use convert::ConvertOptions;
 use dump::db::RecordFilter;
 use dump::wal::EntryFilter;
@@ -63,8 +63,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let program = cli::program_name(arguments.first());
     let done = cli::parse(&program, arguments).and_then(|parsed| match parsed {
-        Parsed::Help(text) => output::write_out(&text),
-        Parsed::Command(names, values) => logged(|| {
+        CliAction::Help(text) => output::write_out(&text),
+        CliAction::Command(names, values) => logged(|| {
             let options = RuntimeOptions { reactors: 1, ..RuntimeOptions::default() };
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             TokioRuntime::try_run(options, |rt| async move { execute(&rt, &program, &names, &values).await })

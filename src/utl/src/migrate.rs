@@ -13,7 +13,7 @@ use quorate_types::Quoted;
 
 use crate::failure::{ExitStatus, Failure, Outcome};
 use crate::overlay;
-use crate::stopped::{Claimed, Patience};
+use crate::stopped::{ClaimedMember, Patience};
 
 /// A version `X.Y`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +49,7 @@ impl Release {
 
 /// Checks that the directory needs no change for `target`.
 pub async fn run(rt: &Rt, data_dir: &Path, target: Release, patience: Patience) -> Outcome {
-    let claimed = Claimed::take(&overlay::read_only(rt), data_dir, None, patience).await?;
+    let claimed = ClaimedMember::take(&overlay::read_only(rt), data_dir, None, patience).await?;
     claimed.look(rt)?;
     if Release::of(CLUSTER_VERSION).is_some_and(|newest| target > newest) {
         return Err(Failure::new(format!("version \"{}.{}.0\" is not supported", target.0, target.1))

@@ -32,7 +32,7 @@ impl Format {
 }
 
 /// An answer with a fixed set of values.
-pub trait Answer: Serialize {
+pub trait CommandOutput: Serialize {
     /// The heads of the columns, in lower case, and their values.
     fn columns(&self) -> Vec<(&'static str, String)>;
 
@@ -41,7 +41,7 @@ pub trait Answer: Serialize {
 }
 
 /// Prints an answer with etcdutl's layout.
-pub fn print(answer: &impl Answer, format: Format) -> Outcome {
+pub fn print(answer: &impl CommandOutput, format: Format) -> Outcome {
     let text = match format {
         Format::Simple => {
             let values: Vec<String> = answer.columns().into_iter().map(|(_, value)| value).collect();

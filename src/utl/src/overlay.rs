@@ -20,24 +20,24 @@ const PAGE_BYTES: u64 = 4096;
 
 /// Returns a runtime that reads the real files of `rt` and changes none of them.
 pub fn read_only(rt: &Rt) -> Rt {
-    Arc::new(WithDisk { inner: rt.clone(), disk: Overlay { below: rt.clone(), names: Mutex::default() } })
+    Arc::new(WithDisk { inner: rt.clone(), disk: OverlayDisk { below: rt.clone(), names: Mutex::default() } })
 }
 
-struct Overlay {
+struct OverlayDisk {
     below: Rt,
-    names: Mutex<Names>,
+    names: Mutex<ChangedNames>,
 }
 
 /// The names that differ from the real directories.
 #[derive(Default)]
-struct Names {
+struct ChangedNames {
     /// `None` for a removed file.
-    files: BTreeMap<PathBuf, Option<Arc<Mutex<Layer>>>>,
+    files: BTreeMap<PathBuf, Option<Arc<Mutex<FileLayer>>>>,
     dirs: BTreeSet<PathBuf>,
 }
 
 /// A file, and everything that was written to it.
-struct Layer {
+struct FileLayer {
     below: Option<Box<dyn File>>,
     /// The bytes before this offset come from `below`, unless they were overwritten.
     below_bytes: u64,
@@ -53,29 +53,29 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Overlay {
+impl OverlayDisk {
     /// Returns the layer of a file, through which it is read and changed. The first call for a path opens the real
     /// file.
-    fn layer(&self, names: &mut Names, path: &Path) -> io::Result<Arc<Mutex<Layer>>> {
+    fn layer(&self, names: &mut ChangedNames, path: &Path) -> io::Result<Arc<Mutex<FileLayer>>> {
         if let Some(known) = names.files.get(path) {
             return known.clone().ok_or_else(|| io::ErrorKind::NotFound.into());
         }
         let below = self.below.open(path, OpenMode::ReadOnly)?;
         let len_bytes = below.len_bytes()?;
-        let layer = Layer { below: Some(below), below_bytes: len_bytes, len_bytes, pages: BTreeMap::new() };
+        let layer = FileLayer { below: Some(below), below_bytes: len_bytes, len_bytes, pages: BTreeMap::new() };
         let layer = Arc::new(Mutex::new(layer));
         names.files.insert(path.to_path_buf(), Some(layer.clone()));
         Ok(layer)
     }
 }
 
-impl Disk for Overlay {
+impl Disk for OverlayDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         let mut names = locked(&self.names);
         let layer = match (self.layer(&mut names, path), mode) {
             (Ok(_), OpenMode::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
             (Err(error), OpenMode::CreateNew | OpenMode::OpenOrCreate) if error.kind() == io::ErrorKind::NotFound => {
-                let empty = Layer { below: None, below_bytes: 0, len_bytes: 0, pages: BTreeMap::new() };
+                let empty = FileLayer { below: None, below_bytes: 0, len_bytes: 0, pages: BTreeMap::new() };
                 let layer = Arc::new(Mutex::new(empty));
                 names.files.insert(path.to_path_buf(), Some(layer.clone()));
                 layer
@@ -149,9 +149,9 @@ impl Disk for Overlay {
     }
 }
 
-struct LayeredFile(Arc<Mutex<Layer>>);
+struct LayeredFile(Arc<Mutex<FileLayer>>);
 
-impl Layer {
+impl FileLayer {
     /// Reads one page, or the part of it that the file has. The rest is zeros.
     fn page(&self, number: u64) -> io::Result<Box<[u8]>> {
         if let Some(page) = self.pages.get(&number) {

@@ -28,29 +28,29 @@ pub fn bar(what: &str, total_bytes: u64) -> ProgressBar {
 pub fn reading(rt: &Rt, file: &Path, bar: &ProgressBar) -> Rt {
     Arc::new(WithDisk {
         inner: rt.clone(),
-        disk: Watched { below: rt.clone(), file: file.to_path_buf(), bar: bar.clone() },
+        disk: ProgressDisk { below: rt.clone(), file: file.to_path_buf(), bar: bar.clone() },
     })
 }
 
 /// The real disk, on which each read of one file moves a progress bar.
-struct Watched {
+struct ProgressDisk {
     below: Rt,
     file: PathBuf,
     bar: ProgressBar,
 }
 
-struct WatchedFile {
+struct ProgressFile {
     below: Box<dyn File>,
     bar: ProgressBar,
 }
 
-impl Disk for Watched {
+impl Disk for ProgressDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         let below = self.below.open(path, mode)?;
         if path != self.file || self.bar.is_hidden() {
             return Ok(below);
         }
-        Ok(Box::new(WatchedFile { below, bar: self.bar.clone() }))
+        Ok(Box::new(ProgressFile { below, bar: self.bar.clone() }))
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
@@ -86,7 +86,7 @@ impl Disk for Watched {
     }
 }
 
-impl File for WatchedFile {
+impl File for ProgressFile {
     fn len_bytes(&self) -> io::Result<u64> {
         self.below.len_bytes()
     }

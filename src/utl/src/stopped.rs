@@ -92,12 +92,12 @@ impl DatabaseKind {
 pub type Patience = Option<Duration>;
 
 /// A stopped member of Quorate. No member can start on its directory as long as this exists.
-pub struct Claimed {
+pub struct ClaimedMember {
     pub config: MemberConfig,
     _lock: Box<dyn FileLock>,
 }
 
-impl Claimed {
+impl ClaimedMember {
     /// Locks the directory. `rt` may be read-only; then nothing is changed.
     pub async fn take(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patience: Patience) -> Outcome<Self> {
         Self::unless_running(rt, data_dir, wal_dir, patience).await?.ok_or_else(|| runs_on(data_dir))

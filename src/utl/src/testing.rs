@@ -27,7 +27,7 @@ const ALL_DUE: MonoTime = MonoTime::from_nanos(u64::MAX);
 
 /// What distinguishes one member's data from another's.
 #[derive(Clone, Copy, Debug)]
-pub struct History {
+pub struct MemberHistory {
     /// The cluster's token, from which the ids are computed.
     pub token: &'static str,
     pub term: u64,
@@ -38,7 +38,7 @@ pub struct History {
     pub cluster_version: &'static str,
 }
 
-impl Default for History {
+impl Default for MemberHistory {
     fn default() -> Self {
         Self { token: "etcd-cluster", term: 2, entries: 300, behind: 10, cluster_version: "3.7.0" }
     }
@@ -50,7 +50,7 @@ pub fn run<T, F: Future<Output = T>>(test: impl FnOnce(Rt) -> F) -> T {
 }
 
 /// Writes the data directory of a member with this history.
-pub async fn write_member(rt: &Rt, data_dir: &Path, history: History) {
+pub async fn write_member(rt: &Rt, data_dir: &Path, history: MemberHistory) {
     let config = MemberConfig {
         initial_cluster_token: history.token.to_owned(),
         ..MemberConfig::single("m1", data_dir, "http://127.0.0.1:2380", "http://127.0.0.1:2379")
@@ -75,7 +75,7 @@ pub async fn write_member(rt: &Rt, data_dir: &Path, history: History) {
     fs::write(data_dir.join("quorate.lock"), "").unwrap();
 }
 
-fn write_log(rt: &Rt, config: &MemberConfig, founding: &FoundingPlan, entries: &[Entry], history: History) {
+fn write_log(rt: &Rt, config: &MemberConfig, founding: &FoundingPlan, entries: &[Entry], history: MemberHistory) {
     let metadata = walpb::Metadata { node_id: Some(founding.own.0), cluster_id: Some(founding.cluster_id.0) };
     let options = WalOptions { segment_bytes: SEGMENT_BYTES, ..WalOptions::default() };
     let mut wal = Wal::create_with(rt.clone(), &config.wal_path(), metadata, &founding.batch(), options).unwrap();
@@ -102,7 +102,7 @@ fn apply(store: &mut Store, entry: &Entry, founding: &FoundingPlan) {
 }
 
 /// Puts with some deletions, leases and a compaction between them.
-fn request(number: u64, history: History) -> InternalRaftRequest {
+fn request(number: u64, history: MemberHistory) -> InternalRaftRequest {
     let key = format!("key{:03}", number % 60).into();
     let mut request = InternalRaftRequest::default();
     match number % 20 {

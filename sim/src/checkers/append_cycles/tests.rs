@@ -15,19 +15,19 @@ use crate::world::clock::SimTime;
 
 /// A part of a transaction: the list that it writes, or the list that it reads. An empty text means that the key is
 /// missing.
-enum Piece {
+enum ListOp {
     Append(&'static str, &'static str),
     Read(&'static str, &'static str),
 }
 
-use Piece::{Append, Read};
+use ListOp::{Append, Read};
 
 fn value(list: &str) -> Bytes {
     encode(&list.split(' ').collect::<Vec<_>>())
 }
 
-fn request(pieces: &[Piece]) -> KvRequest {
-    let op = |piece: &Piece| match *piece {
+fn request(pieces: &[ListOp]) -> KvRequest {
+    let op = |piece: &ListOp| match *piece {
         Append(key, list) => {
             Op::RequestPut(pb::PutRequest { key: key.into(), value: value(list), ..Default::default() })
         }
@@ -39,8 +39,8 @@ fn request(pieces: &[Piece]) -> KvRequest {
 
 /// A transaction between two times, with its answer. All of them have revision 1, because the checker ignores
 /// revisions.
-fn txn(start_ms: u64, end_ms: u64, pieces: &[Piece]) -> Operation {
-    let response = |piece: &Piece| match *piece {
+fn txn(start_ms: u64, end_ms: u64, pieces: &[ListOp]) -> Operation {
+    let response = |piece: &ListOp| match *piece {
         Append(..) => Response::ResponsePut(pb::PutResponse::default()),
         Read(_, "") => Response::ResponseRange(pb::RangeResponse::default()),
         Read(key, list) => {
@@ -56,7 +56,7 @@ fn txn(start_ms: u64, end_ms: u64, pieces: &[Piece]) -> Operation {
 }
 
 /// Transactions that all run at the same time.
-fn at_once(transactions: &[&[Piece]]) -> Vec<Operation> {
+fn at_once(transactions: &[&[ListOp]]) -> Vec<Operation> {
     transactions.iter().map(|pieces| txn(0, 100, pieces)).collect()
 }
 
@@ -110,7 +110,7 @@ fn a_true_history_of_the_model_passes_even_if_lists_are_deleted() {
 
 #[test]
 fn lost_doubled_swapped_and_made_up_elements_are_reported() {
-    let base: [&[Piece]; 2] = [&[Append("l000", "a")], &[Append("l000", "a b")]];
+    let base: [&[ListOp]; 2] = [&[Append("l000", "a")], &[Append("l000", "a b")]];
     let with = |list| at_once(&[base[0], base[1], &[Read("l000", list)]]);
     assert_eq!(verdict(with("a b")), Ok(()));
     must_say(with("b"), "no append wrote this list");

@@ -7,7 +7,7 @@ use crate::world::release::Installed;
 
 /// A true history of one client, which tests falsify. Each call takes a millisecond.
 #[derive(Default)]
-struct History {
+struct V2History {
     model: V2Model,
     evidence: Evidence,
     now_ms: u64,
@@ -39,7 +39,7 @@ fn event(change: &Change) -> Event {
     Event { action: change.action, node, prev_node, index: change.index, is_refresh: change.is_refresh }
 }
 
-impl History {
+impl V2History {
     fn call(&mut self, request: V2Request, told: V2Told) -> &mut V2Call {
         let (start, end) = (at_ms(self.now_ms), at_ms(self.now_ms + 1));
         self.now_ms += 2;
@@ -90,8 +90,8 @@ impl History {
     }
 }
 
-fn history() -> History {
-    let mut history = History::default();
+fn history() -> V2History {
+    let mut history = V2History::default();
     history.set("/1/a/b", "1");
     history.set("/1/a/b", "2");
     history.set("/1/a/b/c", "3");
@@ -110,7 +110,7 @@ fn event_of(call: &mut V2Call) -> &mut Event {
 }
 
 #[track_caller]
-fn assert_found(history: &History, what: &str) {
+fn assert_found(history: &V2History, what: &str) {
     let said = history.judged().expect_err("the history was falsified");
     assert!(said.contains(what), "{said}");
 }
@@ -167,12 +167,12 @@ fn watches_that_miss_events_or_get_those_of_others_are_reported() {
 #[test]
 fn keys_that_expire_early_or_late_are_reported() {
     let expiring = || {
-        let mut history = History::default();
+        let mut history = V2History::default();
         let key = Request { method: "PUT".into(), path: "/1/s".into(), ..Request::default() };
         history.write(key, Some(10));
         history
     };
-    let expire = |history: &mut History, after_ms: u64| {
+    let expire = |history: &mut V2History, after_ms: u64| {
         history.now_ms += after_ms;
         history.apply(&Request { method: "SYNC".into(), time: 20, ..Request::default() }).expect("a valid request");
         history.set("/1/t", "");
@@ -198,7 +198,7 @@ fn keys_that_expire_early_or_late_are_reported() {
 
 #[test]
 fn a_directory_lives_by_its_newest_time_to_live() {
-    let mut history = History::default();
+    let mut history = V2History::default();
     let put = |path: &str, dir, prev_exist| Request {
         method: "PUT".into(),
         path: path.into(),

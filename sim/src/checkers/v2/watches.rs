@@ -12,7 +12,7 @@ const HISTORY_LEN: u64 = 1000;
 
 /// Whether a watcher gets an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Gets {
+enum EventDelivery {
     Yes,
     /// The watcher gets the event only if it is served from the history, not if the watch was open when the event
     /// happened. That holds for a hidden key, and for the removal of a directory in which the watched key did not
@@ -22,20 +22,20 @@ enum Gets {
 }
 
 /// Whether a watcher of `path` gets the event of `change`.
-fn gets(change: &Change, path: &str, is_recursive: bool) -> Gets {
+fn gets(change: &Change, path: &str, is_recursive: bool) -> EventDelivery {
     let is_below = |key: &str, dir: &str| key.strip_prefix(dir).is_some_and(|below| below.starts_with('/'));
     if change.is_refresh {
-        Gets::No
+        EventDelivery::No
     } else if change.key == path {
-        Gets::Yes
+        EventDelivery::Yes
     } else if is_recursive && is_below(&change.key, path) {
-        if change.key[path.len()..].contains("/_") { Gets::Perhaps } else { Gets::Yes }
+        if change.key[path.len()..].contains("/_") { EventDelivery::Perhaps } else { EventDelivery::Yes }
     } else if change.removed.iter().any(|removed| removed == path) {
-        Gets::Yes
+        EventDelivery::Yes
     } else if !change.removed.is_empty() && is_below(path, &change.key) {
-        Gets::Perhaps
+        EventDelivery::Perhaps
     } else {
-        Gets::No
+        EventDelivery::No
     }
 }
 
@@ -72,11 +72,12 @@ fn check_watch(call: &V2Call, changes: &Changes, history_len: u64) -> Result<(),
             return Err(format!("event {at} comes after event {}", next - 1));
         }
         let change = changes.get(&at).ok_or_else(|| format!("event {at} never happened"))?;
-        if gets(change, path, *is_recursive) == Gets::No {
+        if gets(change, path, *is_recursive) == EventDelivery::No {
             return Err(format!("event {at} is not for this watch"));
         }
         check_event(change, event)?;
-        let missed = changes.range(next..at).find(|(_, change)| gets(change, path, *is_recursive) == Gets::Yes);
+        let missed =
+            changes.range(next..at).find(|(_, change)| gets(change, path, *is_recursive) == EventDelivery::Yes);
         if let Some((missed, _)) = missed {
             return Err(format!("event {missed} is missing before event {at}"));
         }

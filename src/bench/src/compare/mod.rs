@@ -39,10 +39,10 @@ use serde::Serialize;
 
 use self::goals::Goal;
 use self::medians::{Medians, MemorySample, RunSample};
-pub use self::options::Options;
+pub use self::options::CompareOptions;
 pub use self::runs::all_accepted;
 use self::runs::{RunPlan, fill_spec, run_all};
-use self::server::Server;
+use self::server::MeasuredServer;
 pub use self::server_kind::ServerKind;
 use crate::generator;
 use crate::generator::workload::Workload;
@@ -61,7 +61,7 @@ const AFTER_RESTART: Duration = Duration::from_millis(500);
 
 /// The output of `--json`.
 #[derive(Serialize)]
-struct Comparison {
+struct ComparisonReport {
     cores: usize,
     goals: Vec<Goal>,
     /// A copy of `goals` for programs that read it by its old name.
@@ -72,7 +72,7 @@ struct Comparison {
 }
 
 /// Measures all servers and prints the result. Fails if `--check` was given and quorate missed a goal.
-pub fn run(options: &Options) -> anyhow::Result<()> {
+pub fn run(options: &CompareOptions) -> anyhow::Result<()> {
     interrupt::note_signals()?;
     let mut samples = Vec::new();
     let mut memory_samples = Vec::new();
@@ -104,7 +104,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let missed = goals.iter().filter(|goal| !goal.passed).count();
     if options.json {
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let comparison = Comparison { cores, marks: goals.clone(), goals, medians, samples, memory_samples };
+        let comparison = ComparisonReport { cores, marks: goals.clone(), goals, medians, samples, memory_samples };
         println!("{}", serde_json::to_string_pretty(&comparison)?);
     } else {
         print(&medians, &goals);
@@ -116,15 +116,15 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn note(options: &Options, text: &str) {
+fn note(options: &CompareOptions, text: &str) {
     if !options.json {
         eprintln!("{text}");
     }
 }
 
 /// Starts a server on an empty directory, fills it, and runs all workloads on it.
-fn measure(kind: ServerKind, options: &Options) -> anyhow::Result<Vec<RunResult>> {
-    let server = Server::start_empty(kind, options)?;
+fn measure(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<Vec<RunResult>> {
+    let server = MeasuredServer::start_empty(kind, options)?;
     let load = fill_spec(&server, options, options.key_count);
     all_accepted(&generator::run(&load)?)?;
     let usual = (options.clients, options.connections.min(options.clients));
@@ -154,16 +154,16 @@ fn measure(kind: ServerKind, options: &Options) -> anyhow::Result<Vec<RunResult>
 }
 
 /// Fills a server with many keys, stops it and starts it again: its memory, and the time of the restart.
-fn measure_memory(kind: ServerKind, round: usize, options: &Options) -> anyhow::Result<MemorySample> {
+fn measure_memory(kind: ServerKind, round: usize, options: &CompareOptions) -> anyhow::Result<MemorySample> {
     let key_count = options.memory_key_count;
-    let server = Server::start_empty(kind, options)?;
+    let server = MeasuredServer::start_empty(kind, options)?;
     let spec = fill_spec(&server, options, key_count);
     let load = generator::run(&spec)?;
     all_accepted(&load)?;
     server.stop()?;
 
     let last = spec.keys.name(key_count - 1);
-    let server = Server::start(kind, options, Some(&last))?;
+    let server = MeasuredServer::start(kind, options, Some(&last))?;
     let mut meter = UsageMeter::start(&server.pids())?;
     let ready = Instant::now();
     while ready.elapsed() < AFTER_RESTART {

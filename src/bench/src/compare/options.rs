@@ -11,12 +11,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::server_kind::ServerKind;
-use crate::generator::grpc::Endpoint;
+use crate::generator::grpc::DialTarget;
 use crate::tls::SecureClient;
 
 /// The certificate and key of a server, and the TLS client that connects to it.
 #[derive(Clone, Debug)]
-pub struct Security {
+pub struct TlsSetup {
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
     pub clients: SecureClient,
@@ -24,7 +24,7 @@ pub struct Security {
 
 /// The servers to measure, and the load.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct CompareOptions {
     pub quorate: PathBuf,
     pub etcd: PathBuf,
     pub servers: Vec<ServerKind>,
@@ -44,7 +44,7 @@ pub struct Options {
     pub memory_key_count: u64,
     pub memory_rounds: usize,
     /// TLS for the servers that store keys; `None` for plain TCP.
-    pub security: Option<Security>,
+    pub security: Option<TlsSetup>,
     /// Whether the keys are those of the v2 API.
     pub has_v2: bool,
     /// Whether to measure the v2 API, too.
@@ -54,7 +54,7 @@ pub struct Options {
     pub json: bool,
 }
 
-impl Options {
+impl CompareOptions {
     /// The client addresses of the members of `server`. Each member uses the next port for its peers.
     pub fn addresses(&self, server: ServerKind) -> Vec<SocketAddr> {
         let members = if server.stores() { self.members } else { 1 };
@@ -62,9 +62,9 @@ impl Options {
     }
 
     /// The endpoint with this client address.
-    pub fn endpoint(&self, address: SocketAddr) -> Endpoint {
+    pub fn endpoint(&self, address: SocketAddr) -> DialTarget {
         let tls = self.security.as_ref().map(|security| &security.clients);
-        Endpoint { address, tls: tls.map(|tls| (Arc::clone(&tls.client), tls.hosts[0].clone())) }
+        DialTarget { address, tls: tls.map(|tls| (Arc::clone(&tls.client), tls.hosts[0].clone())) }
     }
 
     pub fn data_dir(&self, server: ServerKind) -> PathBuf {

@@ -3,8 +3,8 @@
 
 use anyhow::ensure;
 
-use super::options::Options;
-use super::server::Server;
+use super::options::CompareOptions;
+use super::server::MeasuredServer;
 use crate::generator::workload::{KeyOrder, KeySpace, Workload};
 use crate::generator::{self, Extent, LoadSpec};
 use crate::report::RunResult;
@@ -13,7 +13,7 @@ use crate::report::RunResult;
 pub type RunPlan = (&'static str, Workload, (usize, usize));
 
 /// Runs one workload after the other. `load` has the server and the keys.
-pub fn run_all(load: &LoadSpec, options: &Options, plans: &[RunPlan]) -> anyhow::Result<Vec<RunResult>> {
+pub fn run_all(load: &LoadSpec, options: &CompareOptions, plans: &[RunPlan]) -> anyhow::Result<Vec<RunResult>> {
     let run = |&(name, workload, (clients, connections)): &RunPlan| {
         let extent = Extent::Time { warm_up: options.warm_up, measure: options.measure };
         let run = generator::run(&LoadSpec { workload, extent, clients, connections, ..load.clone() })?;
@@ -23,7 +23,7 @@ pub fn run_all(load: &LoadSpec, options: &Options, plans: &[RunPlan]) -> anyhow:
 }
 
 /// A load that puts `count` keys, each once. They are v2 keys if the options say so.
-pub fn fill_spec(server: &Server, options: &Options, count: u64) -> LoadSpec {
+pub fn fill_spec(server: &MeasuredServer, options: &CompareOptions, count: u64) -> LoadSpec {
     LoadSpec {
         endpoints: server.addresses.clone(),
         tls: options.security.as_ref().map(|security| security.clients.clone()),

@@ -15,11 +15,11 @@ use quorate_runtime_tokio::TokioRuntime;
 use quorate_tls::{TlsDialer, TlsSettings};
 use rcgen::{CertificateParams, KeyPair};
 
-use super::options::{Options, Security};
+use super::options::{CompareOptions, TlsSetup};
 use super::runs::{RunPlan, all_accepted, fill_spec, run_all};
-use super::server::Server;
+use super::server::MeasuredServer;
 use super::server_kind::ServerKind;
-use crate::generator::grpc::{Channel, Endpoint, Login, Rpc};
+use crate::generator::grpc::{Channel, DialTarget, Login, Rpc};
 use crate::generator::workload::Workload;
 use crate::generator::{self, LoadSpec};
 use crate::report::RunResult;
@@ -32,20 +32,20 @@ const ROOT: &str = "root";
 const CONNECTING: (usize, usize) = (10, 10);
 
 /// Starts a server with TLS on an empty directory, makes clients log in, fills it with keys, and measures it.
-pub fn measure(kind: ServerKind, options: &Options) -> anyhow::Result<Vec<RunResult>> {
+pub fn measure(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<Vec<RunResult>> {
     let (cert_file, key_file) = write_certificate(options)?;
     TokioRuntime::run(1, |rt| async move {
         let settings = TlsSettings { trusts_every_server: true, ..TlsSettings::default() };
         let dialer = TlsDialer::load(&rt, &rt.worker("tls-files"), &Arc::new(settings)).map_err(|why| anyhow!(why))?;
         let clients = SecureClient { client: Arc::new(dialer.for_http2()), hosts: vec!["127.0.0.1".to_owned()] };
-        let options = Options { security: Some(Security { cert_file, key_file, clients }), ..options.clone() };
+        let options = CompareOptions { security: Some(TlsSetup { cert_file, key_file, clients }), ..options.clone() };
         // The measurement blocks, and starts runtimes of its own. So it has its own thread.
         let measured = thread::scope(|scope| scope.spawn(|| measure_secured(kind, &options)).join());
         measured.map_err(|_| anyhow!("the measurement panicked"))?
     })
 }
 
-fn write_certificate(options: &Options) -> anyhow::Result<(PathBuf, PathBuf)> {
+fn write_certificate(options: &CompareOptions) -> anyhow::Result<(PathBuf, PathBuf)> {
     fs::create_dir_all(&options.dir)?;
     let key = KeyPair::generate()?;
     let certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()])?.self_signed(&key)?;
@@ -55,8 +55,8 @@ fn write_certificate(options: &Options) -> anyhow::Result<(PathBuf, PathBuf)> {
     Ok((cert_file, key_file))
 }
 
-fn measure_secured(kind: ServerKind, options: &Options) -> anyhow::Result<Vec<RunResult>> {
-    let server = Server::start_empty(kind, options)?;
+fn measure_secured(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<Vec<RunResult>> {
+    let server = MeasuredServer::start_empty(kind, options)?;
     let login = Login { name: ROOT.to_owned(), password: ROOT.to_owned() };
     let endpoint = options.endpoint(server.addresses[0]);
     let reactor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -74,7 +74,7 @@ fn measure_secured(kind: ServerKind, options: &Options) -> anyhow::Result<Vec<Ru
     Ok(runs)
 }
 
-async fn enable_authentication(endpoint: Endpoint, login: &Login) -> anyhow::Result<()> {
+async fn enable_authentication(endpoint: DialTarget, login: &Login) -> anyhow::Result<()> {
     let mut channel = Channel::connect(endpoint).await?;
     let Login { name, password } = login.clone();
     let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };

@@ -1,7 +1,7 @@
 //! Starts and stops the processes of a server under measurement, for `compare` and `catch-up`.
 //!
-//! [`Server::start`] returns when every member answers a linearizable get. Dropping a [`Server`] kills its processes,
-//! so that none is left after an error.
+//! [`MeasuredServer::start`] returns when every member answers a linearizable get. Dropping a [`MeasuredServer`] kills
+//! its processes, so that none is left after an error.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -15,9 +15,9 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::options::Options;
+use super::options::CompareOptions;
 use super::server_kind::ServerKind;
-use crate::generator::grpc::{CallError, Channel, Endpoint, Rpc};
+use crate::generator::grpc::{CallError, Channel, DialTarget, Rpc};
 use crate::generator::v2::V2Client;
 use crate::interrupt;
 
@@ -29,7 +29,7 @@ const QUOTA_BYTES: &str = "--quota-backend-bytes=8589934592";
 
 impl ServerKind {
     /// The command that starts member number `member`.
-    fn command(self, options: &Options, data_dir: &Path, member: usize) -> anyhow::Result<Command> {
+    fn command(self, options: &CompareOptions, data_dir: &Path, member: usize) -> anyhow::Result<Command> {
         let addresses = options.addresses(self);
         let client = addresses[member];
         let mut command = match self {
@@ -71,12 +71,12 @@ impl ServerKind {
     }
 
     /// Starts member number `member`.
-    fn spawn(self, options: &Options, member: usize, log: &File) -> anyhow::Result<Child> {
+    fn spawn(self, options: &CompareOptions, member: usize, log: &File) -> anyhow::Result<Child> {
         self.start(self.command(options, &options.data_dir(self), member)?, log)
     }
 
     /// Starts member number `member` at the lowest priority, so that it leaves the processor to all others.
-    fn spawn_nicely(self, options: &Options, member: usize, log: &File) -> anyhow::Result<Child> {
+    fn spawn_nicely(self, options: &CompareOptions, member: usize, log: &File) -> anyhow::Result<Child> {
         let command = self.command(options, &options.data_dir(self), member)?;
         let mut nice = Command::new("nice");
         nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
@@ -98,12 +98,12 @@ impl ServerKind {
 }
 
 /// A running server: one process for each member. Dropping it kills them.
-pub struct Server {
+pub struct MeasuredServer {
     kind: ServerKind,
     children: Vec<Child>,
     /// The client addresses of the members, in order.
     pub addresses: Vec<SocketAddr>,
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<DialTarget>,
     /// Whether the keys are those of the v2 API.
     has_v2: bool,
     output: PathBuf,
@@ -111,15 +111,15 @@ pub struct Server {
     pub ready_after: Duration,
 }
 
-impl Server {
+impl MeasuredServer {
     /// Empties the directory of `kind`, and starts it.
-    pub fn start_empty(kind: ServerKind, options: &Options) -> anyhow::Result<Server> {
+    pub fn start_empty(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<MeasuredServer> {
         options.remove_data(kind)?;
         Self::start(kind, options, None)
     }
 
     /// Starts `kind` on the files that are there. If `key` is given, every member must have it.
-    pub fn start(kind: ServerKind, options: &Options, key: Option<&str>) -> anyhow::Result<Server> {
+    pub fn start(kind: ServerKind, options: &CompareOptions, key: Option<&str>) -> anyhow::Result<MeasuredServer> {
         fs::create_dir_all(&options.dir)?;
         let output = options.dir.join(format!("{}.log", kind.name()));
         let log = File::create(&output).with_context(|| format!("cannot write {}", output.display()))?;
@@ -128,7 +128,7 @@ impl Server {
         let endpoints = addresses.iter().map(|address| options.endpoint(*address)).collect();
         let (children, ready_after) = (Vec::new(), Duration::ZERO);
         let has_v2 = options.has_v2;
-        let mut server = Server { kind, children, addresses, endpoints, has_v2, output, ready_after };
+        let mut server = MeasuredServer { kind, children, addresses, endpoints, has_v2, output, ready_after };
         for member in 0..server.addresses.len() {
             server.children.push(kind.spawn(options, member, &log)?);
         }
@@ -151,7 +151,7 @@ impl Server {
 
     /// Starts a killed member at the lowest priority, as if it had a machine of its own. Returns without waiting for
     /// it.
-    pub fn restart_elsewhere(&mut self, member: usize, options: &Options) -> anyhow::Result<()> {
+    pub fn restart_elsewhere(&mut self, member: usize, options: &CompareOptions) -> anyhow::Result<()> {
         let log = File::options().append(true).open(&self.output)?;
         self.children[member] = self.kind.spawn_nicely(options, member, &log)?;
         Ok(())
@@ -219,7 +219,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for MeasuredServer {
     fn drop(&mut self) {
         for child in &mut self.children {
             // Both calls fail only if the process has ended already.

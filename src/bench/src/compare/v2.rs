@@ -4,22 +4,22 @@
 //! Gets read the member's own state, as clients of this API usually do. In the memory round the first get after the
 //! restart is a quorum read.
 
-use super::options::Options;
+use super::options::CompareOptions;
 use super::runs::{RunPlan, all_accepted, fill_spec, run_all};
-use super::server::Server;
+use super::server::MeasuredServer;
 use super::server_kind::ServerKind;
 use crate::generator;
 use crate::generator::workload::Workload;
 use crate::report::RunResult;
 
 /// The options for a server with v2 keys.
-pub fn options(options: &Options) -> Options {
-    Options { has_v2: true, ..options.clone() }
+pub fn options(options: &CompareOptions) -> CompareOptions {
+    CompareOptions { has_v2: true, ..options.clone() }
 }
 
 /// Starts a server on an empty directory, fills it with v2 keys, and measures it.
-pub fn measure(kind: ServerKind, options: &Options) -> anyhow::Result<Vec<RunResult>> {
-    let server = Server::start_empty(kind, options)?;
+pub fn measure(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<Vec<RunResult>> {
+    let server = MeasuredServer::start_empty(kind, options)?;
     let load = fill_spec(&server, options, options.key_count);
     all_accepted(&generator::run(&load)?)?;
     let usual = (options.clients, options.connections.min(options.clients));

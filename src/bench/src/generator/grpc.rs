@@ -141,7 +141,7 @@ impl RequestTemplate {
 
 /// The server of a connection.
 #[derive(Clone)]
-pub struct Endpoint {
+pub struct DialTarget {
     /// Its address.
     pub address: SocketAddr,
     /// The TLS client, and the host for which the server's certificate must be valid. `None` for plain TCP.
@@ -150,7 +150,7 @@ pub struct Endpoint {
 
 /// A client's handle of a connection. Clones share the connection, but each has a buffer of its own.
 pub struct Channel {
-    endpoint: Endpoint,
+    endpoint: DialTarget,
     sender: SendRequest<Bytes>,
     template: RequestTemplate,
     buffer: BytesMut,
@@ -169,7 +169,7 @@ impl Clone for Channel {
 
 impl Channel {
     /// Connects to `endpoint`. A task on the calling reactor drives the connection.
-    pub async fn connect(endpoint: Endpoint) -> anyhow::Result<Channel> {
+    pub async fn connect(endpoint: DialTarget) -> anyhow::Result<Channel> {
         let address = endpoint.address;
         let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
@@ -195,7 +195,7 @@ impl Channel {
         Ok(channel)
     }
 
-    async fn over<S>(stream: S, scheme: &str, endpoint: Endpoint) -> anyhow::Result<Channel>
+    async fn over<S>(stream: S, scheme: &str, endpoint: DialTarget) -> anyhow::Result<Channel>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {

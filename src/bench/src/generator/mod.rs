@@ -27,13 +27,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use hdrhistogram::Histogram;
 
-use self::grpc::{CallError, Channel, Endpoint, Login};
+use self::grpc::{CallError, Channel, DialTarget, Login};
 use self::pace::{FineTimer, Pace};
-use self::workload::{Client, KeySpace, Workload};
+use self::workload::{KeySpace, LoadClient, Workload};
 use crate::interrupt;
 use crate::process::{self, UsageMeter};
-use crate::progress::Progress;
-use crate::report::{Latency, RunResult, ServerUse};
+use crate::progress::RunProgress;
+use crate::report::{LatencySummary, RunResult, ServerUse};
 use crate::tls::SecureClient;
 
 /// How often the monitor reads the counters.
@@ -219,7 +219,7 @@ pub fn run(spec: &LoadSpec) -> anyhow::Result<RunResult> {
         elapsed_secs: elapsed.as_secs_f64(),
         operations,
         per_second: operations as f64 / elapsed.as_secs_f64(),
-        latency: Latency::of(&latencies),
+        latency: LatencySummary::of(&latencies),
         refused,
         conflicts,
         generator_cpu_us_per_op: per_operation_micros(generator_cpu),
@@ -271,14 +271,14 @@ async fn work(
             let place = connection_number % run.spec.endpoints.len();
             let address = run.spec.endpoints[place];
             let tls = run.spec.tls.as_ref().map(|tls| (Arc::clone(&tls.client), tls.hosts[place].clone()));
-            let mut channel = Channel::connect(Endpoint { address, tls }).await?;
+            let mut channel = Channel::connect(DialTarget { address, tls }).await?;
             if let Some(login) = &run.spec.login {
                 channel.log_in(login).await?;
             }
             for client_number in client_numbers {
                 let LoadSpec { workload, keys, value_bytes, seed, .. } = &run.spec;
                 let stream = u64::try_from(client_number)?;
-                clients.push(Client::new(*workload, keys.clone(), *value_bytes, *seed, stream, channel.clone()));
+                clients.push(LoadClient::new(*workload, keys.clone(), *value_bytes, *seed, stream, channel.clone()));
             }
         }
         anyhow::Ok(())
@@ -312,7 +312,7 @@ async fn live(
     stats: Arc<Mutex<ClientStats>>,
     ended: Arc<AtomicU64>,
     pace: Pace,
-    mut client: Client,
+    mut client: LoadClient,
 ) -> anyhow::Result<()> {
     let mut timer = FineTimer::new()?;
     while let Some(turn) = run.take_turn() {
@@ -354,7 +354,7 @@ struct Measurement {
 /// Starts the clients, switches the phases, and measures until the run is over.
 fn monitor(run: &RunState, reactors: &[ReactorHandle]) -> anyhow::Result<Measurement> {
     let spec = &run.spec;
-    let progress = Progress::new(spec.progress, spec.workload.name(), spec.extent.clone());
+    let progress = RunProgress::new(spec.progress, spec.workload.name(), spec.extent.clone());
     let started = Instant::now();
     let look = || -> anyhow::Result<()> {
         thread::sleep(MONITOR_INTERVAL);

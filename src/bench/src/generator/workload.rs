@@ -155,7 +155,7 @@ fn greatest_common_divisor(a: u64, b: u64) -> u64 {
 }
 
 /// A client with its random numbers, its value and its connection.
-pub struct Client {
+pub struct LoadClient {
     workload: Workload,
     keys: KeySpace,
     value: Bytes,
@@ -167,7 +167,7 @@ pub struct Client {
     pub conflicts: u64,
 }
 
-impl Client {
+impl LoadClient {
     /// Creates client number `number`. All its random choices follow from `seed` and `number`.
     pub fn new(
         workload: Workload,

@@ -37,10 +37,10 @@ pub struct LogEnded;
 #[derive(Clone)]
 pub struct FloorLog {
     rt: Rt,
-    queue: mpsc::UnboundedSender<Record>,
+    queue: mpsc::UnboundedSender<QueuedAppend>,
 }
 
-struct Record {
+struct QueuedAppend {
     puts: Vec<PutRequest>,
     wakes: WakeQueue,
     durable: oneshot::Sender<()>,
@@ -75,7 +75,7 @@ impl FloorLog {
     /// Appends `puts`, and returns once they are durable.
     pub async fn append(&self, puts: Vec<PutRequest>) -> Result<(), LogEnded> {
         let (durable, waiting) = oneshot::channel();
-        self.queue.send(Record { puts, wakes: self.wakes(), durable }).map_err(|_| LogEnded)?;
+        self.queue.send(QueuedAppend { puts, wakes: self.wakes(), durable }).map_err(|_| LogEnded)?;
         waiting.await.map_err(|_| LogEnded)
     }
 
@@ -97,12 +97,16 @@ impl FloorLog {
     }
 }
 
-async fn batch_records(mut records: mpsc::UnboundedReceiver<Record>, mut ring: RingFile, worker: Arc<dyn Worker>) {
+async fn batch_records(
+    mut records: mpsc::UnboundedReceiver<QueuedAppend>,
+    mut ring: RingFile,
+    worker: Arc<dyn Worker>,
+) {
     let mut batch = Vec::new();
     let mut buffer = Vec::new();
     let mut wake_queues: Vec<(WakeQueue, Vec<oneshot::Sender<()>>)> = Vec::new();
     while records.recv_many(&mut batch, BATCH_PUTS_MAX).await > 0 {
-        for Record { puts, wakes, durable } in batch.drain(..) {
+        for QueuedAppend { puts, wakes, durable } in batch.drain(..) {
             for put in &puts {
                 encode(put, &mut buffer);
             }

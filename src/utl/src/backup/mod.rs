@@ -24,13 +24,13 @@ use quorate_runtime::Rt;
 
 use crate::failure::Outcome;
 use crate::new_dir::NewDir;
-use crate::stopped::{Claimed, Owner, Patience};
+use crate::stopped::{ClaimedMember, Owner, Patience};
 
 /// `quorateutl backup`: copies the member in `data_dir` to `to`. `patience` is the time to wait for the member's stop.
 pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, to: &Path, patience: Patience) -> Outcome {
     let new = MemberConfig::single("", to, "", "");
     NewDir::check(&new)?;
-    match Claimed::unless_running(rt, data_dir, wal_dir, patience).await? {
+    match ClaimedMember::unless_running(rt, data_dir, wal_dir, patience).await? {
         Some(claimed) => same_member::copy(rt, &claimed, &new),
         None => new_cluster::copy_running(rt, data_dir, new, &|text| tracing::info!("{text}")).await,
     }
@@ -65,10 +65,10 @@ async fn copy_with_new_ids(rt: &Rt, request: BackupRequest, log: &dyn Fn(&str)) 
     let new = MemberConfig { wal_dir: new_wal_dir, ..MemberConfig::single("", &new_dir, "", "") };
     if Owner::of_member_dir(&data_dir.join("member")) != Some(Owner::Quorate) {
         let wal_dir = wal_dir.unwrap_or_else(|| data_dir.join("member/wal"));
-        return of_etcd::run(rt, of_etcd::Request { data_dir: &data_dir, wal_dir, new: &new, with_v3, log }).await;
+        return of_etcd::run(rt, of_etcd::EtcdBackup { data_dir: &data_dir, wal_dir, new: &new, with_v3, log }).await;
     }
     NewDir::check(&new)?;
-    match Claimed::unless_running(rt, &data_dir, wal_dir, Some(Duration::ZERO)).await? {
+    match ClaimedMember::unless_running(rt, &data_dir, wal_dir, Some(Duration::ZERO)).await? {
         Some(claimed) => new_cluster::copy_stopped(rt, &claimed, new, log),
         None => new_cluster::copy_running(rt, &data_dir, new, log).await,
     }

@@ -15,7 +15,7 @@ use super::of_etcd::leave_out;
 use crate::failure::{Failure, Outcome};
 use crate::new_dir::NewDir;
 use crate::ownership::give_to_owner_of;
-use crate::stopped::Claimed;
+use crate::stopped::ClaimedMember;
 use crate::{progress, snapshot};
 
 /// The name of the snapshot, beside the new database until that is complete.
@@ -43,7 +43,7 @@ pub async fn copy_running(rt: &Rt, data_dir: &Path, new: MemberConfig, log: &dyn
 }
 
 /// Copies a stopped member. If it was killed, its log has entries that its database lacks; they are copied, too.
-pub fn copy_stopped(rt: &Rt, claimed: &Claimed, new: MemberConfig, log: &dyn Fn(&str)) -> Outcome {
+pub fn copy_stopped(rt: &Rt, claimed: &ClaimedMember, new: MemberConfig, log: &dyn Fn(&str)) -> Outcome {
     let mut member = claimed.look(rt)?;
     member.check_log_end(&claimed.config)?;
     let new = offline::fit(rt, new);

@@ -34,7 +34,7 @@ const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 const CONF_STATE: &[u8] = b"confState";
 
 /// The source, the destination and the options of a copy of etcd's data directory.
-pub struct Request<'a> {
+pub struct EtcdBackup<'a> {
     /// The data directory of the etcd.
     pub data_dir: &'a Path,
     /// The directory of its log.
@@ -48,8 +48,8 @@ pub struct Request<'a> {
 }
 
 /// Copies etcd's data directory into the new directories, with new ids.
-pub async fn run(rt: &Rt, request: Request<'_>) -> Outcome {
-    let Request { data_dir, wal_dir, new, with_v3, log } = request;
+pub async fn run(rt: &Rt, request: EtcdBackup<'_>) -> Outcome {
+    let EtcdBackup { data_dir, wal_dir, new, with_v3, log } = request;
     check_empty(&new.snap_dir())?;
     let snap_dir = data_dir.join("member/snap");
     // The log may be in use. On the read-only overlay, opening it changes nothing.
@@ -82,8 +82,8 @@ pub async fn run(rt: &Rt, request: Request<'_>) -> Outcome {
         false => {
             let commit = hard_state.commit().max(from.index.0).to_be_bytes();
             write_database(rt, &new_database, |visit| {
-                visit(Piece::Bucket(META))?;
-                visit(Piece::Pair(CONSISTENT_INDEX, &commit))
+                visit(DatabasePart::Bucket(META))?;
+                visit(DatabasePart::Pair(CONSISTENT_INDEX, &commit))
             })?;
         }
     }
@@ -99,7 +99,7 @@ pub async fn run(rt: &Rt, request: Request<'_>) -> Outcome {
 
 /// The fields of a v2 request in the log that decide whether it is copied.
 #[derive(Clone, PartialEq, Message)]
-struct V2Request {
+struct V2RequestFields {
     #[prost(string, tag = "2")]
     method: String,
     #[prost(string, tag = "3")]
@@ -108,19 +108,19 @@ struct V2Request {
 
 /// Any message of which only the presence matters.
 #[derive(Clone, PartialEq, Message)]
-struct Present {}
+struct AnyMessage {}
 
 /// The fields of a request in the log that decide whether it is copied. Requests of the v2 API stand alone, or in this
 /// message.
 #[derive(Clone, PartialEq, Message)]
-struct LoggedRequest {
+struct RequestFields {
     #[prost(message, optional, tag = "2")]
-    v2: Option<V2Request>,
+    v2: Option<V2RequestFields>,
     #[prost(message, optional, tag = "100")]
-    header: Option<Present>,
+    header: Option<AnyMessage>,
     /// The name and the URLs of a member, since etcd 3.5.
     #[prost(message, optional, tag = "1301")]
-    attributes: Option<Present>,
+    attributes: Option<AnyMessage>,
 }
 
 /// Empties the entries about the old cluster's members, and those of the v3 API unless `with_v3` is set. Tells `log` of
@@ -140,12 +140,12 @@ fn left_out(entry: &raftpb::Entry, with_v3: bool) -> Option<String> {
         return Some("ignoring EntryConfChange raft entry".into());
     }
     let data = entry.data();
-    let (v2, request) = match LoggedRequest::decode(data) {
+    let (v2, request) = match RequestFields::decode(data) {
         Ok(request) => (request.v2.clone(), request),
-        Err(_) => (V2Request::decode(data).ok(), LoggedRequest::default()),
+        Err(_) => (V2RequestFields::decode(data).ok(), RequestFields::default()),
     };
     match v2 {
-        Some(V2Request { method, path }) if method == "PUT" && is_member_attributes(&path) => {
+        Some(V2RequestFields { method, path }) if method == "PUT" && is_member_attributes(&path) => {
             Some(format!("ignoring member attribute update on {path}"))
         }
         Some(_) => None,
@@ -180,21 +180,21 @@ async fn lock_database(
 }
 
 /// A part of a database, in the order of the file.
-enum Piece<'a> {
+enum DatabasePart<'a> {
     Bucket(&'a [u8]),
     Pair(&'a [u8], &'a [u8]),
 }
 
-type Visit<'a> = &'a mut dyn FnMut(Piece<'_>) -> Outcome;
+type Visit<'a> = &'a mut dyn FnMut(DatabasePart<'_>) -> Outcome;
 
 /// Visits all buckets and pairs, except those that describe the old cluster.
 fn visit_data(reader: &Reader, visit: Visit<'_>) -> Outcome {
     for (name, bucket) in reader.buckets().filter(|(name, _)| !MEMBERSHIP.contains(name)) {
-        visit(Piece::Bucket(name))?;
+        visit(DatabasePart::Bucket(name))?;
         for pair in bucket.entries() {
             let (key, value) = pair?;
             if (name, &key[..]) != (META, CONF_STATE) {
-                visit(Piece::Pair(&key, &value))?;
+                visit(DatabasePart::Pair(&key, &value))?;
             }
         }
     }
@@ -206,8 +206,8 @@ fn write_database(rt: &Rt, path: &Path, pieces: impl Fn(Visit<'_>) -> Outcome) -
     let mut planner = Planner::new(PAGE_BYTES);
     pieces(&mut |piece| {
         match piece {
-            Piece::Bucket(name) => planner.bucket(name.len()),
-            Piece::Pair(key, value) => planner.pair(key.len(), value.len()),
+            DatabasePart::Bucket(name) => planner.bucket(name.len()),
+            DatabasePart::Pair(key, value) => planner.pair(key.len(), value.len()),
         }
         Ok(())
     })?;
@@ -223,8 +223,8 @@ fn write_database(rt: &Rt, path: &Path, pieces: impl Fn(Visit<'_>) -> Outcome) -
     };
     pieces(&mut |piece| {
         let written = match piece {
-            Piece::Bucket(name) => writer.bucket(name),
-            Piece::Pair(key, value) => writer.pair(key, value),
+            DatabasePart::Bucket(name) => writer.bucket(name),
+            DatabasePart::Pair(key, value) => writer.pair(key, value),
         };
         written.map_err(Failure::new)?;
         save(&mut writer)
@@ -259,7 +259,7 @@ mod tests {
     }
 
     fn v2(method: &str, path: &str) -> raftpb::Entry {
-        entry(V2Request { method: method.into(), path: path.into() }.encode_to_vec())
+        entry(V2RequestFields { method: method.into(), path: path.into() }.encode_to_vec())
     }
 
     #[test]

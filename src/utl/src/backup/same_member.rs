@@ -12,14 +12,14 @@ use quorate_types::HumanBytes;
 use crate::failure::{Failure, Outcome};
 use crate::new_dir::NewDir;
 use crate::ownership::give_to_owner_of;
-use crate::stopped::Claimed;
+use crate::stopped::ClaimedMember;
 use crate::{overlay, progress};
 
 /// The suffixes of the files that are copied. Other files are temporary.
 const COPIED: [&str; 2] = [".redb", ".wal"];
 
 /// Copies the member, and then opens the copy once to see that a member could start on it.
-pub fn copy(rt: &Rt, claimed: &Claimed, new_config: &MemberConfig) -> Outcome {
+pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outcome {
     let (from, to) = (&claimed.config, &new_config.data_dir);
     let data_dir = &from.data_dir;
     let mut files = Vec::new();

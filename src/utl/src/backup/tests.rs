@@ -8,7 +8,7 @@ use quorate_runtime::{Rt, select};
 use quorate_types::{ClusterId, MemberId, Revision};
 
 use super::{BackupRequest, back_up};
-use crate::testing::{History, files_in, run, write_member};
+use crate::testing::{MemberHistory, files_in, run, write_member};
 
 async fn start(rt: &Rt, data_dir: &Path) -> Member {
     let config = MemberConfig::single("m1", data_dir, "http://127.0.0.1:2380", "http://127.0.0.1:2379");
@@ -46,7 +46,7 @@ fn the_copy_of_a_running_member_is_a_new_cluster_with_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     run(|rt| async move {
-        write_member(&rt, &from, History::default()).await;
+        write_member(&rt, &from, MemberHistory::default()).await;
         let original = start(&rt, &from).await;
         super::run(&rt, &from, None, &to, Some(Duration::ZERO)).await.unwrap();
         assert_eq!(rt.list_dir(&from.join("member")).unwrap(), ["snap", "wal"]);
@@ -62,7 +62,7 @@ fn the_copy_of_a_killed_member_has_the_entries_that_its_database_lacks() {
         let dir = tempfile::tempdir().unwrap();
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         run(|rt| async move {
-            write_member(&rt, &from, History { entries: 50, behind, ..History::default() }).await;
+            write_member(&rt, &from, MemberHistory { entries: 50, behind, ..MemberHistory::default() }).await;
             let before = files_in(&from);
             copy(&rt, &from, &to).await.unwrap();
             assert!(files_in(&from) == before, "the original has changed");
@@ -76,7 +76,7 @@ fn a_member_that_dies_during_the_backup_leaves_no_copy_and_no_request() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     run(|rt| async move {
-        write_member(&rt, &from, History::default()).await;
+        write_member(&rt, &from, MemberHistory::default()).await;
         let (before, lock) = (files_in(&from), offline::lock(&rt, &from).unwrap());
         // The second branch runs when the first one waits for the answer.
         let error = select! {

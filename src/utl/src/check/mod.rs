@@ -34,7 +34,7 @@ const ANY_LEARNERS: usize = usize::MAX;
 
 /// The result of an examination.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Findings {
+pub struct CheckReport {
     /// One text for each fault. It says what is wrong, where, and what to do.
     pub faults: Vec<String>,
     /// Lines that describe the log and the database, as far as they could be read.
@@ -59,10 +59,10 @@ pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patience: P
 }
 
 /// Examines a data directory.
-pub async fn examine(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patience: Patience) -> Outcome<Findings> {
+pub async fn examine(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patience: Patience) -> Outcome<CheckReport> {
     let config = MemberConfig { wal_dir, ..MemberConfig::single("", data_dir, "", "") };
     let above = overlay::read_only(rt);
-    let mut findings = Findings::default();
+    let mut findings = CheckReport::default();
     if !rt.exists(data_dir).map_err(Failure::io("stat", data_dir))? {
         return Err(Failure::new(format!("stat {}: no such file or directory", data_dir.display())));
     }
@@ -112,7 +112,7 @@ fn has_applied(rt: &Rt, config: &MemberConfig) -> bool {
         && Store::open(rt, &database, StoreOptions::default()).map_or(true, |store| store.durable_index().0 > 0)
 }
 
-impl Findings {
+impl CheckReport {
     fn add(&mut self, fault: String) {
         // The member's own code may report a fault that an earlier step has found.
         if !self.faults.contains(&fault) {
@@ -122,7 +122,7 @@ impl Findings {
 }
 
 /// Reads every record of the log, also those that the next start would not need.
-fn log(rt: &Rt, config: &MemberConfig, findings: &mut Findings) {
+fn log(rt: &Rt, config: &MemberConfig, findings: &mut CheckReport) {
     let dir = config.wal_path();
     let (mut first, mut last, mut unreadable) = (None, 0, Vec::new());
     let torn = visit_records(rt, &dir, |record| {
@@ -167,7 +167,7 @@ fn is_readable(entry: &Entry) -> bool {
 }
 
 /// Compares the log with the database.
-fn agreement(member: &StoppedMember, config: &MemberConfig, findings: &mut Findings) {
+fn agreement(member: &StoppedMember, config: &MemberConfig, findings: &mut CheckReport) {
     let view = member.store.reader().view();
     let (applied, applied_term) = view.applied();
     findings.summary.push(format!("member {} of cluster {}", member.id, member.cluster_id));

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use redb::{ReadableTable as _, TableDefinition};
 
-use super::{Findings, examine};
-use crate::testing::{History, copy_dir, files_in, run, write_member};
+use super::{CheckReport, examine};
+use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
 
 type Rows = TableDefinition<'static, &'static [u8; 12], &'static [u8]>;
 
@@ -16,9 +16,9 @@ const LEASE: TableDefinition<'static, u64, &'static [u8]> = TableDefinition::new
 const META: TableDefinition<'static, &'static str, &'static [u8]> = TableDefinition::new("meta");
 
 /// One kind of damage: its name, a part of the text that must report it, and the function that causes it.
-type Case = (&'static str, &'static str, Box<dyn Fn(&Path)>);
+type DamageCase = (&'static str, &'static str, Box<dyn Fn(&Path)>);
 
-fn case(what: &'static str, text: &'static str, damage: impl Fn(&Path) + 'static) -> Case {
+fn case(what: &'static str, text: &'static str, damage: impl Fn(&Path) + 'static) -> DamageCase {
     (what, text, Box::new(damage))
 }
 
@@ -65,7 +65,7 @@ fn first_row(transaction: &redb::WriteTransaction, table: Rows) -> ([u8; 12], Ve
     (*key.value(), value.value().to_vec())
 }
 
-fn damage_to_the_log() -> Vec<Case> {
+fn damage_to_the_log() -> Vec<DamageCase> {
     vec![
         case("a flipped bit in a value", "crc mismatch", |dir| flip_all(&segments(dir)[0], b"value 20 ")),
         case("a flipped bit in a length", "is damaged at offset", |dir| {
@@ -114,7 +114,7 @@ fn damage_to_the_log() -> Vec<Case> {
     ]
 }
 
-fn damage_to_the_database() -> Vec<Case> {
+fn damage_to_the_database() -> Vec<DamageCase> {
     vec![
         case("a missing database", "quorate.redb is missing", |dir| fs::remove_file(database(dir)).unwrap()),
         case("an empty database", "the file is empty", |dir| fs::write(database(dir), "").unwrap()),
@@ -189,7 +189,7 @@ fn damage_to_the_database() -> Vec<Case> {
 }
 
 /// Writes a member with another history beside `dir`.
-fn other_member(dir: &Path, history: History) -> PathBuf {
+fn other_member(dir: &Path, history: MemberHistory) -> PathBuf {
     let other = dir.with_file_name("other");
     let into = other.clone();
     // A runtime cannot be started within another one.
@@ -198,10 +198,10 @@ fn other_member(dir: &Path, history: History) -> PathBuf {
     other
 }
 
-fn damage_to_the_directory() -> Vec<Case> {
-    let stranger = History { token: "other", ..History::default() };
-    let older = History { term: 1, ..History::default() };
-    let newer = History { entries: 900, ..History::default() };
+fn damage_to_the_directory() -> Vec<DamageCase> {
+    let stranger = MemberHistory { token: "other", ..MemberHistory::default() };
+    let older = MemberHistory { term: 1, ..MemberHistory::default() };
+    let newer = MemberHistory { entries: 900, ..MemberHistory::default() };
     vec![
         case("the log of another member", "which the database does not know", move |dir| {
             let other = other_member(dir, stranger);
@@ -235,10 +235,10 @@ fn a_healthy_member_has_no_faults() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("member.data");
     run(|rt| async move {
-        write_member(&rt, &dir, History::default()).await;
+        write_member(&rt, &dir, MemberHistory::default()).await;
         assert!(segments(&dir).len() >= 3, "{:?}", segments(&dir));
         let before = files_in(&dir);
-        let Findings { faults, summary } = examine(&rt, &dir, None, None).await.unwrap();
+        let CheckReport { faults, summary } = examine(&rt, &dir, None, None).await.unwrap();
         assert_eq!(faults, Vec::<String>::new());
         assert_eq!(summary[0], "log: entries 1 to 301");
         assert!(summary[2].ends_with("the state after entry 291 of term 2"), "{summary:?}");
@@ -251,9 +251,9 @@ fn each_kind_of_damage_is_found_and_nothing_is_changed() {
     let work = tempfile::tempdir().unwrap();
     let whole = work.path().join("whole");
     run(|rt| async move {
-        write_member(&rt, &whole, History::default()).await;
+        write_member(&rt, &whole, MemberHistory::default()).await;
         let cases = [damage_to_the_log(), damage_to_the_database(), damage_to_the_directory()];
-        let cases: Vec<Case> = cases.into_iter().flatten().collect();
+        let cases: Vec<DamageCase> = cases.into_iter().flatten().collect();
         assert!(cases.len() >= 30, "{} cases", cases.len());
         let mut missed = Vec::new();
         for (what, text, damage) in cases {

@@ -2,11 +2,11 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::Parsed;
+use super::CliAction;
 use crate::failure::{Failure, Outcome};
 
 /// Returns the help text, if clap's "error" is one, or else etcdutl's sentence for the error.
-pub fn translate(program: &str, error: &clap::Error) -> Outcome<Parsed> {
+pub fn translate(program: &str, error: &clap::Error) -> Outcome<CliAction> {
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
         Some(ContextValue::Strings(texts)) => texts.first().cloned().unwrap_or_default(),
@@ -18,7 +18,7 @@ pub fn translate(program: &str, error: &clap::Error) -> Outcome<Parsed> {
     };
     let what = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            return Ok(Parsed::Help(error.render().to_string()));
+            return Ok(CliAction::Help(error.render().to_string()));
         }
         ErrorKind::InvalidSubcommand => {
             let unknown = text(ContextKind::InvalidSubcommand);

@@ -19,7 +19,7 @@ pub use values::Values;
 use crate::failure::Outcome;
 
 /// A command line that clap has accepted.
-pub enum Parsed {
+pub enum CliAction {
     /// The names of the command and its subcommands, and the innermost values.
     Command(Vec<String>, Box<Values>),
     /// Help was asked for, or no command was given. The text belongs on stdout.
@@ -33,7 +33,7 @@ pub fn program_name(called: Option<&OsString>) -> String {
 }
 
 /// Splits a command line. `arguments` begins with the name of the program.
-pub fn parse(program: &str, arguments: Vec<OsString>) -> Outcome<Parsed> {
+pub fn parse(program: &str, arguments: Vec<OsString>) -> Outcome<CliAction> {
     let mut root = commands(program);
     let matches = match root.try_get_matches_from_mut(arguments) {
         Ok(matches) => matches,
@@ -48,8 +48,8 @@ pub fn parse(program: &str, arguments: Vec<OsString>) -> Outcome<Parsed> {
         command = command.find_subcommand_mut(name).expect("clap found it");
     }
     if command.has_subcommands() {
-        return Ok(Parsed::Help(command.render_long_help().to_string()));
+        return Ok(CliAction::Help(command.render_long_help().to_string()));
     }
     let full_name = format!("{program} {}", names.join(" "));
-    Ok(Parsed::Command(names, Box::new(Values::new(full_name, innermost.clone()))))
+    Ok(CliAction::Command(names, Box::new(Values::new(full_name, innermost.clone()))))
 }

@@ -27,8 +27,8 @@ use quorate_store::{
 use quorate_types::{ClusterId, LogIndex, MemberId, Revision, Term};
 
 use super::copied_log::CopiedLog;
-use super::v2_keys::Base;
-use super::{Hashes, Identity, Source, copied_log, to_v3, v2_keys};
+use super::v2_keys::SnapshotKeys;
+use super::{DatabaseHashes, Identity, Source, copied_log, to_v3, v2_keys};
 use crate::failure::{Failure, Outcome};
 use crate::stopped::{Patience, locked, runs_on};
 use crate::{hashkv, old_log, overlay, progress};
@@ -79,9 +79,9 @@ impl EtcdMember {
             true => Some(lock_database(rt, &live, patience).await?.ok_or_else(|| runs_on(data_dir))?),
             false => None,
         };
-        let Buckets { has_keys: has_database, has_members } = match has_lock {
-            true => Buckets::of(rt, &live)?,
-            false => Buckets::default(),
+        let BucketPresence { has_keys: has_database, has_members } = match has_lock {
+            true => BucketPresence::of(rt, &live)?,
+            false => BucketPresence::default(),
         };
         if !quorate_raft::wal::exists(rt, &wal)? {
             return Err(Failure::new(format!("{} has no log", wal.display()))
@@ -101,7 +101,7 @@ impl EtcdMember {
         let (base, mut replay, v2_bytes) = match &found {
             Some((_, position)) if !position.may_have_v2 => (newest, None, 0),
             _ => {
-                let Base { position, keys, bytes } = v2_keys::in_snapshot(&above, &snap, &wal, until)?;
+                let SnapshotKeys { position, keys, bytes } = v2_keys::in_snapshot(&above, &snap, &wal, until)?;
                 (position, Some(keys), bytes)
             }
         };
@@ -215,14 +215,14 @@ async fn lock_database(rt: &Rt, database: &Path, patience: Patience) -> Outcome<
 
 /// Which buckets etcd's database has. In a copy that `etcdctl backup` made, some are missing.
 #[derive(Default)]
-struct Buckets {
+struct BucketPresence {
     /// False in a copy that has only keys of the v2 API.
     has_keys: bool,
     /// False in every copy.
     has_members: bool,
 }
 
-impl Buckets {
+impl BucketPresence {
     fn of(rt: &Rt, database: &Path) -> Outcome<Self> {
         let file = rt.open(database, OpenMode::ReadOnly).map_err(Failure::io("open", database))?;
         let reader = Reader::open(file, database)?;
@@ -299,7 +299,7 @@ impl Source for EtcdMember {
         }
     }
 
-    fn write(&self, rt: &Rt, dir: &Path, wal: &Path) -> Outcome<Hashes> {
+    fn write(&self, rt: &Rt, dir: &Path, wal: &Path) -> Outcome<DatabaseHashes> {
         let snap = dir.join("snap");
         rt.create_dir_all(&snap).map_err(Failure::io("mkdir", &snap))?;
         let (path, options) = (snap.join("quorate.redb"), StoreOptions::default());
@@ -346,6 +346,6 @@ impl Source for EtcdMember {
             ))
             .advise("Nothing was changed"));
         }
-        Ok(Hashes { before, after: view.hash_kv(Revision(0))? })
+        Ok(DatabaseHashes { before, after: view.hash_kv(Revision(0))? })
     }
 }

@@ -62,11 +62,11 @@ trait Source {
     fn successor(&self) -> String;
 
     /// Writes the new files into `dir`, and the log into `wal`, synced.
-    fn write(&self, rt: &Rt, dir: &Path, wal: &Path) -> Outcome<Hashes>;
+    fn write(&self, rt: &Rt, dir: &Path, wal: &Path) -> Outcome<DatabaseHashes>;
 }
 
 /// The hashes of both databases.
-struct Hashes {
+struct DatabaseHashes {
     /// `None` if there was no database.
     before: Option<HashKv>,
     after: HashKv,
@@ -230,10 +230,10 @@ fn check_room(rt: &Rt, dir: &Path, needed_bytes: u64) -> Outcome {
 }
 
 /// Writes the new files, and compares the databases. Returns the hashes, which are equal.
-fn write(rt: &Rt, data_dir: &Path, swap: &Swap, source: &dyn Source) -> Outcome<Hashes> {
+fn write(rt: &Rt, data_dir: &Path, swap: &Swap, source: &dyn Source) -> Outcome<DatabaseHashes> {
     let dir = swap.begin(rt)?;
     let hashes = source.write(rt, dir, &swap.new_log())?;
-    if let Hashes { before: Some(before), after } = &hashes
+    if let DatabaseHashes { before: Some(before), after } = &hashes
         && before != after
     {
         return Err(Failure::new(format!(

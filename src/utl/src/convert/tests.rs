@@ -16,15 +16,15 @@ use quorate_runtime::Rt;
 use quorate_types::{ClusterId, LogIndex, MemberId, Revision, Term};
 
 use super::swap::Swap;
-use super::{Conversion, ConvertOptions, Hashes, Identity, Original, Source, convert, convert_for_start, plan};
+use super::{Conversion, ConvertOptions, DatabaseHashes, Identity, Original, Source, convert, convert_for_start, plan};
 use crate::failure::Outcome;
 use crate::overlay;
 use crate::stopped::Owner;
-use crate::testing::{History, copy_dir, files_in, run, write_member};
+use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
 
 /// Everything that a conversion must keep.
 #[derive(Debug, PartialEq)]
-struct Kept {
+struct KeptState {
     id: MemberId,
     cluster_id: ClusterId,
     hash: u32,
@@ -35,17 +35,17 @@ struct Kept {
     entries: Vec<Entry>,
 }
 
-fn kept(rt: &Rt, data_dir: &Path) -> Kept {
+fn kept(rt: &Rt, data_dir: &Path) -> KeptState {
     kept_with_log(rt, data_dir, None)
 }
 
-fn kept_with_log(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> Kept {
+fn kept_with_log(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> KeptState {
     let wal_dir = wal_dir.map(Path::to_path_buf);
     let config = MemberConfig { wal_dir, ..MemberConfig::single("", data_dir, "", "") };
     let member = StoppedMember::open(&overlay::read_only(rt), &config).unwrap();
     let view = member.store.reader().view();
     let applied = view.applied().0;
-    Kept {
+    KeptState {
         id: member.id,
         cluster_id: member.cluster_id,
         hash: view.hash_kv(Revision(0)).unwrap().hash,
@@ -76,7 +76,7 @@ fn identity_data_and_the_end_of_the_log_survive_both_ways() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("data");
     run(|rt| async move {
-        write_member(&rt, &dir, History::default()).await;
+        write_member(&rt, &dir, MemberHistory::default()).await;
         let (before, files) = (kept(&rt, &dir), files_in(&dir.join("member")));
         assert_eq!(before.entries.len(), 10);
         convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
@@ -103,7 +103,7 @@ fn a_database_without_any_entry_is_not_converted_to_etcd() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("data");
     run(|rt| async move {
-        write_member(&rt, &dir, History { entries: 20, behind: 21, ..History::default() }).await;
+        write_member(&rt, &dir, MemberHistory { entries: 20, behind: 21, ..MemberHistory::default() }).await;
         let refused = convert_to(&rt, &dir, Owner::Etcd).await.unwrap_err();
         assert!(refused.what.contains("does not contain any entry"), "{refused:?}");
     });
@@ -114,7 +114,7 @@ fn after_a_crash_the_next_conversion_finishes() {
     let work = tempfile::tempdir().unwrap();
     let (whole, dir) = (work.path().join("whole"), work.path().join("data"));
     run(|rt| async move {
-        write_member(&rt, &whole, History::default()).await;
+        write_member(&rt, &whole, MemberHistory::default()).await;
         let before = kept(&rt, &whole);
         convert_to(&rt, &whole, Owner::Etcd).await.unwrap();
         let (member, new, original) = (dir.join("member"), dir.join("member.to-etcd"), dir.join("member.quorate"));
@@ -164,8 +164,8 @@ fn a_snapshot_that_etcd_has_received_and_not_installed_is_the_database() {
     let work = tempfile::tempdir().unwrap();
     let (dir, older) = (work.path().join("data"), work.path().join("older"));
     run(|rt| async move {
-        write_member(&rt, &dir, History::default()).await;
-        write_member(&rt, &older, History { behind: 200, ..History::default() }).await;
+        write_member(&rt, &dir, MemberHistory::default()).await;
+        write_member(&rt, &older, MemberHistory { behind: 200, ..MemberHistory::default() }).await;
         let before = kept(&rt, &dir);
         convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
         convert_to(&rt, &older, Owner::Etcd).await.unwrap();
@@ -190,7 +190,7 @@ fn the_new_files_have_the_owner_of_the_old_ones() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("data");
     run(|rt| async move {
-        write_member(&rt, &dir, History::default()).await;
+        write_member(&rt, &dir, MemberHistory::default()).await;
         // Only root can give files away.
         let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
         let owner = if is_root { 1234 } else { fs::metadata(&dir).unwrap().uid() };
@@ -219,7 +219,7 @@ impl Source for HugeMember {
         unreachable!("there is no room")
     }
 
-    fn write(&self, _rt: &Rt, _dir: &Path, _wal: &Path) -> Outcome<Hashes> {
+    fn write(&self, _rt: &Rt, _dir: &Path, _wal: &Path) -> Outcome<DatabaseHashes> {
         unreachable!("there is no room")
     }
 }

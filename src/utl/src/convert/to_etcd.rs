@@ -12,22 +12,22 @@ use quorate_runtime::disk::OpenMode;
 use quorate_store::View;
 use quorate_types::Revision;
 
-use super::{Hashes, Identity, Source};
+use super::{DatabaseHashes, Identity, Source};
 use crate::failure::{Failure, Outcome};
-use crate::stopped::{Claimed, Patience};
+use crate::stopped::{ClaimedMember, Patience};
 use crate::{hashkv, snapshot};
 
 /// A stopped member of Quorate.
 pub struct QuorateMember {
     /// Keeps a member from starting on the directory.
-    _claimed: Claimed,
+    _claimed: ClaimedMember,
     member: StoppedMember,
 }
 
 impl QuorateMember {
     /// Locks and reads the directory. Changes nothing.
     pub async fn open(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>, patience: Patience) -> Outcome<Self> {
-        let claimed = Claimed::take(rt, data_dir, wal_dir.map(Path::to_path_buf), patience).await?;
+        let claimed = ClaimedMember::take(rt, data_dir, wal_dir.map(Path::to_path_buf), patience).await?;
         let member = claimed.look(rt)?;
         member.check_log_end(&claimed.config)?;
         if member.store.durable_index().0 == 0 {
@@ -66,7 +66,7 @@ impl Source for QuorateMember {
         }
     }
 
-    fn write(&self, rt: &Rt, dir: &Path, wal: &Path) -> Outcome<Hashes> {
+    fn write(&self, rt: &Rt, dir: &Path, wal: &Path) -> Outcome<DatabaseHashes> {
         let snap = dir.join("snap");
         rt.create_dir_all(&snap).map_err(Failure::io("mkdir", &snap))?;
         let identity = self.identity();
@@ -88,7 +88,7 @@ impl Source for QuorateMember {
         for dir in [&snap, dir] {
             rt.sync_dir(dir).map_err(Failure::io("sync", dir))?;
         }
-        Ok(Hashes { before: Some(view.hash_kv(Revision(0))?), after: hashkv::of_file(rt, &database, 0)? })
+        Ok(DatabaseHashes { before: Some(view.hash_kv(Revision(0))?), after: hashkv::of_file(rt, &database, 0)? })
     }
 }
 

@@ -16,7 +16,7 @@ use crate::failure::{Failure, Outcome};
 use crate::snap_file::SnapFile;
 
 /// The keys of the v2 API in a Raft snapshot, and the position of that snapshot.
-pub struct Base {
+pub struct SnapshotKeys {
     pub position: SnapshotPosition,
     pub keys: V2Replay,
     /// The size of the snapshot.
@@ -25,10 +25,10 @@ pub struct Base {
 
 /// Returns the keys in the newest snapshot up to the entry `at_most`. Without a snapshot, the log begins with the first
 /// entry.
-pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) -> Outcome<Base> {
+pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) -> Outcome<SnapshotKeys> {
     let warn = |what: &str| tracing::warn!("{what}");
     let Some(snapshot) = SnapFile::newest(rt, snap_dir, wal_dir, at_most, &warn)? else {
-        return Ok(Base { position: SnapshotPosition::START, keys: V2Replay::default(), bytes: 0 });
+        return Ok(SnapshotKeys { position: SnapshotPosition::START, keys: V2Replay::default(), bytes: 0 });
     };
     let SnapFile { path, position, data, .. } = snapshot;
     let keys = match data.is_empty() {
@@ -40,7 +40,7 @@ pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) 
             )
         })?,
     };
-    Ok(Base { position, keys, bytes: data.len() as u64 })
+    Ok(SnapshotKeys { position, keys, bytes: data.len() as u64 })
 }
 
 /// Applies entries to the keys of the v2 API. Raft must have committed them.

@@ -8,11 +8,11 @@ use quorate_store::{Change, View};
 use quorate_types::Revision;
 use serde_json::{Value, json};
 
-use super::{Line, Printer, text_of};
+use super::{DumpLine, DumpPrinter, text_of};
 use crate::failure::Outcome;
 use crate::output::Format;
 use crate::overlay;
-use crate::stopped::{Claimed, Patience};
+use crate::stopped::{ClaimedMember, Patience};
 
 /// Which records are printed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,8 +45,8 @@ impl RecordFilter {
 
 /// Prints the database of a stopped member.
 pub async fn run(rt: &Rt, data_dir: &Path, filter: &RecordFilter, patience: Patience, format: Format) -> Outcome {
-    let mut printer = Printer::new(format)?;
-    let claimed = Claimed::take(&overlay::read_only(rt), data_dir, None, patience).await?;
+    let mut printer = DumpPrinter::new(format)?;
+    let claimed = ClaimedMember::take(&overlay::read_only(rt), data_dir, None, patience).await?;
     let member = claimed.look(rt)?;
     let view = member.store.reader().view();
     if !filter.is_about_keys() {
@@ -58,7 +58,7 @@ pub async fn run(rt: &Rt, data_dir: &Path, filter: &RecordFilter, patience: Pati
         view.visit_rows(Revision(i64::MAX), |change| {
             let kind = if change.is_deletion { "delete" } else { "put" };
             if filter.has_kind(kind) && filter.matches(&change) {
-                printer.print(Line { kind, values: values_of(&change) });
+                printer.print(DumpLine { kind, values: values_of(&change) });
             }
         })?;
     }
@@ -80,9 +80,9 @@ fn values_of(change: &Change<'_>) -> Vec<(&'static str, Value)> {
 }
 
 /// The lines for all records except the changes of keys.
-fn small_records(view: &View) -> Vec<Line> {
+fn small_records(view: &View) -> Vec<DumpLine> {
     let (index, term) = view.applied();
-    let mut lines = vec![Line {
+    let mut lines = vec![DumpLine {
         kind: "state",
         values: vec![
             ("index", index.0.into()),
@@ -94,7 +94,7 @@ fn small_records(view: &View) -> Vec<Line> {
             ("auth_enabled", view.auth().is_enabled().into()),
         ],
     }];
-    lines.extend(view.members().iter().map(|member| Line {
+    lines.extend(view.members().iter().map(|member| DumpLine {
         kind: "member",
         values: vec![
             ("id", member.id.to_string().into()),
@@ -104,19 +104,21 @@ fn small_records(view: &View) -> Vec<Line> {
             ("is_learner", member.is_learner.into()),
         ],
     }));
-    lines.extend(view.removed().iter().map(|id| Line { kind: "removed", values: vec![("id", id.to_string().into())] }));
-    lines.extend(view.alarms().iter().map(|alarm| Line {
+    lines.extend(
+        view.removed().iter().map(|id| DumpLine { kind: "removed", values: vec![("id", id.to_string().into())] }),
+    );
+    lines.extend(view.alarms().iter().map(|alarm| DumpLine {
         kind: "alarm",
         values: vec![
             ("member", format!("{:x}", alarm.member_id).into()),
             ("alarm", alarm.alarm().as_str_name().into()),
         ],
     }));
-    lines.extend(view.leases().into_iter().map(|(id, grant)| Line {
+    lines.extend(view.leases().into_iter().map(|(id, grant)| DumpLine {
         kind: "lease",
         values: vec![("id", format!("{:x}", id.0).into()), ("ttl", grant.ttl_secs.into())],
     }));
-    lines.extend(view.auth().users().iter().map(|(name, user)| Line {
+    lines.extend(view.auth().users().iter().map(|(name, user)| DumpLine {
         kind: "user",
         values: vec![("name", name.as_str().into()), ("roles", user.roles.clone().into())],
     }));
@@ -128,7 +130,7 @@ fn small_records(view: &View) -> Vec<Line> {
                 "range_end": text_of(&permission.range_end),
             })
         });
-        Line { kind: "role", values: vec![("name", name.as_str().into()), ("permissions", permissions.collect())] }
+        DumpLine { kind: "role", values: vec![("name", name.as_str().into()), ("permissions", permissions.collect())] }
     }));
     lines
 }

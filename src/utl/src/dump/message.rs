@@ -20,7 +20,7 @@ static REQUEST: LazyLock<MessageDescriptor> = LazyLock::new(|| {
 const SECRETS: [&str; 4] = ["password", "hashed_password", "hashedPassword", "simple_token"];
 
 /// A decoded request.
-pub struct Request {
+pub struct ShownRequest {
     /// The kind of request, such as `lease-grant`; `empty` if no field is set.
     pub kind: String,
     /// The fields of the request.
@@ -29,7 +29,7 @@ pub struct Request {
     pub keys: Vec<Vec<u8>>,
 }
 
-impl Request {
+impl ShownRequest {
     pub fn of(request: &InternalRaftRequest) -> Self {
         let message = DynamicMessage::decode(REQUEST.clone(), &request.encode_to_vec()[..]);
         let message = message.expect("the bytes are an encoded request");
@@ -48,7 +48,7 @@ impl Request {
 /// Below this path are the users of the v2 API, with the hashes of their passwords.
 const V2_USERS: &str = "/2/users/";
 
-impl Request {
+impl ShownRequest {
     /// A request about v2 keys, with the fields that it uses.
     pub fn of_v2(request: &V2Request) -> Self {
         let V2Request { method, path, val, .. } = request;

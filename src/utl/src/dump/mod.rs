@@ -13,19 +13,19 @@ use crate::failure::{ExitStatus, Failure, Outcome};
 use crate::output::Format;
 
 /// A record: its type, and its values in the order in which they are shown.
-pub struct Line {
+pub struct DumpLine {
     pub kind: &'static str,
     pub values: Vec<(&'static str, Value)>,
 }
 
 /// Prints lines as text or as JSON objects.
-pub struct Printer {
+pub struct DumpPrinter {
     out: BufWriter<io::Stdout>,
     is_json: bool,
     first_error: Option<io::Error>,
 }
 
-impl Printer {
+impl DumpPrinter {
     pub fn new(format: Format) -> Outcome<Self> {
         let is_json = match format {
             Format::Simple => false,
@@ -38,7 +38,7 @@ impl Printer {
         Ok(Self { out: BufWriter::new(io::stdout()), is_json, first_error: None })
     }
 
-    pub fn print(&mut self, line: Line) {
+    pub fn print(&mut self, line: DumpLine) {
         if self.first_error.is_some() {
             return;
         }
@@ -57,14 +57,14 @@ impl Printer {
     }
 }
 
-fn json(line: Line) -> String {
+fn json(line: DumpLine) -> String {
     let mut object = Map::new();
     object.insert("type".to_owned(), line.kind.into());
     object.extend(line.values.into_iter().map(|(name, value)| (name.to_owned(), value)));
     Value::Object(object).to_string()
 }
 
-fn simple(line: &Line) -> String {
+fn simple(line: &DumpLine) -> String {
     let values = line.values.iter().map(|(name, value)| format!(" {name}={value}"));
     line.kind.to_owned() + &values.collect::<String>()
 }

@@ -10,8 +10,8 @@ use quorate_raft::wal::{LoggedRecord, visit_records};
 use quorate_runtime::Rt;
 use serde_json::{Value, json};
 
-use super::message::Request;
-use super::{Line, Printer, text_of};
+use super::message::ShownRequest;
+use super::{DumpLine, DumpPrinter, text_of};
 use crate::failure::Outcome;
 use crate::output::Format;
 
@@ -47,7 +47,7 @@ struct ShownEntry {
 /// Prints the log of a member. The member may be running, and the log may be one of etcd's: the files are only read.
 pub fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, filter: &EntryFilter, format: Format) -> Outcome {
     let dir = wal_dir.unwrap_or_else(|| data_dir.join("member/wal"));
-    let mut printer = Printer::new(format)?;
+    let mut printer = DumpPrinter::new(format)?;
     let mut ids = None;
     let torn = visit_records(rt, &dir, |record| match record {
         // Each segment repeats the ids.
@@ -56,13 +56,13 @@ pub fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, filter: &EntryFil
             if *filter == EntryFilter::default() {
                 let shown = |id: u64| json!(format!("{id:x}"));
                 let values = vec![("member", shown(metadata.node_id())), ("cluster", shown(metadata.cluster_id()))];
-                printer.print(Line { kind: "log", values });
+                printer.print(DumpLine { kind: "log", values });
             }
         }
         LoggedRecord::Entry(entry) if filter.has_index(entry.index()) => {
             let shown = ShownEntry::of(&entry);
             if filter.matches(&shown) {
-                printer.print(Line {
+                printer.print(DumpLine {
                     kind: "entry",
                     values: vec![
                         ("index", entry.index().into()),
@@ -101,10 +101,10 @@ impl ShownEntry {
         if data.is_empty() {
             return Self { kind: "empty".to_owned(), content: Value::Null, keys: Vec::new() };
         }
-        let Request { kind, content, keys } = match LoggedRequest::decode(data.clone()) {
-            Ok(LoggedRequest::V3(request)) => Request::of(&request),
-            Ok(LoggedRequest::V2(request)) => Request::of_v2(&request),
-            Err(_) => Request { kind: "unknown".to_owned(), content: text_of(&data), keys: Vec::new() },
+        let ShownRequest { kind, content, keys } = match LoggedRequest::decode(data.clone()) {
+            Ok(LoggedRequest::V3(request)) => ShownRequest::of(&request),
+            Ok(LoggedRequest::V2(request)) => ShownRequest::of_v2(&request),
+            Err(_) => ShownRequest { kind: "unknown".to_owned(), content: text_of(&data), keys: Vec::new() },
         };
         Self { kind, content, keys }
     }

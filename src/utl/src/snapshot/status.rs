@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::checksum;
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, Answer, Format};
+use crate::output::{self, CommandOutput, Format};
 use crate::progress;
 
 /// The length of a row's key, whose first 8 bytes are its revision. The key of a deletion has one byte more.
@@ -32,7 +32,7 @@ pub struct SnapshotStatus {
     version: String,
 }
 
-impl Answer for SnapshotStatus {
+impl CommandOutput for SnapshotStatus {
     fn columns(&self) -> Vec<(&'static str, String)> {
         vec![
             ("hash", format!("{:x}", self.hash)),

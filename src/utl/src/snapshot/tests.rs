@@ -12,10 +12,10 @@ use sha2::{Digest as _, Sha256};
 use super::restore::{self, RestoreOptions};
 use super::status;
 use crate::overlay;
-use crate::testing::{History, files_in, run, write_member};
+use crate::testing::{MemberHistory, files_in, run, write_member};
 
 /// Saves a snapshot of a stopped member, as `etcdctl snapshot save` writes it.
-async fn save(rt: &Rt, work: &Path, history: History) -> PathBuf {
+async fn save(rt: &Rt, work: &Path, history: MemberHistory) -> PathBuf {
     let dir = work.join("source");
     write_member(rt, &dir, history).await;
     let config = MemberConfig::single("", &dir, "", "");
@@ -50,7 +50,7 @@ fn options(snapshot: &Path, data_dir: &Path) -> RestoreOptions {
 fn a_restored_member_has_the_data_and_the_new_cluster() {
     let work = tempfile::tempdir().unwrap();
     run(|rt| async move {
-        let snapshot = save(&rt, work.path(), History::default()).await;
+        let snapshot = save(&rt, work.path(), MemberHistory::default()).await;
         let (dir, wal_dir) = (work.path().join("restored"), work.path().join("log"));
         let status = serde_json::to_value(status::read(&rt, &snapshot).unwrap()).unwrap();
         let with_log =
@@ -79,7 +79,7 @@ fn a_restored_member_has_the_data_and_the_new_cluster() {
 fn an_interrupted_restore_is_refused_by_members_and_repeated_by_the_tool() {
     let work = tempfile::tempdir().unwrap();
     run(|rt| async move {
-        let snapshot = save(&rt, work.path(), History::default()).await;
+        let snapshot = save(&rt, work.path(), MemberHistory::default()).await;
         let dir = work.path().join("restored");
         restore::run(&rt, &options(&snapshot, &dir)).await.unwrap();
         fs::write(dir.join("quorate.unfinished"), "").unwrap();
@@ -96,7 +96,7 @@ fn an_interrupted_restore_is_refused_by_members_and_repeated_by_the_tool() {
 fn a_bad_snapshot_leaves_nothing_behind() {
     let work = tempfile::tempdir().unwrap();
     run(|rt| async move {
-        let snapshot = save(&rt, work.path(), History::default()).await;
+        let snapshot = save(&rt, work.path(), MemberHistory::default()).await;
         let (whole, dir) = (fs::read(&snapshot).unwrap(), work.path().join("restored"));
         let bad = work.path().join("bad.db");
         let mut flipped = whole.clone();
@@ -125,7 +125,7 @@ fn a_bad_snapshot_leaves_nothing_behind() {
 fn a_snapshot_of_a_newer_release_is_refused() {
     let work = tempfile::tempdir().unwrap();
     run(|rt| async move {
-        let history = History { cluster_version: "3.8.0", ..History::default() };
+        let history = MemberHistory { cluster_version: "3.8.0", ..MemberHistory::default() };
         let snapshot = save(&rt, work.path(), history).await;
         let dir = work.path().join("restored");
         let failure = restore::run(&rt, &options(&snapshot, &dir)).await.unwrap_err();

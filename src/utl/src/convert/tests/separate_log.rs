@@ -14,13 +14,13 @@ use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 use super::{Owner, convert, convert_for_start, kept_with_log, options};
 use crate::convert::{Conversion, Original};
 use crate::failure::Outcome;
-use crate::testing::{History, copy_dir, run, write_member};
+use crate::testing::{MemberHistory, copy_dir, run, write_member};
 use crate::with_disk::WithDisk;
 
 /// Writes a member into `work/data`, with its log in `work/log`.
 async fn write_with_log(rt: &Rt, work: &Path) -> (PathBuf, PathBuf) {
     let (dir, log) = (work.join("data"), work.join("log"));
-    write_member(rt, &dir, History { entries: 120, ..History::default() }).await;
+    write_member(rt, &dir, MemberHistory { entries: 120, ..MemberHistory::default() }).await;
     fs::rename(dir.join("member/wal"), &log).unwrap();
     (dir, log)
 }
@@ -65,7 +65,7 @@ fn the_usual_place_of_the_log_may_be_given_too() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("data");
     run(|rt| async move {
-        write_member(&rt, &dir, History::default()).await;
+        write_member(&rt, &dir, MemberHistory::default()).await;
         let original = convert_both(&rt, &dir, &dir.join("member/wal"), Owner::Etcd).await.unwrap().unwrap();
         assert_eq!(original.log, None);
         let inside = dir.join("member/log");
@@ -86,7 +86,7 @@ fn after_a_crash_the_next_conversion_moves_the_other_files() {
         for changes in 0.. {
             copy_dir(&whole_dir, &dir);
             copy_dir(&whole_log, &log);
-            let dying: Rt = Arc::new(WithDisk { inner: rt.clone(), disk: Dying::new(&rt, changes) });
+            let dying: Rt = Arc::new(WithDisk { inner: rt.clone(), disk: DyingDisk::new(&rt, changes) });
             let is_done = convert_both(&dying, &dir, &log, Owner::Etcd).await.is_ok();
             if dir.join("member").join(UNFINISHED).exists() {
                 unfinished += 1;
@@ -116,12 +116,12 @@ fn after_a_crash_the_next_conversion_moves_the_other_files() {
 }
 
 /// The real disk, on which all renames and removals fail after a given number of them, as if the power were gone.
-struct Dying {
+struct DyingDisk {
     below: Rt,
     changes_left: AtomicUsize,
 }
 
-impl Dying {
+impl DyingDisk {
     fn new(below: &Rt, changes: usize) -> Self {
         Self { below: below.clone(), changes_left: AtomicUsize::new(changes) }
     }
@@ -132,7 +132,7 @@ impl Dying {
     }
 }
 
-impl Disk for Dying {
+impl Disk for DyingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         self.below.open(path, mode)
     }
