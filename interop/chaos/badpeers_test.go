@@ -182,7 +182,7 @@ func (s *stranger) garbage(dice *rand.Rand) {
 	}
 	connection.Write(append([]byte(openings[dice.IntN(len(openings))]), noise...))
 	if dice.IntN(2) == 0 {
-		// Some wait for an answer until their time limit, the others disconnect at once.
+		// Some senders wait for an answer until their time limit, the others disconnect at once.
 		connection.(*net.TCPConn).CloseWrite()
 		io.Copy(io.Discard, connection)
 	}

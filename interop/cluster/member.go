@@ -280,8 +280,8 @@ func (m *Member) Log() string {
 	return string(text)
 }
 
-// HasLogged tells whether the log contains the text. It waits a second for it, because a server writes its log behind its
-// other work.
+// HasLogged tells whether the log contains the text. It waits a second for it, because a server writes its log
+// asynchronously.
 func (m *Member) HasLogged(text string) bool {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if strings.Contains(m.Log(), text) {

@@ -283,7 +283,7 @@ func (a *authority) connect(server string, number int, sent tls.Certificate) (se
 
 var (
 	currentTime = regexp.MustCompile(`current time \S+`)
-	// details are what differs between two refusals for the same reason.
+	// details are the parts of a text that differ between two refusals for the same reason.
 	details = regexp.MustCompile(` \(possibly because of .*|: (now is|\d+ candidate|(DNS name|IP address|email address|URI) ).*`)
 )
 

@@ -83,7 +83,7 @@ var lockDraws = []draw{
 	{4, func(g *generator) Request { return ask(&v3electionpb.ResignRequest{Leader: g.leader()}) }},
 	{4, func(g *generator) Request { return ask(leader(pick(g, "post1", "post2", "nobody"))) }},
 	{2, func(g *generator) Request {
-		// Someone must lead before an observer gets an answer.
+		// An observer gets an answer only when the election has a leader.
 		lease := int64(31)
 		g.queue = append(g.queue, ask(campaign("seen", lease, g.value())), observe("seen"), ask(revoke(lease)))
 		return ask(grant(lease, 5000))

@@ -491,7 +491,8 @@ func listSignedTokens() []Request {
 	// The next change makes all tokens outdated, also the one of `root`.
 	list = append(list, ask(addRole("later")).by("root"))
 	use("root", "ann", "eve")
-	// Such a token stays good for what needs no keys: to change roles, for example. Even after its user was deleted.
+	// An outdated token stays valid for requests without keys, such as changes of roles, even after its user was
+	// deleted.
 	list = append(list, asksBy("root", permit("later", readOnly, "a", ""), grantRole("ann", "later"))...)
 	list = append(list, login("ann", "ann", "ann"), ask(get("a", "")).by("ann"), ask(dropUser("ann")).by("root"))
 	use("ann")

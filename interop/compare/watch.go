@@ -28,8 +28,8 @@ const (
 // settle is a placeholder in a watch conversation. It means: wait until all events have arrived. It is never sent.
 var settle = &etcdserverpb.ResponseHeader{}
 
-// outlive is a placeholder, too. It means: wait until the token of the stream has expired. The login of the other calls
-// is active meanwhile.
+// outlive is a placeholder in a watch conversation. It means: wait until the token of the stream has expired. The login
+// of the other calls is active meanwhile.
 var outlive = &etcdserverpb.ResponseHeader{Revision: 1}
 
 // watch returns a conversation on a watch stream, which is closed at the end. Calls of other services and `settle` may

@@ -8,8 +8,9 @@ import (
 	"quorate/interop/cluster"
 )
 
-// A client without a token is the user whom its certificate names. If it promotes a learner through a member that does not
-// lead, that member has nothing to show to the leader, and asks in vain until the request times out. etcd does that, too.
+// A client without a token is the user whom its certificate names. If it promotes a learner through a member that does
+// not lead, that member has no token to pass on to the leader, and retries until the request times out. etcd does that,
+// too.
 func TestPromotionByCertificate(t *testing.T) {
 	t.Parallel()
 	const expected = "etcdserver: request timed out"

@@ -73,8 +73,9 @@ func TestMigration(t *testing.T) {
 	equalLogs(t, c.Members, 1)
 }
 
-// The same with TLS between all members and for clients, and with users. Each new member first gets a login that it knows. If
-// requests fail, then no more may fail than when members of etcd replace each other.
+// Members of etcd are replaced by quorate under load, with TLS between all members and for clients, and with users.
+// Each new member first gets a login that it knows. No more requests may fail than when members of etcd replace each
+// other.
 func TestMigrationWithTLSAndUsers(t *testing.T) {
 	drill := func(kinds ...cluster.Kind) *cluster.Gauge {
 		c := cluster.NewSecure(t, []string{cheapPasswords}, cluster.Etcd37, cluster.Etcd37, cluster.Etcd37)

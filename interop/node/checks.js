@@ -1,10 +1,10 @@
-// How a scenario tells what it found: a line for each check (../scenario.py reads them).
+// Helpers for the scenarios. They print one line for each check, which ../scenario.py reads.
 
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 
-// Far longer than an election takes, and than a lease lives on after the death of a leader.
+// A time limit far longer than an election, and than a lease survives its leader's death.
 const PATIENCE_MS = 30_000;
 
 export function check(name, found, expected) {
@@ -23,7 +23,7 @@ export async function waitUntil(name, condition) {
   check(name, condition(), true);
 }
 
-// Asks again while nobody answers: `call` must not mind to be made twice.
+// Repeats `call` while no server answers. `call` must be idempotent.
 export async function persist(call) {
   const deadline = Date.now() + PATIENCE_MS;
   for (;;) {
@@ -38,8 +38,8 @@ export async function persist(call) {
   }
 }
 
-// A server that can't be reached, or one that knows no leader; the client also refuses by itself to ask a server that failed
-// several times ("broken circuit").
+// True for the error of a server that can't be reached or knows no leader. The client also refuses by itself to ask a
+// server that failed several times ("broken circuit").
 export function unreachable(error) {
   return error.isBrokenCircuitError === true || /^(GRPC(Unavailable|Unknown|Internal|Cancelled|DeadlineExceeded))/.test(error.constructor.name);
 }

@@ -1,12 +1,12 @@
 // A web shop's background jobs, with the npm client `etcd3`: `failover.js ENDPOINT...`.
 //
-// What keeps leases alive, resumes watches and goes to another server is the client.
+// The client library keeps leases alive, resumes watches and switches to another server.
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Etcd3, EtcdLockFailedError } from 'etcd3';
 import { check, haveLeaderKilled, persist, unreachable, waitUntil } from './checks.js';
 
-// Outlasts a member's restart, too: this client believes a lease lost once it was not renewed for long.
+// Longer than a member's restart, because this client takes a lease for lost if it could not renew it for a long time.
 const TTL_SECS = 8;
 const COUNT_EVERY_MS = 20;
 const COUNTS_MIN = 50;
@@ -16,8 +16,8 @@ const client = new Etcd3({ hosts: process.argv.slice(2) });
 const shop = client.namespace('shop/');
 const text = bytes => bytes.toString();
 
-// Counts orders, one up at a time. The client tries some calls again by itself, so that a count that was refused may be its own,
-// as may one of unknown outcome: both are looked up.
+// Increments a counter of orders. The client retries some calls by itself, so a refused increment may have succeeded in
+// an earlier attempt. So may one with an unknown outcome. Both are looked up.
 class Orders {
   count = 0;
   acknowledged = new Map();
@@ -62,7 +62,7 @@ class Orders {
   }
 }
 
-// Every change in the namespace, as [revision, key, value]; what is gone has no value.
+// Every change in the namespace, as [revision, key, value]; a deleted key has no value.
 async function watchShop(revision) {
   const seen = [];
   const watcher = await shop.watch().prefix('').startRevision(revision).create();

@@ -11,7 +11,7 @@ const differencesMax = 7
 // difference is a known difference with its reason.
 type difference struct {
 	reason string
-	// is recognizes it by the request, and by the answers of etcd and of quorate.
+	// is recognizes the difference by the request, and by the answers of etcd and of quorate.
 	is func(r request, etcd, quorate string) bool
 }
 

@@ -95,7 +95,7 @@ func (s *server) send(r request) (*answer, error) {
 	return &answer{got.StatusCode, got.Header, body, err != nil}, nil
 }
 
-// ask makes a request, and returns the answer as a text without what always differs.
+// ask makes a request, and returns the answer as a text without the values that always differ.
 func (s *server) ask(r request) string {
 	got, err := s.send(r)
 	if err != nil {

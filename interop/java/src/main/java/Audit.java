@@ -10,10 +10,11 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
 
 /**
- * Every change of the shop, in the order in which the watch told it.
+ * Records every change of the shop, in the order in which the watch delivered it.
  *
- * The client resumes a watch after some errors (it tells of them, too) and gives it up after others: UNKNOWN, if the connection was
- * closed just when it wrote to it. One that ended is made anew here, from the next revision on.
+ * The client resumes a watch after some errors, and reports them too. After others it gives the watch up: for example
+ * after UNKNOWN, if the connection was closed during a write. This class then opens a new watch from the next revision
+ * on.
  */
 final class Audit {
     /** The value is null for a key that is gone. */

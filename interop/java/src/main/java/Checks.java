@@ -12,11 +12,11 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
-/** How a scenario tells what it found: a line for each check (../../../../scenario.py reads them). */
+/** Helpers for the scenarios. They print one line for each check, which ../../../../scenario.py reads. */
 final class Checks {
-    /** Far longer than an election takes, and than a lease lives on after the death of a leader. */
+    /** A time limit far longer than an election, and than a lease survives its leader's death. */
     private static final long PATIENCE_MILLIS = 30_000;
-    /** For one call. Waiting for a lock or an election is not one of these. */
+    /** The time limit of one call. It does not apply to waiting for a lock or an election. */
     private static final long CALL_TIMEOUT_MILLIS = 5_000;
 
     private static final Set<String> UNREACHABLE = Set.of("UNAVAILABLE", "UNKNOWN", "INTERNAL", "CANCELLED", "DEADLINE_EXCEEDED");
@@ -48,7 +48,7 @@ final class Checks {
         check(name, condition.call(), true);
     }
 
-    /** Asks again while nobody answers: the call must not mind to be made twice. */
+    /** Repeats the call while no server answers. The call must be idempotent. */
     static <T> T persist(Callable<CompletableFuture<T>> call) throws Exception {
         long deadline = System.currentTimeMillis() + PATIENCE_MILLIS;
         while (true) {
@@ -67,7 +67,10 @@ final class Checks {
         return answer.get(CALL_TIMEOUT_MILLIS, TimeUnit.MILLISECONDS);
     }
 
-    /** A server that can't be reached, or one that knows no leader. The client hands some errors on as gRPC tells them. */
+    /**
+     * True for the error of a server that can't be reached or knows no leader. The client passes some errors of gRPC on
+     * unchanged.
+     */
     static boolean unreachable(Throwable error) {
         if (error instanceof ExecutionException && error.getCause() != null) {
             return unreachable(error.getCause());

@@ -30,10 +30,11 @@ import java.util.stream.LongStream;
 /**
  * Instances of a service, one active and one on standby, with the Java client jetcd: {@code Failover ENDPOINT...}
  *
- * What keeps leases alive, resumes watches and goes to another server is the client. Locks and elections are those of the server.
+ * The client library keeps leases alive, resumes watches and switches to another server. Locks and elections use the
+ * server's services.
  */
 public final class Failover {
-    /** Outlasts a member's restart, too: this client gives a lease up once it was not renewed for so long. */
+    /** Longer than a member's restart, because this client gives a lease up if it could not renew it for so long. */
     private static final long TTL_SECS = 8;
     private static final long COUNTS_MIN = 50;
     private static final String SHOP = "shop/";
@@ -127,7 +128,7 @@ public final class Failover {
         Checks.check("an instance that ends well is gone at once", row(ACTIVE), null);
     }
 
-    /** Configuration that is replaced only by who read it last; the audit begins with it. */
+    /** Checks that only a client that has read the newest configuration can replace it. Also starts the audit. */
     private Audit configure() throws Exception {
         long start = Checks.inTime(kv.put(CONFIG, Checks.bytes("v1"))).getHeader().getRevision();
         Audit audit = new Audit(client, SHOP, start);
@@ -155,7 +156,7 @@ public final class Failover {
             @Override
             public void onNext(LeaseKeepAliveResponse answer) {}
 
-            /** Also told when a stream ended, before the client opens the next one. */
+            /** Also called when a stream has ended, before the client opens the next one. */
             @Override
             public void onError(Throwable error) {
                 if (!Checks.unreachable(error)) {
@@ -170,7 +171,7 @@ public final class Failover {
         });
     }
 
-    /** Collects what is proclaimed, each value once: who observes again is told again what it knows. */
+    /** Collects the proclaimed values, each once: a resumed observer gets its last value again. */
     private void observe() {
         other.getElectionClient().observe(ELECTION, new Election.Listener() {
             @Override
@@ -219,7 +220,7 @@ public final class Failover {
         return rows.isEmpty() ? null : rows.get(0);
     }
 
-    /** What stays the same as long as a key was neither deleted nor made anew. */
+    /** The properties of a key that stay the same until it is deleted or created again. */
     private static List<Long> origin(KeyValue row) {
         return row == null ? List.of() : List.of(row.getCreateRevision(), row.getLease());
     }

@@ -12,14 +12,14 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 
 /**
- * Counts orders, one up at a time. The client tries some calls again by itself, so that a count that was refused may be its own,
- * as may one of unknown outcome: both are looked up.
+ * Increments a counter of orders. The client retries some calls by itself, so a refused increment may have succeeded in
+ * an earlier attempt. So may one with an unknown outcome. Both are looked up.
  */
 final class Orders extends Thread {
     static final ByteSequence KEY = Checks.bytes("shop/orders");
     private static final long COUNT_EVERY_MILLIS = 20;
 
-    /** The revision of each whose outcome was told. */
+    /** The revision of each increment whose outcome is known. */
     final Map<Long, Long> acknowledged = new ConcurrentHashMap<>();
     volatile long count = 0;
     private volatile boolean goOn = true;

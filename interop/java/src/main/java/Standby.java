@@ -3,8 +3,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 
 /**
- * Waits for its turn in a call that lasts as long as another one has what it wants. The call ends with the server that it was made
- * to; it is then made again, and as it names the same lease, it takes the same place.
+ * Waits for a lock or an election, in a call that lasts as long as another client holds it. If the server of that call
+ * stops, the call is repeated. It names the same lease, so it keeps its place in the queue.
  */
 final class Standby<T> extends Thread {
     volatile T turn = null;
