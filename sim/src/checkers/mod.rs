@@ -1,5 +1,5 @@
 //! The checkers: each judges one property that must hold for every run. [`all`] lists them, and [`judge`] asks all of
-//! them at the end of a run, or for the recorded history of real processes. The module `run` calls it in the first
+//! them at the end of a run, or for the recorded history of real processes. The module `run` calls `judge` in the first
 //! case, and `main` in the second.
 //!
 //! A checker gets a [`Case`]: the [`Evidence`] of the run (what clients asked and were told, and what the harness did

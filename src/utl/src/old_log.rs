@@ -1,5 +1,5 @@
 //! Adds padding to the log of etcd 2, whose records have none. Since etcd 3.0 each record begins at a multiple of eight
-//! bytes. `convert` and `backup` do so in memory, before they open a log of etcd.
+//! bytes. `convert` and `backup` call `pad` on a read-only overlay before they open a log of etcd.
 //!
 //! An etcd 3 goes on writing in the file that an etcd 2 has begun. So one file can have records of both kinds.
 
