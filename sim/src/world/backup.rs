@@ -1,4 +1,5 @@
-//! Backups of running members, made with the code of the tools. Scenarios take one, and start a new cluster from it.
+//! Backups of running members, made with the code of the tools. Scenarios (`scenario::calls`) take one, and start a new
+//! cluster from it.
 
 use std::error::Error;
 use std::path::Path;
@@ -20,7 +21,7 @@ pub struct KeptBackup {
 }
 
 impl KeptBackup {
-    /// Asks the member that runs on `data_dir`. `rt` is a runtime on its machine.
+    /// Takes a backup of the member that runs on `data_dir`. `rt` is a runtime on its machine.
     pub async fn take(rt: &Rt, data_dir: &Path) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let path = Path::new(SNAPSHOT);
         if rt.exists(path)? {

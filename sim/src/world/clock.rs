@@ -2,6 +2,9 @@
 //!
 //! There is one true time, [`now`], which the product never sees. A [`MachineClock`] shows it at a wrong rate, and its
 //! wall clock also with an offset that may jump.
+//!
+//! The runtime of a process (`runtime`) gives the product the clock of its machine. The rest of the simulator reads and
+//! sleeps by the true time.
 
 use std::cell::OnceCell;
 use std::future::Future;
@@ -185,7 +188,7 @@ pub struct ClockErrors {
 }
 
 impl ClockErrors {
-    /// The worse of two errors.
+    /// Combines the errors of two clocks: the larger deviation of the rate, and whether either clock has leapt.
     pub fn or(self, other: Self) -> Self {
         Self { rate_ppm_max: self.rate_ppm_max.max(other.rate_ppm_max), leapt: self.leapt || other.leapt }
     }

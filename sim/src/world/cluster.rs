@@ -85,7 +85,7 @@ pub struct Server {
     pub process: u64,
 }
 
-/// What a run chooses about its member processes.
+/// The settings that a run chooses for its member processes.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// How much of their surroundings is as in production.
@@ -149,7 +149,7 @@ pub enum End {
     Other,
 }
 
-/// What a machine is used for.
+/// Whether a machine has a founder, a joining member, or no member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Role {
     /// Its member is a founder of the cluster.
@@ -187,7 +187,7 @@ enum Forced {
     No,
     /// The member was started with `--force-new-cluster`, and has not been ready since.
     Asked,
-    /// The member was ready after such a start, and kept this.
+    /// The member became ready after a start with `--force-new-cluster`. Holds the time and its revision then.
     Done(DeclaredLoss),
 }
 
@@ -340,7 +340,7 @@ impl Cluster {
     /// members. These are spare machines whose addition got no answer, and machines whose process asked a follower that
     /// lagged behind and so believed that its member was removed.
     ///
-    /// The newest view may lag behind, too, and still name the machine's previous member. That one is not awaited.
+    /// The newest view may lag behind, too, and still name the machine's previous member. That member does not count.
     pub fn awaited(&self) -> Vec<(Arc<MemberMachine>, Vec<Vec<String>>)> {
         let Some(view) = self.newest_view() else { return Vec::new() };
         let members: Vec<_> = view.members().iter().map(|member| member.peer_urls.clone()).collect();
@@ -685,7 +685,8 @@ impl MemberMachine {
         }
     }
 
-    /// What the member kept when it was last made a cluster of its own. `None` until it is ready after that.
+    /// The revision that the member kept when it was last started with `--force-new-cluster`, and when it became ready.
+    /// `None` until it is ready after that start.
     pub fn kept_when_forced(&self) -> Option<DeclaredLoss> {
         match lock(&self.state).forced {
             Forced::Done(kept) => Some(kept),

@@ -1,5 +1,6 @@
 //! Random numbers that follow from the seed, with an independent stream for each purpose. So one more draw in one place
-//! does not change any other decision of the run.
+//! does not change any other decision of the run. The plan, the faults, the clients and the parts of the world each
+//! have streams of their own; most get them from `World::dice`.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};

@@ -1,4 +1,5 @@
-//! A machine with a discovery server, and founders that find each other there.
+//! A machine with a discovery server, and founders that find each other there. The tests in `sim/tests/discovery.rs`
+//! start the server. A member's process (`cluster::process`) calls `find_founders` if its cluster has a discovery URL.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -62,8 +63,8 @@ impl DiscoveryMachine {
     }
 }
 
-/// Finds the other founders at `url`, as the program does it before it starts a member, and writes them to `config`. A
-/// member with data needs none.
+/// Finds the other founders at `url`, as the program does it before it starts a member, and writes them to `config`.
+/// Does nothing if the member already has a log.
 pub async fn find_founders(rt: &Rt, url: &str, config: &mut MemberConfig) -> Result<(), String> {
     if wal::exists(rt, &config.wal_path()).map_err(|error| error.to_string())? {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The lock that all state of the simulator uses.
+//! The function with which all modules of the simulator lock their mutexes. It ignores poisoning.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,5 +1,6 @@
 //! Writes that are lost for good, because a majority of the members is gone with its disks. An operator then lets the
-//! survivor go on alone.
+//! survivor go on alone. The fault `quorum_lost` and scenarios declare such a loss, and the recorder (`history`) and
+//! the checkers then stop demanding the lost writes.
 
 use crate::world::clock::SimTime;
 

@@ -1,9 +1,9 @@
 //! The simulated world: machines with a clock, a disk and a network card, and the processes that run on them.
 //!
-//! madsim is the executor, and its clock and random numbers drive the scheduler. Everything else that a member can feel
-//! of its surroundings (bytes that arrive late, a disk that forgets, a clock that drifts) is modelled here, behind the
-//! traits of `quorate_runtime`. This module uses nothing of the rest of the crate: faults, workloads and scenarios
-//! build on it.
+//! madsim is the executor, and its clock and random numbers drive the scheduler. Everything else that a member can
+//! observe of its surroundings (bytes that arrive late, a disk that forgets, a clock that drifts) is modelled here,
+//! behind the traits of `quorate_runtime`. This module uses nothing of the rest of the crate: faults, workloads and
+//! scenarios build on it.
 //!
 //! Times in this crate are [`SimTime`]: nanoseconds of simulated time since the run began, the same for all machines. A
 //! member sees them through its machine's [`clock::MachineClock`].
@@ -43,7 +43,7 @@ use crate::world::wakes::WakeOrder;
 
 pub(crate) use locking::lock;
 
-/// What all machines of a run share.
+/// The state that all machines of a run share: the network, the trace, the story and the order of wakes.
 pub struct World {
     seed: u64,
     /// The running hash over everything that has happened.

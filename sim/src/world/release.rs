@@ -1,9 +1,11 @@
-//! Which releases members were of, and which version the cluster was to speak.
+//! The releases that a simulated member can claim to be, and records of changes of releases and of the cluster's
+//! version. The fault `versions` chooses releases, `Cluster` and the log collector (`run::log`) make the records, and
+//! the checker `versions` judges them.
 
 use crate::world::clock::SimTime;
 use crate::world::net::MachineId;
 
-/// The releases that there are, oldest first: this one and its neighbours.
+/// All releases that a member can claim to be, oldest first: the product's own and its two neighbours.
 pub const ALL: &[&str] = &["3.6.12", quorate_member::SERVER_VERSION, "3.8.0"];
 
 /// A release, or a version that a cluster speaks, without the patch number.
@@ -11,23 +13,23 @@ pub const ALL: &[&str] = &["3.6.12", quorate_member::SERVER_VERSION, "3.8.0"];
 pub struct Minor(u64, u64);
 
 impl Minor {
-    /// Of `3.7.1`, `3.7.0`, `3.7`.
+    /// Reads the first two numbers of a version such as `3.7.1`, `3.7.0` or `3.7`. `None` if there are no two.
     pub fn of(text: &str) -> Option<Self> {
         let mut numbers = text.split('.').map(|part| part.parse().ok());
         Some(Self(numbers.next()??, numbers.next()??))
     }
 
-    /// The release of that version, if there is one.
+    /// The release in `ALL` that has this minor version, if there is one.
     pub fn release(self) -> Option<&'static str> {
         ALL.iter().copied().find(|release| Self::of(release) == Some(self))
     }
 
-    /// The version before it.
+    /// The previous minor version.
     pub fn before(self) -> Self {
         Self(self.0, self.1.saturating_sub(1))
     }
 
-    /// The version after it.
+    /// The next minor version.
     pub fn after(self) -> Self {
         Self(self.0, self.1 + 1)
     }
@@ -39,10 +41,10 @@ impl std::fmt::Display for Minor {
     }
 }
 
-/// From then on the member of a machine was of this release.
+/// Records that from a certain time on the member of a machine ran a certain release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Installed {
-    /// When its process was started.
+    /// When the member's process was started, or when the machine lost its member.
     pub at: SimTime,
     /// The machine.
     pub machine: MachineId,
@@ -50,13 +52,13 @@ pub struct Installed {
     pub release: Option<&'static str>,
 }
 
-/// A leader had the cluster speak another version.
+/// A leader's decision to change the cluster's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// When it decided so.
+    /// When the leader decided.
     pub at: SimTime,
     /// The version before; `None` if there was none.
     pub from: Option<Minor>,
-    /// The new one.
+    /// The new version.
     pub to: Minor,
 }

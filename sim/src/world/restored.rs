@@ -1,5 +1,5 @@
-//! Founders of a cluster that was restored from a backup with a raised revision. In some runs the founders start from
-//! this instead of an empty disk.
+//! Founders of a cluster that was restored from a backup with a raised revision. In some runs the process of each
+//! founder (`cluster::process`) writes these files first, and does not start on an empty disk.
 //!
 //! The files are those that `etcdutl snapshot restore --bump-revision 1 --mark-compacted` makes of an empty backup:
 //! revision 1 has a row without bytes, and everything up to it is compacted. Clients see no difference to a new

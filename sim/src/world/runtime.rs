@@ -1,5 +1,6 @@
 //! The runtime of one simulated process: its machine's clock, disk and network card, and its tasks. It implements the
-//! traits through which a member uses its surroundings.
+//! traits through which a member uses its surroundings. `Cluster` makes one for each start of a member. The machines of
+//! clients and services have one, too.
 //!
 //! A process is one start of a member or of a client. Its tasks live on a madsim node of their own, so a kill ends all
 //! of them. A worker is a task that takes jobs in order. It runs a job at once, sleeps as long as the job's disk calls
@@ -43,7 +44,7 @@ pub struct SimRuntime {
     pub disk: ProcessDisk,
     /// The network.
     pub net: Arc<SimNet>,
-    /// How it makes TLS connections, once that is set.
+    /// Makes the process's TLS connections, once it is set.
     pub tls: OnceLock<Arc<dyn TlsClient>>,
     /// True for a client of members with TLS. All its connections then use TLS.
     pub secures_all: bool,
@@ -53,7 +54,7 @@ pub struct SimRuntime {
     pub dice: Arc<Mutex<Dice>>,
     /// The trace, which records every random number that the process draws.
     pub trace: Trace,
-    /// The number of reactors that the process believes to have.
+    /// The number of reactors that the runtime reports to the process.
     pub reactors: usize,
     /// How busy its processor is: see [`Limits::busy_percent`](crate::world::cluster::Limits::busy_percent).
     pub busy_percent: u64,
@@ -174,8 +175,8 @@ impl Drop for DropJobs {
 /// How often a long job notices that the disk has another speed.
 const SPEED_CHECK: Duration = Duration::from_millis(500);
 
-/// Sleeps as long as a job takes that would take the time `left` at the present speed of `disk`. If the speed changes,
-/// so does the time for the rest of the job.
+/// Sleeps for the duration of a job, which is `left` at the present speed of `disk`. If the speed changes, so does the
+/// time for the rest of the job.
 async fn sleep_at_the_speed_of(disk: &SimDisk, mut left: Duration) {
     let mut slowness_percent = disk.slowness_percent();
     while left > SPEED_CHECK {

@@ -1,4 +1,5 @@
-//! A machine for a process that is no member, such as a discovery server or a proxy.
+//! A machine for a process that is no member, such as a discovery server or a proxy. `discovery` and the tests of
+//! proxies (`sim/tests/proxies.rs`) use it.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::world::net::MachineId;
 use crate::world::runtime::SimRuntime;
 use crate::world::{World, lock};
 
-/// The machine. Its disk outlives the processes.
+/// A machine that runs one service at a time. Its disk outlives the processes.
 pub struct ServiceMachine {
     machine: MachineId,
-    /// What runs there, for the story.
+    /// The name of the service, for the story.
     name: &'static str,
     world: Arc<World>,
     disk: Arc<SimDisk>,

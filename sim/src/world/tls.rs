@@ -1,4 +1,5 @@
-//! TLS in simulated processes: the real `quorate-tls` over simulated streams, with seeded randomness.
+//! TLS in simulated processes: the real `quorate-tls` over simulated streams, with seeded randomness. The processes of
+//! members and clients (`cluster`) set it up when they start, in runs with TLS.
 //!
 //! A seed must always give the same bytes. So rustls takes its random numbers and its keys from the run, and the
 //! certificate has a fixed Ed25519 key: an ECDSA signature would draw a random number of its own, and vary in length.
@@ -103,7 +104,7 @@ fn install(rt: &Rt) -> Result<(), String> {
 
 /// Makes the certificate and its key, in PEM.
 fn certificate() -> (String, String) {
-    // A private key of RFC 8410: what it is, and 32 bytes.
+    // A private key as in RFC 8410: a DER prefix that names Ed25519, and the 32 bytes of the key.
     let mut der = vec![0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
     der.extend([7; 32]);
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ED25519).expect("a valid key");

@@ -2,7 +2,8 @@
 //! hash; otherwise something outside the seed has influenced the run.
 //!
 //! Every delivered byte, every disk call and every answer is mixed into it, with its time. That costs a few nanoseconds
-//! an event.
+//! an event. The disk, the network and the recorder of calls note these events, and `run` puts the hash into its
+//! report.
 
 use std::sync::{Arc, Mutex};
 
@@ -30,7 +31,7 @@ pub enum Event {
 struct TraceState {
     hash: u64,
     events: u64,
-    /// A line for each event, if they are wanted: to find where two runs part.
+    /// A line for each event, if `keep_lines` was called. The lines show where two runs begin to differ.
     lines: Option<Vec<String>>,
 }
 
@@ -45,7 +46,7 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// Mixes an event into the hash, with the time of now.
+    /// Mixes an event into the hash, with the current simulated time.
     pub fn note(&self, event: Event, words: &[u64], bytes: &[u8]) {
         let mut state = lock(&self.0);
         let mut hash = mix(state.hash, clock::now().as_nanos() << 3 | event as u64);

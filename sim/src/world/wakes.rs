@@ -1,12 +1,12 @@
 //! The order in which tasks are woken, and processors that are busy with other work. A run must wake its tasks in the
-//! same order each time it is played.
+//! same order each time it is played. The runtime of a process (`runtime`) wraps each of its tasks for this.
 //!
 //! madsim picks the next task at random from the list of woken tasks, so the order of that list matters. One source of
 //! disorder is `tokio::sync::watch`: it spreads its waiters over several lists by a random generator that starts
 //! differently in each thread. Therefore a task of a simulated process is not woken at once. [`WakeOrder`] collects all
-//! wakes of one poll, and afterwards wakes the tasks in the order of their numbers. Tasks that the harness wakes are
-//! collected too, and a dispatcher wakes them. Timers fire one after the other, in an order that the seed decides, so
-//! they wake their tasks at once.
+//! wakes of one poll, and afterwards wakes the tasks in the order of their numbers. Tasks that the harness (the
+//! simulator's own code) wakes are collected too, and a dispatcher wakes them. Timers fire one after the other, in an
+//! order that the seed decides, so they wake their tasks at once.
 //!
 //! If processors are busy, a woken task sometimes has to wait for its turn while all others go on. Some tasks are
 //! *unlucky*: as long as they live, they wait far more often. The wait runs on a node of the world, because the process
@@ -71,12 +71,12 @@ const BUSY_MAX: Duration = Duration::from_millis(500);
 /// The longest time that a woken task waits for its turn.
 const STALL_MAX: Duration = Duration::from_secs(3);
 
-/// What calls wakers at this moment. This decides if a task is woken at once.
+/// The kind of code that calls wakers at this moment. It decides whether a task is woken at once.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WakeSource {
     /// The harness. The dispatcher wakes the tasks.
     Harness,
-    /// A simulated task. Its tasks are woken when its poll is over.
+    /// A simulated task. The tasks that it wakes are woken when its poll is over.
     Task,
     /// A timer. It wakes tasks at once, unless tasks may have to wait for their turn.
     Timer,

@@ -1,5 +1,5 @@
-//! Tells whose code runs at this moment. The log and the drawn thresholds need the machine, but the product does not
-//! pass it to them.
+//! Tells on which machine the currently polled task runs. The log collector (`run::log`) and `thresholds` need the
+//! machine, but the product does not pass it to them. So the runtime (`runtime`) wraps each task with its machine.
 
 use std::cell::Cell;
 use std::pin::Pin;

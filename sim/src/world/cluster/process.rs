@@ -59,9 +59,9 @@ pub(super) async fn live(cluster: Arc<Cluster>, machine: Arc<MemberMachine>, rt:
             return cluster.removed(&machine, number, &format!("cannot start: {error}")).await;
         }
         // A joining member needs a running member that tells it the members and their versions. If none answers, the
-        // supervisor tries again, as with etcd. What the new member was told may also be outdated, because a removal
-        // whose answer got lost came in between; the next start is told the new list. In the end it must get in,
-        // because the operator waits until every added member serves.
+        // supervisor tries again, as with etcd. The new member's list of members may also be outdated, because a
+        // removal whose answer got lost came in between; the next start gets the new list. In the end the member must
+        // join, because the operator waits until every added member serves.
         Err(error @ (StartError::NoClusterInfo(_) | StartError::Incompatible | StartError::MembersDiffer { .. })) => {
             return cluster.ended(&machine, number, &format!("cannot start: {error}"), true).await;
         }
@@ -70,7 +70,8 @@ pub(super) async fn live(cluster: Arc<Cluster>, machine: Arc<MemberMachine>, rt:
     let (shutdown, asked) = watch::channel(false);
     let installed =
         Installed { at: clock::now(), machine: machine.machine, release: Some(member.config().server_version) };
-    // A process that may refuse is one that a scenario starts by mistake. Its release counts only if it serves.
+    // A scenario may start a process that is allowed to fail, to play an operator's mistake. The release of such a
+    // process is recorded only if it serves.
     let counts_when_ready = machine.may_refuse();
     {
         let mut state = lock(&machine.state);

@@ -1,5 +1,5 @@
 //! One file on the simulated disk: the cached contents that readers see, the durable contents, and the changes between
-//! them.
+//! them. `SimDisk` has one for each file, and tells it of every change and every crash.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl CachedFile {
         }
     }
 
-    /// Lets the calls that are under way go on at a higher speed.
+    /// Shortens the calls that are under way, because the disk's slowness has dropped from `from` to `to` percent.
     pub fn speed_up(&mut self, now: SimTime, from: u64, to: u64) {
         pending::speed_up(&mut self.pending, now, from, to);
     }
@@ -227,7 +227,7 @@ fn survive(durable: &Image, begun: &[FileChange], pattern: CrashPattern, dice: &
 }
 
 /// Applies the part of `change` that lies in `sector`. If `tear` is given, it applies only a random piece of that part.
-/// Returns true if it did.
+/// Returns true if it tore a write in this way.
 fn apply_within(image: &mut Image, change: &FileChange, sector: u64, tear: Option<&mut Dice>) -> bool {
     let (low, high) = (sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES);
     match change {

@@ -1,4 +1,5 @@
-//! The contents of one file in memory. Pages that hold only zeros and were never written otherwise take no memory.
+//! The contents of one file in memory. A page takes no memory until something other than zeros is written to it. A
+//! simulated file (`file`) has one image for its cached contents and one for its durable contents.
 
 use std::ops::Range;
 

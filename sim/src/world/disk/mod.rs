@@ -1,7 +1,8 @@
 //! The simulated disk: a page cache in front of a medium that loses unsynced data when the power fails.
 //!
-//! A machine has one [`SimDisk`], which outlives the processes that use it. Each process has a [`ProcessDisk`]. A call
-//! acts on the cache at once, and has a random duration:
+//! A machine has one [`SimDisk`], which outlives the processes that use it; faults change its behaviour. Each process
+//! has a [`ProcessDisk`], which it reaches through its runtime (`runtime`). A call acts on the cache at once, and has a
+//! random duration:
 //!
 //! - On a worker, the calls of a job follow each other from the moment when the job began ([`SimDisk::begin_job`]). The
 //!   worker then sleeps for the sum ([`SimDisk::end_job`]) before it reports the result. So at any moment of true time
@@ -333,8 +334,8 @@ impl SimDisk {
         let from = state.knobs.slowness_percent;
         change(&mut state.knobs);
         let to = state.knobs.slowness_percent;
-        // The jobs under way end earlier, and so do their calls. On a slower disk they may keep their times, because
-        // the jobs end later.
+        // On a faster disk the jobs under way end earlier, so their calls must end earlier, too. On a slower disk the
+        // calls may keep their times, because the jobs only end later.
         if to < from {
             for node in state.nodes.values_mut() {
                 match node {
@@ -345,7 +346,7 @@ impl SimDisk {
         }
     }
 
-    /// What has happened so far.
+    /// The counters of this disk so far.
     pub fn counters(&self) -> DiskCounters {
         self.state().counters
     }

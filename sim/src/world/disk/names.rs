@@ -1,4 +1,5 @@
 //! One directory on the simulated disk: the names that readers see, the durable names, and the changes between them.
+//! `SimDisk` has one for each directory, and tells it of every change and every crash.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +62,7 @@ impl CachedDirectory {
         }
     }
 
-    /// Lets the calls that are under way go on at a higher speed.
+    /// Shortens the calls that are under way, because the disk's slowness has dropped from `from` to `to` percent.
     pub fn speed_up(&mut self, now: SimTime, from: u64, to: u64) {
         pending::speed_up(&mut self.pending, now, from, to);
     }

@@ -1,4 +1,5 @@
-//! Changes that were made in the page cache and are not durable yet. Files and directories share these rules.
+//! Changes that were made in the page cache and are not durable yet. A change becomes durable once a sync that began
+//! after it has ended. Files (`file`) and directories (`names`) share these rules.
 
 use crate::world::clock::SimTime;
 use crate::world::dice::Dice;
@@ -14,8 +15,7 @@ pub struct PendingChange<C> {
     pub change: C,
 }
 
-/// Lets the calls that are under way at `now` go on at a higher speed: the rest of their time is `to` instead of
-/// `from`.
+/// Shortens the calls that are under way at `now`: their remaining time is multiplied by `to / from`.
 pub fn speed_up<C>(pending: &mut [PendingChange<C>], now: SimTime, from: u64, to: u64) {
     for item in pending {
         for time in [&mut item.start, &mut item.end] {
@@ -70,7 +70,7 @@ pub fn take_durable<C>(
 pub enum CrashPattern {
     /// All changes reached the medium.
     Keep,
-    /// No change did.
+    /// No change reached the medium.
     Lose,
     /// Each part is kept, lost or torn independently.
     Mix {

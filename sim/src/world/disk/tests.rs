@@ -1,3 +1,5 @@
+//! Tests of the simulated disk as a process sees it: crashes, fuses, injected errors and changes of speed.
+
 use super::*;
 
 fn disk(seed: u64) -> Arc<SimDisk> {

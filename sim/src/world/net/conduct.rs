@@ -1,5 +1,6 @@
-//! How members treat the connections of their clients and of other members, as the network sees it. The checkers
-//! `connections` and `turns` judge what is noted here.
+//! Notes two ways in which a member can mistreat a connection of a client or another member: it hangs up without cause,
+//! or it reads too much before other tasks get their turn. The checkers `connections` and `turns` judge what is noted
+//! here.
 
 use std::net::SocketAddr;
 
@@ -33,7 +34,7 @@ pub struct HangUp {
     pub address: SocketAddr,
 }
 
-/// A turn that was too long. `meter` measures them.
+/// A turn of a server's task in which it read too much from one connection. `meter` measures the turns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongTurn {
     /// When the turn took place.

@@ -1,5 +1,5 @@
 //! One connection of the simulated network: two pipes of segments, and the streams that the processes at both ends
-//! hold.
+//! hold. `SimNet` makes one for each successful connect, and tells it of mended links, resets and dead processes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -84,7 +84,7 @@ struct Segment {
     read: usize,
 }
 
-/// Wakes the reader that waits when it rings.
+/// A timer's waker that wakes the waiting reader of a pipe.
 #[derive(Default)]
 struct PipeAlarm {
     reader: Mutex<Option<Waker>>,
@@ -159,7 +159,7 @@ impl Connection {
     }
 
     /// True if `end` has no reason to believe that the connection is over: the other end still holds it, and the
-    /// network has not broken it. News that is still on its way to `end` counts as known.
+    /// network has not broken it. A reset or an end of the stream that is still on its way to `end` counts as known.
     pub(super) fn is_heard_by(&self, end: End) -> bool {
         let pipe = &self.pipes[end as usize];
         self.ends[end.other() as usize] == EndState::Open && pipe.ends.is_none() && pipe.breaks.is_none()
@@ -194,7 +194,7 @@ impl Connection {
         ends.into_iter().find(|&end| self.machines[end as usize] == to && self.machines[end.other() as usize] == from)
     }
 
-    /// Continues after the link towards `end` was mended. Whatever waited arrives at `from_time`.
+    /// Continues after the link towards `end` was mended. The segments that waited arrive at `from_time`.
     pub(super) fn resume(&mut self, end: End, from_time: SimTime) {
         let pipe = &mut self.pipes[end as usize];
         for segment in &mut pipe.segments {

@@ -57,7 +57,7 @@ struct FrameLink {
     held: Vec<(SimTime, Parcel)>,
 }
 
-/// What can arrive at an office.
+/// A frame, a refusal of a frame, or the notice that a frame was lost.
 enum Parcel {
     /// A frame from another member. `office` is the number of the sender's office, which may be closed by now.
     Frame {

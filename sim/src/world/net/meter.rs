@@ -1,5 +1,6 @@
-//! Measures how much a server reads from one of its connections before other tasks have their turn. It measures what
-//! the server gets: below TLS, one read of the server appears as several.
+//! Measures how much a server reads from one of its connections before other tasks have their turn. A member's process
+//! (`cluster::process`) wraps its listeners in it, and the checker `turns` judges the result. The meter lies above TLS,
+//! because below TLS one read of the server appears as several.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -28,7 +29,7 @@ pub struct MeteredListener {
     meter: Meter,
 }
 
-/// Where long turns are noted, and who has them.
+/// The network that notes long turns, and the machine of the measured server.
 #[derive(Clone)]
 struct Meter {
     net: Arc<SimNet>,

@@ -79,7 +79,7 @@ pub struct NetCounters {
     pub bytes: u64,
     /// Segments that were lost and sent again.
     pub retransmissions: u64,
-    /// Connections that were broken by the dice or on request.
+    /// Connections that were broken at random or on request.
     pub resets: u64,
     /// How often a link was cut.
     pub cuts: u64,
@@ -181,7 +181,7 @@ impl SimNet {
         change(&mut self.state().knobs);
     }
 
-    /// What happened so far.
+    /// The counters of the network so far.
     pub fn counters(&self) -> NetCounters {
         self.state().counters
     }

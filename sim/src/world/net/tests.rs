@@ -1,3 +1,5 @@
+//! Tests of the simulated network's byte streams: order, cut links, resets, dead processes, hang-ups and long turns.
+
 use std::net::Ipv4Addr;
 
 use quorate_runtime::io::{AsyncReadExt, AsyncWriteExt};
