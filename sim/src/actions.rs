@@ -1,7 +1,8 @@
 //! Everything that can be done to the world in a run: kill a member, cut a link, slow a disk.
 //!
 //! Faults and scenarios decide when an [`Action`] happens, and [`Action::perform`] does it. Its text is the one that a
-//! scenario file has (see [`crate::scenario`]), so the story of a run can be played again.
+//! scenario file has (see [`crate::scenario`]), so the story of a run (the list of its events that a report prints) can
+//! be played again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub enum Action<M = MachineId> {
     Kill(M),
     /// Cuts the power of the machine. Of the unsynced data any part may survive.
     Crash(M),
-    /// Cuts the power inside a disk call that changes something, after this many further ones (see
+    /// Lets this many disk calls that change something succeed, and cuts the power inside the next one (see
     /// `faults::crash_in_call`).
     CrashAfter(M, u64),
     /// Stops the process where it stands (SIGSTOP).
@@ -52,11 +53,12 @@ pub enum Action<M = MachineId> {
     MendDisk(M),
     /// Leaves this many free bytes on the disk. `None` means unlimited space.
     DiskRoom(M, Option<u64>),
-    /// Makes both clocks run too fast by this many parts of a million, or too slow if it is negative.
+    /// Makes the monotonic clock and the wall clock run too fast by this many parts per million, or too slow if it is
+    /// negative.
     ClockRate(M, i64),
     /// Moves the wall clock by this many nanoseconds.
     ClockJump(M, i64),
-    /// Moves both clocks forward, as after a suspend.
+    /// Moves the monotonic clock and the wall clock forward, as after a suspend.
     ClockLeap(M, Duration),
 }
 
@@ -155,7 +157,7 @@ impl Action {
     pub fn perform(&self, world: &World, cluster: &Arc<Cluster>) -> bool {
         let disk = |machine: MachineId| -> &SimDisk { &cluster.machine(machine).disk };
         match *self {
-            // The cluster adds these to the story itself, because it also does them for reasons of its own.
+            // `Cluster` adds these actions to the story itself, because it also performs them for reasons of its own.
             Self::Start(machine) => return cluster.start(cluster.machine(machine)),
             Self::Kill(machine) => return cluster.kill(cluster.machine(machine), Death::Kill),
             Self::Crash(machine) => return cluster.kill(cluster.machine(machine), Death::PowerFailure),

@@ -1,8 +1,9 @@
-//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO.
+//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO. `faults::ALL` lists it
+//! for the plan of a run.
 //!
-//! Budget: any call may fail. A failed sync may have lost for good what it was to make durable. The member may stop;
-//! then its supervisor starts it again, after a reboot if a sync had failed. The member must not go on as if nothing
-//! had happened. Acknowledged writes must stay.
+//! Budget: any call may fail. After a failed sync, the data that it should have made durable may be lost for good. The
+//! member may stop; then its supervisor starts it again, after a reboot if a sync had failed. The member must not go on
+//! as if nothing had happened. Acknowledged writes must stay.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again.
+//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again. `faults::ALL` lists it
+//! for the plan of a run.
 //!
 //! Budget: only a little more fits on the disk, for as long as an operator needs to notice. Meanwhile the member may
 //! raise its alarm, so that the cluster refuses requests that need space. It may also stop, and fail to start. Reads

@@ -1,12 +1,13 @@
 //! The fault `membership`: an operator adds voters and learners, promotes learners, removes members, changes their peer
-//! URLs, and replaces members whose disks are thrown away.
+//! URLs, and replaces members whose disks are thrown away. `faults::ALL` lists the fault for the plan of a run.
 //!
 //! Budget: one change at a time. The operator looks at the list of members before and after each change, and goes on
 //! although answers get lost. A machine whose member was removed gets an empty disk before a new member runs on it. The
 //! cluster itself must refuse a change that would cost it the quorum. Afterwards every acknowledged write must be there
 //! on the members of that time, and removed members must have no influence.
 //!
-//! The [`Operator`] also works for the faults `versions` and for the end of a run, which needs a complete cluster.
+//! The fault `versions` uses the [`Operator`], too. So does `run` at the end of a run, where it needs a complete
+//! cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,8 @@ const OPERATOR: u64 = 50;
 /// How long the operator waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// How long to wait for a member that was added after the chaos. By then it has its snapshot, if it needs one.
+/// How long to wait for a member that was added after all faults have ended. By then it has its snapshot, if it needs
+/// one.
 const JOINS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The pause before the operator asks again.
@@ -131,9 +133,9 @@ impl Operator {
         &self.stage.cluster
     }
 
-    /// Completes the membership after the chaos: every member runs on its machine, machines without a member are off,
-    /// learners are promoted, and no alarm of a removed member is left. Tries again until all this is true, without a
-    /// limit; the caller sets one.
+    /// Completes the membership after all faults have ended: every member runs on its machine, machines without a
+    /// member are off, learners are promoted, and no alarm of a removed member is left. Tries again until all this is
+    /// true, without a limit; the caller sets one.
     ///
     /// First makes sure that a member was added in this run and, if `wants_snapshot`, that a member has installed a
     /// snapshot.
@@ -159,8 +161,8 @@ impl Operator {
     }
 
     /// Adds and removes members until the run has had an addition and, if `wants_snapshot`, a snapshot. This is needed
-    /// because some chaos never leaves a cluster whole for the five seconds that a change takes, or until its log is
-    /// long enough for a snapshot.
+    /// because in some runs the faults never leave the cluster healthy for the five seconds that a change requires, or
+    /// until its log is long enough for a snapshot.
     async fn change_in_peace(&mut self, wants_snapshot: bool) {
         let stage = Arc::clone(&self.stage);
         let is_missing =
@@ -183,8 +185,8 @@ impl Operator {
         }
     }
 
-    /// Takes back one alarm of a member that was removed. The leader does this only for NOSPACE alarms, so others would
-    /// stay. True if no such alarm is left.
+    /// Takes back one alarm of a member that was removed. The leader does this only for NOSPACE alarms, so other kinds
+    /// of alarms would stay. True if no such alarm is left.
     async fn disarm_of_others(&mut self, list: &[pb::Member]) -> bool {
         let mut request = pb::AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() };
         let asked = request;
@@ -192,7 +194,7 @@ impl Operator {
         else {
             return false;
         };
-        // The workload `alarms` accuses members that do not exist, and takes these alarms back itself.
+        // The workload `alarms` raises alarms for members that do not exist, and takes these alarms back itself.
         let is_made_up = |alarm: &pb::AlarmMember| alarms::ACCUSED.contains(&alarm.member_id);
         let is_stranger =
             |alarm: &&pb::AlarmMember| list.iter().all(|member| member.id != alarm.member_id) && !is_made_up(alarm);
@@ -203,8 +205,8 @@ impl Operator {
         false
     }
 
-    /// Repairs what lost answers have left behind: brings the machines in line with the list of members. May promote a
-    /// learner, too. False if no member returns the list now.
+    /// Brings the machines in line with the list of members. They can differ if the answer to a change was lost. May
+    /// promote a learner, too. False if no member returns the list now.
     async fn look(&mut self) -> bool {
         self.reconcile();
         let Some(list) = self.list().await else { return false };
@@ -400,7 +402,7 @@ impl Operator {
         }
     }
 
-    /// Returns the answer. If there is none, writes the reason to the story and waits for a moment.
+    /// Returns the answer in `result`. If the call failed, writes the reason to the story and waits for a moment.
     async fn heard<T>(&mut self, result: Result<T, Status>) -> Option<T> {
         match result {
             Ok(answer) => Some(answer),

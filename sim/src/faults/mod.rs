@@ -1,9 +1,9 @@
 //! Faults: what goes wrong in a run while clients work. Each fault has a file of its own, and [`ALL`] lists them.
 //!
-//! A run draws its faults from the list (see `run::plan`) and starts them together. Each fault draws its own strength
-//! and strikes at its own times until the [`Stage`] is over. Then it repairs what it broke, because the cluster must
-//! heal and serve after the chaos. The head of a fault's file states its budget: what the fault may break, and what
-//! must hold all the same.
+//! A *strike* is one occurrence of a fault. A run draws its faults from the list (see `run::plan`) and starts them
+//! together. Each fault draws its own strength and strikes at its own times until the [`Stage`] is over. Then it
+//! repairs what it broke, because the cluster must recover and serve once the faults have ended. The head of a fault's
+//! file states its budget: what the fault may break, and what must hold all the same.
 
 mod clocks;
 pub mod crash_in_call;
@@ -123,7 +123,7 @@ impl Stage {
 /// The longest time until a pause notices the end of the stage.
 const PAUSE_SLICE: Duration = Duration::from_millis(500);
 
-/// A kind of trouble that strikes again and again during a run.
+/// A kind of failure that strikes again and again during a run.
 pub trait Fault: Send + Sync {
     /// The name of the fault, as in [`ALL`] and in reports.
     fn name(&self) -> &'static str;
@@ -132,7 +132,7 @@ pub trait Fault: Send + Sync {
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, dice: Dice) -> BoxFuture<'a, ()>;
 }
 
-/// Makes a fault and draws its strength.
+/// A function that makes a fault and draws its strength.
 pub type Make = fn(&mut Dice) -> Box<dyn Fault>;
 
 /// Every fault, with its name.

@@ -1,5 +1,5 @@
 //! The fault `network`: for a while all connections have long latencies, lose segments, break, and pass on reads and
-//! writes in small pieces.
+//! writes in small pieces. `faults::ALL` lists it for the plan of a run.
 //!
 //! Budget: the bytes of one connection arrive in order, or the connection breaks. Both may happen at any time. An
 //! operation that was under way then has an unknown outcome; nothing else may be harmed.

@@ -1,5 +1,5 @@
 //! The fault `quorum_lost`: all members but one are lost for ever, with their disks. An operator starts the survivor
-//! with `--force-new-cluster`, and it goes on alone.
+//! with `--force-new-cluster`, and it goes on alone. `faults::ALL` lists the fault for the plan of a run.
 //!
 //! Budget: at most once a run, and only if there are at least three members. Afterwards only data that the survivor
 //! does not hold may be missing. It is declared as lost, and the checkers do not ask for it. All data that the survivor
@@ -79,8 +79,8 @@ impl QuorumLost {
 }
 
 /// Starts `survivor` as a cluster of its own, and tries again if it does not serve. Goes on after the end of the stage,
-/// because no other member could serve. Returns what the survivor has kept. Returns `None` if there is a complaint; a
-/// survivor that cannot go on is one.
+/// because no other member could serve. Returns what the survivor has kept. Returns `None` if the run has a complaint
+/// (see `Cluster::complain`). A survivor that cannot go on causes a complaint.
 async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<DeclaredLoss> {
     let flag = Setting { name: FORCE_NEW_CLUSTER, value: "true".to_owned() };
     let mut tries_in_peace = 0;

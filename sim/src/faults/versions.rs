@@ -1,5 +1,6 @@
 //! The fault `versions`: an operator replaces members, one after the other, by members of a neighbouring release. Newer
-//! releases may come at any time, older ones only while the cluster is being downgraded.
+//! releases may come at any time, older ones only while the cluster is being downgraded. `faults::ALL` lists the fault
+//! for the plan of a run, and `run` calls `settle` at the end of every run.
 //!
 //! Budget: one member at a time, at any moment, without waiting until the last one serves again. Every release must be
 //! able to read what a member of a neighbouring release has on its disk.
@@ -14,7 +15,8 @@
 //! 4. The leader ends the downgrade when all members are of the older release. Until then the operator may cancel it.
 //!    Members that were already replaced keep the older release, and are upgraded later like all others.
 //!
-//! The checker `versions` judges which versions the cluster speaks.
+//! The operator acts in *looks*: it asks one member for its versions, and then takes at most one step. The checker
+//! `versions` judges which versions the cluster speaks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +114,7 @@ struct Downgrade {
     idle_looks: u64,
 }
 
-/// The operator who replaces members, and the downgrade that they remember.
+/// The operator who replaces members, with the state of the current downgrade.
 struct Upkeep<'a> {
     stage: &'a Arc<Stage>,
     operator: Operator,
@@ -208,7 +210,7 @@ impl Upkeep<'_> {
         above.retain(|machine| machine.has_run() && speaks(machine) > Some(target));
         let Some(release) = target.release().filter(|_| !above.is_empty()) else { return false };
         let machine = self.operator.dice.pick(&above);
-        // A member that has crashed since may be behind again.
+        // If the member has crashed since its last report, its storage may have the newer version again.
         if self.ask(machine).await.is_none_or(|spoken| spoken.version != target) {
             return false;
         }
@@ -255,8 +257,9 @@ fn lowest(cluster: &Cluster) -> Option<Minor> {
     cluster.members().iter().filter_map(|machine| speaks(machine)).min()
 }
 
-/// Waits after the chaos until no downgrade is under way and the cluster speaks the version of its oldest member. There
-/// is no time limit; the caller sets one. If some members have not followed a downgrade, `operator` cancels it.
+/// After all faults have ended, waits until no downgrade is under way and the cluster speaks the version of its oldest
+/// member. There is no time limit; the caller sets one. If some members have not followed a downgrade, `operator`
+/// cancels it.
 pub async fn settle(operator: &mut Operator) {
     loop {
         let cluster = Arc::clone(operator.cluster());

@@ -1,4 +1,5 @@
-//! What rights a call needs, who made it, and whether a member has admitted it, for the checker `rights`.
+//! Records for each call the rights that it needs, the user who made it, and whether a member admitted it. The client
+//! of the workloads (`workloads::client`) writes these records, and the checker `rights` judges them.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use super::lease::LeaseRequest;
 use super::operator::OperatorRequest;
 use crate::world::clock::SimTime;
 
-/// The name of the user who may do everything, and of the role that makes it so.
+/// The name of the user who may do everything, and of the role that grants this.
 pub const ROOT: &str = "root";
 
 /// The user as whom a client calls.
@@ -51,7 +52,7 @@ pub enum Need {
     WriteLeased(i64),
 }
 
-/// What a client was told of its right to a call.
+/// Whether a member admitted a call or refused it for lack of rights, as far as the client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The call was answered, at this revision of the store. It is 0 if the answer has none.
@@ -62,7 +63,7 @@ pub enum Verdict {
     Unknown,
 }
 
-/// One call of one client, as the rights of its user decide it.
+/// One call of one client, with its user, the rights that it needs, and the member's verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
     /// The number of the client.
@@ -77,7 +78,7 @@ pub struct Access {
     pub start: SimTime,
     /// When the client knew the outcome.
     pub end: SimTime,
-    /// What the client was told.
+    /// Whether the member admitted the call.
     pub verdict: Verdict,
 }
 
@@ -162,8 +163,8 @@ fn of_txn(txn: &pb::TxnRequest, needs: &mut Vec<Need>) {
 }
 
 impl LeaseRequest {
-    /// The rights that the request needs. For renewals and questions they depend on the keys of leases in the state of
-    /// one member, so none are demanded. But an answer that names keys needs the right to read them.
+    /// The rights that the request needs. The rights for renewals and reads depend on the keys that the lease has on
+    /// the called member, so the checker demands none. But an answer that names keys needs the right to read them.
     pub fn needs(&self) -> Vec<Need> {
         match self {
             LeaseRequest::Grant(_) => vec![Need::User],
@@ -174,8 +175,8 @@ impl LeaseRequest {
 }
 
 impl AuthRequest {
-    /// The rights that the request needs. Users may ask about themselves and their roles, so none are demanded for
-    /// these questions.
+    /// The rights that the request needs. Users may ask about themselves and their roles, so the checker demands no
+    /// rights for these requests.
     pub fn needs(&self) -> Vec<Need> {
         match self {
             AuthRequest::Status | AuthRequest::Authenticate(_) | AuthRequest::UserGet(_) | AuthRequest::RoleGet(_) => {

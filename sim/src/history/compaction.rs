@@ -1,5 +1,5 @@
-//! Every compaction that may have happened, by a client or by a member itself. The checkers need them to judge
-//! refusals, and rows that are missing.
+//! Lists every compaction that may have happened, whether a client asked for it or a member began it by itself. The
+//! checkers need the list to judge refusals and missing rows.
 
 use super::{KvRequest, Operation, Outcome};
 use crate::world::clock::SimTime;
@@ -18,7 +18,7 @@ pub struct MemberCompaction {
 pub struct PossibleCompaction<'a> {
     /// Everything up to this revision is compacted.
     pub revision: i64,
-    /// It cannot have happened before this time.
+    /// The compaction cannot have happened before this time.
     pub start: SimTime,
     /// The client's call, or `None` if a member decided by itself.
     pub asked: Option<&'a Operation>,

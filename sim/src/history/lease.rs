@@ -66,8 +66,8 @@ impl LeaseCall {
         }
     }
 
-    /// This call as it counts after a declared loss: its outcome becomes unknown, but the id of a granted lease stays
-    /// known.
+    /// Returns this call as the checkers must see it after a declared loss (see `DeclaredLoss`): its outcome becomes
+    /// unknown, but the id of a granted lease stays known.
     pub fn perhaps_lost(mut self) -> Self {
         let lease = self.lease();
         match &mut self.request {

@@ -29,7 +29,7 @@ pub enum LockAnswer {
 pub type LockCall = Operation<LockRequest, LockAnswer>;
 
 impl LockCall {
-    /// The key by which the caller waits and owns: the lock's name, a slash, and the lease in hexadecimal. An Unlock
+    /// The caller's key in the queue of the lock: the lock's name, a slash, and the lease in hexadecimal. An Unlock
     /// deletes this key.
     pub fn key(&self) -> Bytes {
         match &self.request {

@@ -1,10 +1,10 @@
 //! The record of what clients asked and what they were told, with simulated times. Clients write it through a
-//! [`Recorder`], and the checkers judge nothing else.
+//! [`Recorder`]. At the end of a run, `run` passes it to the checkers.
 //!
 //! A call of the KV service is an [`Operation`]. Calls of other services have the same shape and are kept apart:
-//! [`lease`], [`lock`], [`election`], [`alarm`], [`operator`], [`auth`]. A watch and an observation of an election get
-//! many responses, and have types of their own ([`watch`], [`election`]). While there are users, each call is also an
-//! [`access`] of one of them.
+//! [`lease`], [`lock`], [`election`], [`alarm`], [`operator`], [`auth`], `v2`. A watch and an observation of an
+//! election get many responses, and have types of their own ([`watch`], [`election`]). While there are users, a call is
+//! also recorded as an [`access`], which names its user.
 
 pub mod access;
 pub mod alarm;
@@ -80,7 +80,7 @@ impl KvAnswer {
         }
     }
 
-    /// The header, to be changed. Tests falsify answers with it.
+    /// Mutable access to the header. Tests falsify answers with it.
     pub fn header_mut(&mut self) -> &mut Option<pb::ResponseHeader> {
         match self {
             KvAnswer::Range(answer) => &mut answer.header,
@@ -210,7 +210,7 @@ pub struct Recorder {
     trace: Trace,
 }
 
-/// The record.
+/// All calls, watches and losses that a `Recorder` has recorded.
 #[derive(Default)]
 pub struct Recorded {
     operations: Vec<Operation>,
@@ -239,12 +239,12 @@ impl Recorded {
         self.losses.iter().any(|loss| loss.may_have_lost(operation.end, revision))
     }
 
-    /// True if the survivor of a loss may not have held what the answer tells. An answer that arrived after the
-    /// declaration may have been sent before it.
+    /// True if the survivor of a loss may lack the revision in the answer. An answer that arrived after the declaration
+    /// may have been sent before it.
     fn may_be_lost(&self, operation: &Operation) -> bool {
         let revision = operation.answer().map_or(0, KvAnswer::revision);
-        // A compaction makes no revision. So the survivor certainly held it only if a later revision exists that it
-        // held.
+        // A compaction makes no revision. So the survivor is known to have the compaction only if it has a later
+        // revision.
         let makes_none = matches!(operation.request, KvRequest::Compact(_));
         self.losses.iter().any(|loss| loss.may_have_lost(operation.start, revision + i64::from(makes_none)))
     }
@@ -301,7 +301,7 @@ pub struct WatchTicket(usize);
 #[derive(Clone, Copy)]
 pub struct ObservationTicket(usize);
 
-/// In the trace a call has the number of its service above this bit, and below it its own number.
+/// A call's number in the trace has the number of its service from this bit upwards, and its own index below.
 const SERVICE_SHIFT: u32 = 48;
 const WATCHES: u64 = 3;
 const OBSERVATIONS: u64 = 5;
@@ -392,8 +392,9 @@ impl Recorder {
         lock(&self.state).observations[ticket.0].told.push((clock::now(), response));
     }
 
-    /// Declares that everything beyond what the survivor of a lost majority holds is lost. The record then leaves out
-    /// answers that tell of it, and all earlier watches, because their events may be lost, too.
+    /// Declares that a majority of the members is gone, and with it all revisions that the survivor lacks. The record
+    /// then leaves out answers that contain such a revision, and all earlier watches, because their events may be lost,
+    /// too.
     pub fn declare_lost(&self, loss: DeclaredLoss) {
         let mut state = lock(&self.state);
         state.taps.retain(|&revision, _| revision <= loss.revision);
@@ -418,7 +419,7 @@ impl Recorder {
         lock(&self.state).answered
     }
 
-    /// Records what `revision` has changed.
+    /// Records what `revision` has changed, as `workloads::tap` has read it from the store.
     pub fn tap(&self, revision: i64, diff: RevisionDiff) {
         lock(&self.state).taps.insert(revision, diff);
     }

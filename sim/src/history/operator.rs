@@ -33,7 +33,7 @@ pub enum OperatorRequest {
 /// A request, and the machine whose member was asked.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AddressedRequest {
-    /// The machine.
+    /// The machine of the called member.
     pub machine: MachineId,
     /// The request.
     pub request: OperatorRequest,
@@ -46,8 +46,8 @@ pub enum OperatorAnswer {
     Status(Box<pb::StatusResponse>),
     /// The answer to a HashKV.
     HashKv(pb::HashKvResponse),
-    /// The result of a MoveLeader, whose answer is empty: the members that led between the term in which the asked
-    /// member was and the time of the answer.
+    /// The result of a MoveLeader, whose answer is empty: the members that led in the called member's term at the time
+    /// of the call, or in a later term up to the answer.
     MoveLeader(Vec<u64>),
     /// The answer to a Downgrade.
     Downgrade(pb::DowngradeResponse),

@@ -39,12 +39,12 @@ pub enum V2Request {
     },
 }
 
-/// What a member has told.
+/// An answer about v2 keys, and the process that gave it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct V2Answer {
     /// The machine of the member and the number of its process.
     pub process: (MachineId, u64),
-    /// The content.
+    /// The content of the answer.
     pub told: V2Told,
 }
 
@@ -57,7 +57,7 @@ pub enum V2Told {
     Refused(v2::Error),
     /// A watch got these events.
     Watched {
-        /// The index at which it began.
+        /// The index at which the watch began.
         index: u64,
         /// The events, each with the time at which the client got it.
         events: Vec<(SimTime, v2::Event)>,

@@ -1,7 +1,8 @@
 //! The workload `alarms`: clients raise NOSPACE alarms, list them and take them back. Their other calls are puts, which
-//! must fail while an alarm stands. The checker `alarms` judges the calls.
+//! must fail while an alarm stands. The checker `alarms` judges the calls. `workloads::ALL` lists the workload for
+//! plans and scenarios.
 //!
-//! The alarms accuse members that do not exist ([`ACCUSED`]), because members take care of their own alarms. At the end
+//! The alarms name members that do not exist ([`ACCUSED`]), because members take care of their own alarms. At the end
 //! each client takes back all of these alarms, whichever client raised them, until no request that raises one can still
 //! be on its way. Otherwise the healed cluster would refuse all writes.
 
@@ -18,7 +19,7 @@ use crate::history::Outcome;
 use crate::world::clock::{self, SimTime};
 use crate::world::dice::Dice;
 
-/// The ids of the accused members. No member has them.
+/// The member ids in the alarms of this workload. No member has them.
 pub const ACCUSED: [u64; 2] = [0xa1a1, 0xa1a2];
 
 /// At the end of the stage: the pause before the alarms are taken back once more.
@@ -49,7 +50,7 @@ impl Workload for Alarms {
 
     fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            // Until this time an alarm may take effect whose request had an unknown outcome.
+            // Until this time, a request to raise an alarm whose outcome is unknown may still take effect.
             let mut unsure_until = SimTime::default();
             while client.goes_on() {
                 self.step(client, &mut unsure_until).await;

@@ -1,8 +1,11 @@
 //! The workload `auth`: an operator adds and deletes users and roles, grants and revokes them, and changes passwords,
 //! while users with narrow rights try what they may do and what they may not. The checker `rights` judges the calls.
+//! `workloads::ALL` lists the workload for plans and scenarios. In every run with users, `run` also calls `found` to
+//! make the shared users.
 //!
-//! One client plays both: it calls as `root` for the changes, and then as one of the users that it has made. Now and
-//! then it uses the token of a user who was deleted or has a new password, or turns authentication off for a moment.
+//! One client plays both parts: it calls as `root` for the changes, and then as one of the users that it has made. Now
+//! and then it uses the token of a user who was deleted or has a new password, or turns authentication off for a
+//! moment.
 //!
 //! If the outcome of a change is unknown, the client leaves that user or role alone and makes a new one. So most rights
 //! are known for certain. The other clients of the run call as the shared users of [`super::users`], which stay as they
@@ -80,7 +83,7 @@ pub struct Auth {
 #[derive(Default)]
 struct Staff {
     users: Vec<Login>,
-    /// Users who were deleted or have a new password, with the tokens of before.
+    /// Users who were deleted or have a new password, with their old tokens.
     former: Vec<Login>,
     roles: Vec<String>,
     /// Each role with a range for which it got a permission.
@@ -334,7 +337,7 @@ impl Staff {
         self.users.swap_remove(index)
     }
 
-    /// Remembers a user whose token and password should not be taken any more.
+    /// Remembers a user whose token and password members must refuse from now on.
     fn part_with(&mut self, login: Login) {
         self.former.push(login);
         if self.former.len() > FORMER_MAX {

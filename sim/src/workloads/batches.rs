@@ -1,5 +1,6 @@
 //! The workload `batches`: a transaction puts values with the same mark under several keys, and other calls read all
-//! keys at once. A read must see all puts of a transaction or none.
+//! keys at once. A read must see all puts of a transaction or none. `workloads::ALL` lists the workload for plans and
+//! scenarios.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;

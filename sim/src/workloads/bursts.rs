@@ -1,5 +1,5 @@
 //! The workload `bursts`: a client makes many calls at once on one connection, which also carries a watch, and often
-//! gives up soon.
+//! gives up soon. `workloads::ALL` lists it for plans and scenarios.
 //!
 //! If the member is paused or its answers are slow, the client gives up all the calls, and the member then sees their
 //! beginnings and their ends together. At other times the member answers them all, and some clients end their requests
@@ -81,7 +81,7 @@ impl Workload for Bursts {
     }
 }
 
-/// A connection with a watch on it. The watch shows whether the connection still works for more than the calls.
+/// A connection with a watch on it. The watch shows whether the bursts harm other traffic on the connection.
 struct Open {
     connection: Connection,
     watches: watch::OpenStream,

@@ -60,8 +60,8 @@ pub struct Knowledge {
 }
 
 impl Knowledge {
-    /// Starts without knowledge. With `flip_value`, a bit is flipped in the value with this number (from 1), which a
-    /// checker must notice.
+    /// Starts without knowledge. With `flip_value`, a bit is flipped in the value with this number (from 1), which must
+    /// change the trace hash.
     pub fn new(flip_value: Option<u64>) -> Self {
         Self { flip_value, ..Self::default() }
     }
@@ -71,7 +71,7 @@ impl Knowledge {
 pub struct Client {
     /// The number of the client.
     pub number: u64,
-    /// The client's own dice.
+    /// The client's own stream of random numbers.
     pub dice: Dice,
     /// The record of all calls in the run.
     pub recorder: Recorder,
@@ -89,7 +89,7 @@ pub struct Client {
     is_free_to_go: bool,
     /// True if the client compresses its calls of the KV service.
     packs: bool,
-    /// True if the client's requests end after their messages. See [`link::connect`].
+    /// True if the client ends each request's stream a moment after it has sent the message. See [`link::connect`].
     ends_late: bool,
     /// The machine of the member to which the link leads.
     linked_to: MachineId,
@@ -241,7 +241,7 @@ impl Client {
         self.count(format!("{mark}/{part}/").into_bytes())
     }
 
-    /// Counts a new value, and flips a bit in it if it is the one that [`Knowledge::new`] was told.
+    /// Counts a new value, and flips a bit in it if its number is the `flip_value` of [`Knowledge::new`].
     fn count(&self, mut value: Vec<u8>) -> Bytes {
         let mut knowledge = lock(&self.knowledge);
         knowledge.values += 1;
@@ -294,7 +294,7 @@ impl Client {
         };
         let outcome = self.finish(ticket, result);
         self.end_access(access, &outcome, |answer| match answer {
-            // The member has decided before it had this revision.
+            // The member checked the rights before it had the revision in this answer.
             KvAnswer::Compact(_) => 0,
             answer => answer.revision(),
         });
@@ -595,7 +595,8 @@ impl Client {
         self.hear(status.message());
     }
 
-    /// Notes why a call was refused. See `Client::heard`.
+    /// Passes the error `message` of a call to the client's login. If the error asks for a new token, the old one is
+    /// dropped.
     pub fn hear(&mut self, message: &str) {
         self.login.heard(message);
         self.token.set(self.login.token());
@@ -675,7 +676,7 @@ impl Client {
 /// The percentage of clients that compress their calls of the KV service.
 const PACKS_PERCENT: u64 = 10;
 
-/// The percentage of clients whose requests end late.
+/// The percentage of clients that end each request's stream a moment after they have sent the message.
 const ENDS_LATE_PERCENT: u64 = 40;
 
 /// A part of the error that a connection reports if the server has ended it with `ENHANCE_YOUR_CALM`.

@@ -1,5 +1,6 @@
 //! The workload `compaction`: clients compact, logically and physically, while others read at old revisions. Before a
-//! compaction the client explains the revisions that it will hide (see [`super::tap`]).
+//! compaction the client explains the revisions that it will hide (see [`super::tap`]). `workloads::ALL` lists the
+//! workload for plans and scenarios.
 //!
 //! Some compactions come right after the client has opened a watch that begins before them. If the member is slow, the
 //! watch is still reading these revisions.

@@ -1,5 +1,5 @@
-//! The connections of simulated clients. Each call has the token of its client, also if the client has logged in after
-//! the connection was made.
+//! The connections of simulated clients. Each call carries the newest token of its client, even if the client logged in
+//! after the connection was made. Workloads, scenarios and the operator of `faults::membership` use them.
 
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -40,7 +40,7 @@ impl Connection {
         Self { connection, token }
     }
 
-    /// The connection with the token of now, for streams.
+    /// Returns the inner connection with the current token, for opening streams.
     pub fn signed(&self) -> quorate_client::Connection {
         let connection = self.connection.clone();
         match self.token.get() {

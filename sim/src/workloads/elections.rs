@@ -1,5 +1,6 @@
 //! The workload `elections`: clients campaign with a lease, proclaim new values as leaders, and resign or let the lease
-//! end. Others ask for the leader or observe the election. The checker `elections` judges the calls.
+//! end. Others ask for the leader or observe the election. The checker `elections` judges the calls. `workloads::ALL`
+//! lists the workload for plans and scenarios.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! The workload `leases`: clients grant leases of a few seconds, attach keys to them, renew them or let them end,
-//! revoke them, and ask about them. The checker `leases` judges the calls.
+//! revoke them, and ask about them. The checker `leases` judges the calls. `workloads::ALL` lists the workload for
+//! plans and scenarios.
 //!
 //! A client has a few leases of its own. Now and then it names another client's lease, or one that never existed. It
 //! renews leases with single calls, and on streams with several renewals under way.
@@ -20,8 +21,8 @@ use crate::world::dice::Dice;
 /// Ids that clients choose themselves are at most this high, so that several clients choose the same id.
 const CHOSEN_IDS: u64 = 40;
 
-/// The percentage of clients in need of a lease that behave like a fleet that starts: they ask for as many leases as a
-/// client may have.
+/// Odds, in percent, that a client that needs a lease asks for as many as it may have, like a fleet of services that
+/// starts.
 const FLEETS_PERCENT: u64 = 15;
 
 /// Draws between the calls of the lease service. The fields without a comment are percentages of the actions; the rest

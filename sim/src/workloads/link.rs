@@ -1,9 +1,9 @@
-//! The way from a client to one member: gRPC over a simulated stream (*full* depth), or a direct call of the member's
-//! service (*core* depth).
+//! The link from a client to one member: gRPC over a simulated stream (*full* depth), or a direct call of the member's
+//! service (*core* depth). The client of the workloads (`client`) makes its calls through it.
 //!
 //! In core depth a request travels as a value. It takes the latency of the network there and back, and waits while the
-//! way is cut. It is lost if the network breaks a connection, or if the member's process dies, because the handler runs
-//! there.
+//! network between the two machines is cut. It is lost if the network breaks a connection, or if the member's process
+//! dies, because the handler runs there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use crate::workloads::{operate, users};
 use crate::world::cluster::{Depth, MemberMachine, Server};
 use crate::world::net::{MachineId, SimNet};
 
-/// The way to one member, in either depth.
+/// A client's link to one member, in either depth.
 #[derive(Clone)]
 pub enum Link {
     /// In full depth: a connection that carries gRPC.
@@ -41,7 +41,7 @@ pub enum Link {
     Direct(DirectLink),
 }
 
-/// The way to one process of a member, for calls that travel as values.
+/// A client's link to one process of a member, for calls that travel as values.
 #[derive(Clone)]
 pub struct DirectLink {
     net: Arc<SimNet>,
@@ -54,8 +54,8 @@ pub struct DirectLink {
     token: SharedToken,
 }
 
-/// How long after its message a late request ends. That is shorter than the way there and back. So a member may have
-/// answered a read before the end arrives, but the client has not got the answer yet.
+/// How long after its message a late request ends. That is shorter than a round trip. So a member may have answered a
+/// read before the end arrives, but the client has not got the answer yet.
 const ENDS_AFTER: Duration = Duration::from_micros(100);
 
 /// Opens a connection to `address`, on which each call has the `token`. With `ends_late` each request ends after its

@@ -1,5 +1,5 @@
 //! The workload `lists`: clients append to lists that only grow (Elle's list-append). The checker `append_cycles`
-//! judges the calls.
+//! judges the calls. `workloads::ALL` lists the workload for plans and scenarios.
 //!
 //! A client first reads some lists. Then, in one transaction, it appends an element to some of them and reads the
 //! others. The transaction takes effect only if no other client has appended to the written lists since the first read.
@@ -60,7 +60,7 @@ impl Workload for Lists {
 
     fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            // For each place, the number of the list that grows there now.
+            // The numbers of the lists that grow now. A full list is replaced by a new one at the same position.
             let mut growing: Vec<u64> = (0..self.open).collect();
             while client.goes_on() {
                 if client.dice.percent(10) {

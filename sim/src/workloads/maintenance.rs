@@ -1,8 +1,9 @@
 //! The workload `maintenance`: clients defragment databases, save snapshots and compute hashes while others write.
+//! `workloads::ALL` lists it for plans and scenarios.
 //!
 //! A saved snapshot contains all keys at one revision, as one member holds them. It is recorded as a serializable range
 //! over all keys, so the checkers demand the same of it. Whether the snapshot is complete (its sizes, its digest, a
-//! readable file) is checked here, and a fault is reported as a complaint.
+//! readable file) is checked here, and a defect fails the run as a complaint.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,7 +31,7 @@ use crate::world::dice::Dice;
 /// The length of a row's key in the snapshot file. The key of a tombstone is one byte longer.
 const ROW_KEY_BYTES: usize = 17;
 
-/// The longest time that one of these calls may take. They read or write the whole database.
+/// The longest time that a maintenance call may take. These calls read or write the whole database.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The pause before a member that is far behind is defragmented again.
@@ -177,8 +178,8 @@ async fn insist(client: &mut Client) {
     }
 }
 
-/// Calls the maintenance service of a drawn member. The member may be unable to serve clients now, because maintenance
-/// is done to every member. The answer is ignored: it contains nothing that could be checked.
+/// Calls the maintenance service of a drawn member. Operators maintain every member, so the drawn one may be unable to
+/// serve clients now. The answer is ignored: it contains nothing that could be checked.
 async fn ask(client: &mut Client, call: impl AsyncFnOnce(&mut MaintenanceClient<Connection>) -> Result<(), Status>) {
     if let Some(connection) = client.connection_to_any().await {
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());

@@ -1,8 +1,9 @@
 //! The workloads: what the clients of a run do while faults happen. Each workload has a file, and [`ALL`] lists them.
 //!
-//! A workload is a loop of one client until the stage is over: it thinks, calls, and remembers the answer. It never
-//! judges an answer. Every call is recorded, and the checkers judge the record. All values are unique, so that a value
-//! that was read shows which call wrote it.
+//! `run` gives each client the workload that the plan has chosen for it. A workload is a loop that lasts until the
+//! faults end (see `faults::Stage`): the client pauses ("thinks"), calls, and remembers the answer. It leaves the
+//! judging to the checkers. Its calls are recorded for them. All values are unique, so that a value that was read shows
+//! which call wrote it.
 
 pub mod alarms;
 pub mod auth;
@@ -50,7 +51,7 @@ pub trait Workload: Send + Sync {
     fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()>;
 }
 
-/// Makes a workload and draws its odds.
+/// A function that makes a workload and draws its odds.
 pub type Make = fn(&mut Dice) -> Box<dyn Workload>;
 
 /// Every workload, by name. The plan of a run draws from this list, and scenarios choose from it.

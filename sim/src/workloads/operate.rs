@@ -1,6 +1,6 @@
 //! Calls of operators to the maintenance and cluster services of a member. [`operate`] sends them over a connection
-//! (full depth), and [`handle`] gives them to the member's [`Api`] (core depth). The link of a client chooses between
-//! the two.
+//! (full depth), and [`handle`] gives them to the member's [`Api`] (core depth). The link of a client (`link`) chooses
+//! between the two. The operator of `faults::membership` always uses a connection.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Calls of the KV service with messages that are compressed with gzip, in both directions. In full depth some clients
-//! of a run make all their calls this way.
+//! Calls of the KV service with messages that are compressed with gzip, in both directions. In full depth, some clients
+//! of a run (`client`) call the KV service this way.
 
 use std::io::{Read as _, Write as _};
 

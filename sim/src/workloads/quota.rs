@@ -1,6 +1,7 @@
 //! The workload `quota`: the plan of a run with this workload sets a quota that is soon used up, and then all writes
 //! are refused. The clients act as operators who see the alarm and make room as etcd's documentation says: they
-//! compact, defragment each member, and take the alarms back.
+//! compact, defragment each member, and take the alarms back. `workloads::ALL` lists the workload for plans and
+//! scenarios.
 //!
 //! After the stage the run continues to do this with [`keep_room`], so that all clients are served again. If these
 //! steps do not make room, the cluster refuses all writes, and the run fails.
@@ -85,7 +86,7 @@ async fn make_room(client: &mut Client) {
     if no_space.is_empty() {
         return;
     }
-    // The living keys may be too large for the quota by themselves.
+    // The newest values alone may exceed the quota, so the client sometimes deletes keys, too.
     if client.dice.percent(30) {
         let (key, range_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
         client.call(KvRequest::Delete(pb::DeleteRangeRequest { key, range_end, ..Default::default() })).await;

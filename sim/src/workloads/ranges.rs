@@ -1,5 +1,6 @@
 //! The workload `ranges`: clients read ranges of every shape. They draw bounds, revisions (kept, compacted and future
-//! ones), limits, orders and filters, ask for keys or counts only, and read some ranges as streams.
+//! ones), limits, orders and filters, ask for keys or counts only, and read some ranges as streams. `workloads::ALL`
+//! lists the workload for plans and scenarios.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;

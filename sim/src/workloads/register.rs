@@ -1,5 +1,6 @@
 //! The workload `register`: clients use single keys as registers. They put, delete, read linearizably or serializably,
-//! and put on the condition that the key has not changed since they read it.
+//! and put on the condition that the key has not changed since they read it. `workloads::ALL` lists the workload first,
+//! and the first client of every drawn plan plays it.
 
 use bytes::Bytes;
 use prost::Message;

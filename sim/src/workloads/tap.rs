@@ -1,5 +1,6 @@
-//! The tap: reads what a revision has changed if no answered write explains it. Clients must do this before they
-//! compact, because compaction hides the change.
+//! The tap: reads what a revision has changed if no answered write explains it. The workloads `compaction` and `quota`
+//! must do this before they compact, because compaction hides the change. `run` does it for the remaining revisions at
+//! the end of a run.
 //!
 //! Such a revision may come from a write whose answer was lost. The difference between the whole store at this revision
 //! and at the one before shows what the write did. The replay of the history needs this to find the place of the write.
@@ -25,7 +26,7 @@ pub async fn explain(client: &mut Client, to: i64) -> bool {
         Ok(()) | Err(Unread::Compacted) => true,
         Err(Unread::NotNow) => false,
     };
-    // If revisions were declared lost meanwhile, what was read no longer explains anything.
+    // If revisions were declared lost meanwhile, the states that were read may belong to the lost history.
     explained && client.recorder.losses().len() == losses
 }
 

@@ -1,5 +1,6 @@
 //! The workload `txns`: clients make transactions of drawn shape. They compare every target on keys and ranges, and
-//! put, delete and read ranges in both branches, with nested transactions a few levels deep.
+//! put, delete and read ranges in both branches, with nested transactions a few levels deep. `workloads::ALL` lists the
+//! workload for plans and scenarios.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;

@@ -1,4 +1,5 @@
-//! The users as whom simulated clients call, and the calls of the Auth service.
+//! The users as whom simulated clients call, and the calls of the Auth service. The client of the workloads, the
+//! workload `auth`, scenarios and the operator of `faults::membership` use them.
 //!
 //! A run with users has two that all clients share: `root`, and `everyone`, who may read and write all keys. Clients
 //! log in only when a member demands it, so they need not know whether authentication is on.
@@ -211,7 +212,7 @@ pub async fn handle(api: Arc<Api>, request: AuthRequest) -> Result<AuthAnswer, S
     })
 }
 
-/// The answer to a change contains only a header.
+/// Converts the response to a change, which contains only a header.
 fn changed<T>(_: T) -> AuthAnswer {
     AuthAnswer::Changed
 }

@@ -1,4 +1,5 @@
 //! The workload `v2`: clients use files and directories as clients of etcd 2 do. The checker `v2` judges the calls.
+//! `workloads::ALL` lists the workload for plans and scenarios.
 //!
 //! They write with and without comparisons, let keys expire and renew them, read through the log and from a member's
 //! own state, and watch: once or as a stream, from an index that they know, and sometimes without reading for a while.
@@ -26,7 +27,7 @@ use crate::world::net::{MachineId, SimNet};
 /// The name of the workload.
 pub const NAME: &str = "v2";
 
-/// A stream that is read slowly reads nothing for so long, again and again.
+/// The pause of a slow watcher before it reads each event.
 const SLOW: Duration = Duration::from_secs(3);
 
 /// Uses v2 keys. The fields are percentages of the calls; the rest are writes.
@@ -202,7 +203,7 @@ async fn handle(rt: &Rt, member: &Member, request: V2Request) -> Result<V2Told, 
 /// The index at which a watch began or its error, its events, and whether the member has ended it.
 type Watched = (Option<Result<u64, quorate_store::v2::Error>>, Vec<(SimTime, Event)>, bool);
 
-/// Watches for some time. What is heard goes to `watched` at once, so that it survives the member.
+/// Watches for the time `limit`. Each event goes to `watched` at once, so that it is not lost if the member dies.
 async fn watch(
     rt: &Rt,
     member: &Member,

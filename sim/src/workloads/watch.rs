@@ -1,6 +1,7 @@
 //! The workload `watch`: clients have many watches on one stream, with all options, which start now, in the past or in
 //! the future. If the stream breaks, a client resumes its watches on another member, from the revision after the last
-//! one that it was told. The checker `watch` judges the events.
+//! one that it was told. The checker `watch` judges the events. `workloads::ALL` lists the workload for plans and
+//! scenarios. Other workloads record their watches with its `OpenStream`.
 //!
 //! At times a client is slow and stops reading for a while. Clients also make bad requests: they ask for ids that are
 //! in use, for invalid ranges and for compacted revisions, and cancel watches that do not exist.
