@@ -1,4 +1,4 @@
-//! Reads scenario files from the disk, for the command line.
+//! Reads scenario files from the disk, for the commands `scenario` and `bugs` of `quorate-sim`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
 //! Handles Ctrl-C. The first one ends a soak after the runs that are under way, so that it can still print its results.
-//! The second one ends the process at once.
+//! The second one ends the process at once. The command `soak` of `quorate-sim` checks the flag after each run.
 
 use std::io;
 use std::sync::Arc;

@@ -227,7 +227,7 @@ fn run_one(matches: &ArgMatches) -> ExitCode {
     exit_code(good)
 }
 
-/// Cuts a failing run down to fewer lines, and prints the rest.
+/// Shrinks a failing run to a short scenario that still fails, and prints that scenario.
 fn reduce(options: &Options, report: &Report, matches: &ArgMatches) {
     let runs_max: u64 = *matches.get_one("reduce-runs").expect("it has a default");
     if runs_max == 0 {

@@ -1,5 +1,5 @@
-//! Searches the product's sources for names, so that tests can compare them with the simulator's lists of marks, bugs
-//! and thresholds.
+//! Searches the product's sources for names, so that the tests of `run::demands` and `thresholds` can compare them with
+//! the simulator's lists of marks and thresholds.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -17,12 +17,12 @@ use crate::world::settings::Setting;
 pub struct DeedLog(Arc<Mutex<Vec<(SimTime, Deed)>>>);
 
 impl DeedLog {
-    /// Adds `deed` with the time of now.
+    /// Adds `deed` with the current simulated time.
     pub fn note(&self, deed: Deed) {
         lock(&self.0).push((clock::now(), deed));
     }
 
-    /// Everything so far, in order.
+    /// All deeds so far, in order.
     pub fn all(&self) -> Vec<(SimTime, Deed)> {
         lock(&self.0).clone()
     }
@@ -96,7 +96,7 @@ pub enum Deed {
         who: MachineSelector,
         /// The second group.
         from: MachineSelector,
-        /// Only what the first group sends is lost.
+        /// True if only the links from the first group to the second are cut.
         one_way: bool,
     },
     /// Cuts all links to the other members.
@@ -112,7 +112,7 @@ pub enum Deed {
     /// Lets the member run on outside the cluster: only the timeline still calls it, and the checkers do not judge its
     /// answers.
     SetApart(MachineSelector),
-    /// Gives up everything that this member does not hold. The checkers then do not ask for it.
+    /// Declares all data lost that this member lacks. The checkers then do not ask for it.
     DeclareLost(MachineSelector),
     /// Flips a bit in the log of a stopped member, in a record that other records follow.
     FlipBit(MachineSelector),
@@ -231,7 +231,7 @@ pub enum PermissionKind {
     Read,
     /// To write keys.
     Write,
-    /// Both.
+    /// To read and write keys.
     ReadAndWrite,
 }
 
@@ -246,7 +246,7 @@ pub enum WantedResult {
     Failure(Option<String>),
 }
 
-/// A number that a member has.
+/// A number in a member's state, which a line can name or compare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Quantity {
     /// Raft's term.
@@ -282,7 +282,7 @@ pub struct NumberExpression {
     pub figure: u64,
 }
 
-/// What a watch must tell.
+/// The events that a watch must deliver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchedEvents {
     /// This many events, each with another revision.
@@ -321,7 +321,7 @@ pub enum Condition {
     Logged(MachineSelector, String, bool),
     /// A member's number compares to another number.
     Number(Quantity, MachineSelector, Comparison, NumberExpression),
-    /// A new watch tells certain events.
+    /// A new watch delivers certain events.
     Watch {
         /// The watched key, or a range as in `b..d` or `b..`. `None` means all keys.
         key: Option<String>,
@@ -331,7 +331,7 @@ pub enum Condition {
         at: MachineSelector,
         /// The user who watches. `None` means `root`, if there are users.
         user: Option<String>,
-        /// The events that it must tell, of everything up to now.
+        /// The events that the watch must deliver until it has caught up.
         sees: WatchedEvents,
     },
     /// All these members have the same number.

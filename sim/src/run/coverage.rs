@@ -1,6 +1,6 @@
 //! Finds out which faults met which workloads. A fault that strikes while no client works proves nothing. So a pair
 //! counts only if a call of the workload was under way when the fault struck, and a later call of that client was
-//! answered. A large soak must have every pair.
+//! answered. `run` collects the pairs of each run, and `demands` requires that a large soak has every pair.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use crate::world::clock::SimTime;
 /// The names of a fault and of a workload.
 pub type FaultAndWorkload = (&'static str, &'static str);
 
-/// The pairs of a run. `workloads` has the workload of each client, by its number.
+/// Returns the pairs of a fault and a workload that met in a run. `workloads` has the workload of each client, by its
+/// number.
 pub fn of(
     strikes: &[(SimTime, &'static str)],
     calls: impl Iterator<Item = CallSpan>,

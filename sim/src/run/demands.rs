@@ -1,5 +1,5 @@
-//! What a sweep of many runs must have shown, apart from finding no violation. A simulation in which little happens
-//! finds little, so `quorate-sim` fails a sweep with unmet demands.
+//! The events that must have occurred in a sweep of many runs (a soak), apart from finding no violation. A simulation
+//! in which little happens finds little, so `quorate-sim` fails a sweep with unmet demands.
 //!
 //! A demand can be judged fairly only after a number of runs. Smaller sweeps are not judged by it.
 
@@ -139,7 +139,7 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         unmet.extend(calls.filter(is_missing).map(|path| format!("nobody was answered who called {path}")));
         let entries = entries(&descriptors).into_iter().filter(is_missing);
         unmet.extend(entries.map(|kind| format!("no entry {kind} was applied")));
-        // Downgrades may begin and never come to their end, so the end is demanded.
+        // A downgrade may begin and never finish, so the sweep must contain a finished one.
         let downgrades = [versions::MEMBER_DOWNGRADED, versions::CLUSTER_DOWNGRADED];
         let missing = downgrades.into_iter().filter(|strike| !tally.strikes.contains_key(strike));
         unmet.extend(missing.map(|strike| format!("there was no {strike}")));

@@ -1,5 +1,5 @@
-//! Collects what members log during a run. Reports show the last lines, soaks count the messages, and scenarios search
-//! the log.
+//! Collects what members log during a run; `run` installs the collector on the thread of each run. Reports show the
+//! last lines, soaks count the messages, and scenarios search the log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;

@@ -1,9 +1,9 @@
-//! One run of the simulator, from its seed to its report.
+//! One run of the simulator, from its seed to its report. `quorate-sim` and the tests in `sim/tests` call it.
 //!
 //! A run has these steps: draw a plan from the seed; start the members; let clients and faults work until enough time
 //! has passed and enough calls were answered; stop the faults and repair everything; wait until every client was
-//! served; read what the recorded answers leave open, and the final state; let the checkers judge. The same binary,
-//! seed and options always give the same [`Report`], with the same trace hash.
+//! served; read the revisions that no recorded answer explains, and the final state; let the checkers judge. The same
+//! binary, seed and options always give the same [`Report`], with the same trace hash.
 //!
 //! [`soak`] plays many seeds, and [`shrink`] cuts a failing run down.
 
@@ -44,12 +44,12 @@ pub use log::LogCollector;
 pub use plan::{Options, Plan};
 pub use report::Report;
 
-/// In this time a client that was served by the healed cluster must get a watch that requires a leader.
+/// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
 const WATCH_LIMIT: Duration = Duration::from_secs(20);
 /// In this time the healed cluster must serve every client.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// This percentage of the runs ends with a restart of all members. They must then tell the same as before.
+/// This percentage of the runs ends with a restart of all members. They must then give the same answers as before.
 const STARTS_OF_ALL_PERCENT: u64 = 25;
 
 /// The percentage of clients without administrative calls that use the shared user `everyone`. The others are `root`.
@@ -179,8 +179,8 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
             quorate_runtime::select! {
                 biased;
                 unmet = player.play(&scenario.lines) => unmet_line = unmet,
-                // A member that fails without reason ends the run. The scenario may wait for something that cannot come
-                // any more.
+                // A member that fails without an injected cause ends the run. The scenario may wait for something that
+                // cannot come any more.
                 () = complained(&cluster) => {}
             }
         }
@@ -307,7 +307,7 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
         complaints: cluster.complaints(),
         conduct: world.net.conduct(),
         contradictions: witness::take(),
-        // If a member has failed for good, the others did not wait for it.
+        // If a member has failed for good, the run did not wait for it.
         unwatched,
         straggling: (hashes.is_none() && cluster.complaints().is_empty()) || !all_came_back,
         hashes: hashes.unwrap_or_default(),
@@ -439,7 +439,7 @@ async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
     }
 }
 
-/// Calls until one put and one read were answered, without limit.
+/// Repeats a put and a read until both were answered. There is no time limit; the caller sets one.
 async fn farewell(client: &mut Client) {
     let (mut wrote, mut read) = (false, false);
     while !(wrote && read) {
@@ -457,8 +457,8 @@ async fn watch_with_leader(client: &mut Client) {
 }
 
 /// Reads the changes of every revision that no answer claims, and the final state, both linearizably and serializably.
-/// It tries without limit. Leases may end meanwhile, so it is done only when the newest revision in its own answers is
-/// covered, too. Returns a time before which no newer revision was made.
+/// There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only when it has also
+/// explained the newest revision in its own answers. Returns a time before which no newer revision was made.
 async fn audit(client: &mut Client) -> SimTime {
     farewell(client).await;
     let mut explained = 0;

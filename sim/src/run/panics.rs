@@ -1,4 +1,4 @@
-//! Collects panics inside a simulation instead of printing them.
+//! Collects panics inside a simulation instead of printing them. `run` switches this on for the thread of each run.
 //!
 //! A member may catch the panic of a library on damaged input and turn it into an error, hundreds of times in a run.
 //! The report contains the first of them.

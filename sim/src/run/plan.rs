@@ -1,6 +1,7 @@
 //! The plan of a run: which faults and workloads there are, how strong they are, and how small the members' limits are.
 //! The seed decides all this before the run begins, so that each run tests another combination (swarm testing). A
-//! scenario brings its own plan.
+//! scenario brings its own plan. `run` draws the plan before it builds the cluster, and `shrink` draws it again to
+//! write the run as a scenario.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::workloads::{self, ClientOptions, Workload};
 use crate::world::cluster::{Depth, Limits};
 use crate::world::dice::Dice;
 
-/// The options of a run. All that they leave open is drawn from the seed.
+/// The options of a run. The seed decides everything that they do not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The seed, which decides everything that the other options leave open.
@@ -158,13 +159,13 @@ const QUOTA_COMPACTION_INTERVAL_MAX: Duration = Duration::from_millis(10);
 /// The percentage of runs whose values may be larger than most buffers.
 const LARGE_VALUES_PERCENT: u64 = 8;
 
-/// The size of the largest values in such runs.
+/// The size of the largest values in runs with large values.
 const LARGE_VALUE_BYTES_MAX: u64 = 600_000;
 
 /// The percentage of runs with authentication.
 const USERS_PERCENT: u64 = 25;
 
-/// In such runs, the percentage with clients that change users and roles.
+/// Among runs with authentication, the percentage with clients that change users and roles.
 const USERS_CHANGE_PERCENT: u64 = 75;
 
 /// The percentage of runs with clients of the v2 API.
@@ -186,7 +187,7 @@ impl Plan {
         // The first client always plays `register`, so that every run has writes.
         let mut names = vec![workloads::ALL[0].0];
         let drawn = dice.between(2, 6);
-        // These two have streams of random numbers of their own.
+        // The workloads `auth` and `v2` are drawn from separate streams of random numbers.
         let apart = [workloads::auth::NAME, workloads::v2::NAME];
         let drawn_workloads: Vec<_> = workloads::ALL.iter().filter(|(name, _)| !apart.contains(name)).collect();
         for _ in 0..options.clients.map_or(drawn, |clients| clients.max(1) - 1) {
@@ -201,7 +202,8 @@ impl Plan {
             names.extend(std::iter::repeat_n(workloads::auth::NAME, users.between(1, 2) as usize));
         }
         let mut v2 = Dice::new(options.seed, "v2");
-        // The quota is so small that it must be possible to free nearly all space, and v2 keys stay.
+        // Runs with a quota have no v2 clients. The quota is so small that clients must be able to free nearly all
+        // space, and v2 keys would stay.
         if v2.percent(V2_PERCENT) && options.clients.is_none() && !has_quota {
             names.extend(std::iter::repeat_n(workloads::v2::NAME, v2.between(1, 3) as usize));
         }
@@ -246,7 +248,8 @@ impl Plan {
         if limits.settings.watch_limits.step_rows_max as u64 <= SMALL_STEP_ROWS {
             limits.busy_percent = limits.busy_percent.max(10);
         }
-        // These have streams of their own, too, so that they do not change the rest of the plan.
+        // The next two choices have separate streams of random numbers, too, so that they do not change the rest of the
+        // plan.
         limits.settings.snapshots_are_ahead = Dice::new(options.seed, "snapshots").percent(50);
         let has_large_values = Dice::new(options.seed, "large values").percent(LARGE_VALUES_PERCENT);
         if has_large_values && !has_quota {
@@ -371,7 +374,8 @@ fn draw_settings(options: &Options, depth: Depth, dice: &mut Dice) -> MemberConf
     }
 }
 
-/// With so few rows a step, and a busy processor, a compaction can overtake a watcher that reads the history.
+/// With at most this many rows in a step of a watch hub, and a busy processor, a compaction can overtake a watcher that
+/// reads the history.
 const SMALL_STEP_ROWS: u64 = 5;
 
 /// Draws the limits of watches. Most plans have those of production, and so have all plans in core depth, because small

@@ -1,4 +1,5 @@
-//! The report of a run: one line, and for a failed run also its story and the command that replays it.
+//! The report of a run: one line, and for a failed run also its story and the command that replays it. `run` returns
+//! it, `soak` adds reports up, and `quorate-sim` prints them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,13 +18,13 @@ use crate::world::net::NetCounters;
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// How much was real. Unknown after a panic.
+    /// The depth of the run: how much of the members' surroundings was as in production. `None` after a panic.
     pub depth: Option<Depth>,
     /// The simulated seconds with clients and faults.
     pub seconds: f64,
     /// The real time that the run took. It is not printed.
     pub took: Duration,
-    /// The calls that were answered in that time.
+    /// The number of calls that were answered while clients and faults were at work.
     pub acked: u64,
     /// The calls with an unknown outcome.
     pub unknown: u64,

@@ -1,14 +1,15 @@
-//! Cuts a failing run down to the steps that are needed for the failure.
+//! Cuts a failing run down to the steps that are needed for the failure. The commands `run` and `soak` of `quorate-sim`
+//! call it after a failure.
 //!
 //! First the run is written as a scenario ([`told`]): its cluster, its load, and everything that was done to the world
 //! and its members, each with its time. If the scenario fails like the run, lines, clients, members and settings are
-//! removed from it as long as it still fails. The time between lines and after the last one is shortened, too. What is
-//! left is needed for the failure, as far as trying can show. It is saved as a file, because a bare seed gives another
+//! removed from it as long as it still fails. The time between lines and after the last one is shortened, too. The rest
+//! is needed for the failure, as far as these trials can show. It is saved as a file, because a bare seed gives another
 //! run when the code changes.
 //!
 //! Lines are removed by delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input",
-//! 2002): halves are left out in turn, then quarters, and so on. Without the other lines, a line may meet another
-//! moment of the scheduler. So a candidate also counts if it fails with one of the next few seeds.
+//! 2002): halves are left out in turn, then quarters, and so on. Once other lines are gone, the scheduler may order the
+//! events around a line differently. So a candidate also counts if it fails with one of the next few seeds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn
     if !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST) {
         return None;
     }
-    // What is removed in one round may allow other removals in the next.
+    // A removal in one round may allow other removals in the next.
     loop {
         let before = shrinker.best_scenario().clone();
         shrinker.drop_lines();

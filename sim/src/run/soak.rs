@@ -1,4 +1,5 @@
-//! Plays many seeds on several threads, and adds up their reports.
+//! Plays many seeds on several threads, and adds up their reports. `quorate-sim`, the hunt for seeded bugs (`bugs`) and
+//! the tests in `sim/tests` use it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -101,7 +102,7 @@ impl Tally {
         coverage::missing(&self.pairs).into_iter().filter(|(fault, _)| !self.ruled_out.contains(fault))
     }
 
-    /// One number over the trace hashes of all runs. Two soaks over the same seeds must have the same.
+    /// One number over the trace hashes of all runs. Two soaks over the same seeds must have the same hash.
     pub fn hash(&self) -> u64 {
         let bytes = |(seed, hash): (&u64, &u64)| [seed.to_le_bytes(), hash.to_le_bytes()].concat();
         let bytes: Vec<u8> = self.hashes.iter().flat_map(bytes).collect();
@@ -177,8 +178,8 @@ pub fn each(
     });
 }
 
-/// Plays `options` with each of `seeds` on `jobs` threads until `on_report` breaks. It gets each report as soon as a
-/// run ends, in any order.
+/// Plays `options` with each of `seeds` on `jobs` threads until `on_report` breaks. `on_report` gets each report as
+/// soon as a run ends, in any order.
 pub fn soak(
     seeds: std::ops::Range<u64>,
     jobs: usize,

@@ -1,5 +1,5 @@
-//! Asks every member about the cluster at the end of a run, for the checker `equal_tellings`. The questions need no
-//! quorum.
+//! Asks every member for its members, leases, alarms and cluster version. The questions need no quorum. `run` asks at
+//! the end of a run, and the checker `equal_tellings` compares the answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::world::cluster::{Cluster, MemberMachine};
 /// The time between two attempts.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// As long as a member does not name itself correctly, all are asked again, up to this many times. After that the
-/// answers count as they are.
+/// As long as an answer is missing, or a member does not list itself correctly, all members are asked again, up to this
+/// many times. After that the answers count as they are.
 const LOOKS_MAX: u64 = 100;
 
 /// The answers of all members at a moment when all of them have applied the same entries, at least up to `at_least`.

@@ -1,4 +1,5 @@
-//! Makes the calls of a timeline: a client's puts and gets, and an operator's changes of members.
+//! Makes the calls of a timeline: a client's puts and gets, and an operator's changes of members. The player of
+//! scenarios (`play`) calls it for each line that needs an answer of a member.
 //!
 //! Calls to a member outside the cluster are not recorded, because its answers belong to another history.
 
@@ -39,7 +40,7 @@ const TRIED_FOR: Duration = Duration::from_secs(30);
 /// The pause before the next attempt.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// These errors say that a change of users is done already.
+/// Errors that mean that a change of users or roles was made already.
 const IS_DONE: [Error; 6] = [
     Error::UserAlreadyExist,
     Error::UserNotFound,
@@ -66,7 +67,8 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// `rt` is the machine of the operator. The two clients make the calls to the KV service.
+    /// Makes a caller whose operator works on the machine of `rt`. `client` and `outsider` make the calls to the KV
+    /// service; only those of `client` are recorded.
     pub fn new(stage: &Arc<Stage>, rt: Rt, client: Client, outsider: Client) -> Self {
         Self { stage: Arc::clone(stage), rt, client, outsider, users: BTreeMap::new(), last_backup: None }
     }
@@ -251,7 +253,8 @@ impl Caller {
         }
     }
 
-    /// Runs the tool in the member's own process, because a simulated disk serves one process at a time.
+    /// Takes a backup of the member on `machine`. The code of the backup tool runs in the member's own process, because
+    /// a simulated disk serves one process at a time.
     async fn back_up(&mut self, machine: &MemberMachine) -> Result<(), String> {
         let running = machine.server().zip(machine.member());
         let (server, member) = running.ok_or_else(|| format!("{} does not run", machine.name))?;
@@ -312,8 +315,8 @@ impl Caller {
         self.kv(KvRequest::Put(pb::PutRequest { key, value, lease, ..Default::default() }), at).await.map(drop)
     }
 
-    /// Everything that a new watch at this member tells from a revision up to now: each revision with the value, or
-    /// with `None` for a deletion. Values come without their unique suffix.
+    /// Opens a watch at the member `at`, and returns its events from revision `from` up to now: each revision with the
+    /// value, or with `None` for a deletion. Values come without their unique suffix.
     pub async fn watch(
         &mut self,
         user: Option<&str>,
@@ -373,7 +376,8 @@ impl Caller {
         }
     }
 
-    /// The client for calls to this member. The calls of the other client are not recorded.
+    /// Returns the client for calls to the member `at`. For a member outside the cluster this is `outsider`, whose
+    /// calls are not recorded.
     fn client_for(&mut self, at: Option<MachineId>) -> &mut Client {
         let machine = at.map(|machine| self.stage.cluster.machine(machine));
         let client = match machine {

@@ -1,4 +1,5 @@
-//! Scenario files. A scenario is one incident, told in an operator's words, that the simulator plays.
+//! Scenario files. A scenario is one incident, told in an operator's words, that the simulator plays. `quorate-sim
+//! scenario` plays the files in `scenarios/`, and `run::shrink` writes a failing run as such a file.
 //!
 //! ```text
 //! title:   A survivor becomes the whole cluster
@@ -56,7 +57,7 @@ pub struct Scenario {
     pub title: String,
     /// Where the incident is documented.
     pub source: String,
-    /// What went wrong.
+    /// What went wrong in the incident: the text after `then:` in the header.
     pub then: String,
     /// The number of members that found the cluster.
     pub founders: u64,
@@ -137,7 +138,7 @@ impl Default for Load {
 /// Stands in a `load` for a client that does not exist, so that the others keep their numbers.
 pub const NOBODY: &str = "nobody";
 
-/// A seeded bug, and what must notice it in this scenario.
+/// A seeded bug, and the checker or line that must notice it in this scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeededBug {
     /// The name of the bug.
@@ -158,7 +159,8 @@ fn must_wait(line: &TimelineLine) -> bool {
 }
 
 impl Scenario {
-    /// True if some of the lines wait for a feature or for words that describe them.
+    /// True if some lines are not played: they need a feature that the product lacks, or are only described in words
+    /// (`later`).
     pub fn is_partial(&self) -> bool {
         fn waits(lines: &[TimelineLine]) -> bool {
             lines.iter().any(|line| {

@@ -1,4 +1,5 @@
-//! Reads a scenario file: a header of `key: text` lines, an empty line, and a timeline.
+//! Reads a scenario file: a header of `key: text` lines, an empty line, and a timeline. `quorate-sim` reads its files
+//! with it, and `run::shrink` reads back the scenarios that it writes.
 
 mod calls;
 mod conditions;
@@ -188,8 +189,8 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
     Ok(())
 }
 
-/// Reads a seeded bug. If no checker catches it, this returns the text of the line that must, and the error if there is
-/// no such line.
+/// Reads a `bug:` line of the header. If the text after `caught by` names no checker, it must be a line of the
+/// timeline. Then this returns that text, and the error to report if the timeline lacks the line.
 fn seeded_bug(scenario: &mut Scenario, mut words: LineWords) -> Result<Option<(String, ScenarioError)>, ScenarioError> {
     let name = words.one_of("a seeded bug", bugs::ALL.iter().map(|bug| bug.name))?;
     words.need("caught by")?;
@@ -212,7 +213,7 @@ fn threshold(words: &mut LineWords) -> Result<Tuned, ScenarioError> {
     words.value("a value that it takes, or those of m1, m2 and so on as in 3/-/7", |values| Tuned::new(name, values))
 }
 
-/// What ended a list of lines.
+/// The end of a list of lines: the word `or`, the word `end`, or the end of the file.
 #[derive(PartialEq)]
 enum BlockEnd {
     Or,

@@ -1,4 +1,5 @@
-//! Plays the timeline of a scenario, line by line, until the end or until a line fails.
+//! Plays the timeline of a scenario, line by line, until the end or until a line fails. `run` calls it if the options
+//! of the run name a scenario.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub struct Player {
     fuses: Vec<JoinHandle<Burnt>>,
 }
 
-/// The error says why a line failed.
+/// The result of playing a line. The error says why the line failed.
 type LineResult = Result<(), String>;
 
 impl Player {

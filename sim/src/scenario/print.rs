@@ -1,4 +1,5 @@
-//! Writes a scenario as text that can be read again. The story of a run uses the same words.
+//! Writes a scenario as text that can be read again. The story of a run uses the same words. `run::shrink` and
+//! `quorate-sim` write a shrunk run with it.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use super::{
 use crate::world::cluster::{Depth, machine_name};
 use crate::world::units::Span;
 
-/// What a line does begins in this column, if there is room.
+/// The column in which the deed of a line begins, if the time before it leaves room.
 const DEED_COLUMN: usize = 25;
 
 /// The texts of the header begin in this column.

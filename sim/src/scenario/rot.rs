@@ -1,4 +1,5 @@
-//! Damages the log of a stopped member, as a medium that rots does.
+//! Flips a bit in the log of a stopped member, to simulate bit rot. It leaves the end of the log alone, where damage
+//! would look like a torn write. The player of scenarios (`play`) calls it for the line `flip a bit in the log of`.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,8 +18,8 @@ const END_BYTES: usize = 1024;
 /// The records at the beginning of every segment lie within this many bytes.
 const HEAD_BYTES: usize = 128;
 
-/// Flips a bit in the newest segment of `machine`'s log in which records follow it. No process may run there. Returns a
-/// description.
+/// Flips a bit in the log of `machine`, in the newest segment that is long enough for records to follow the bit. No
+/// process may run on the machine. Returns a sentence for the story.
 pub fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::Result<String> {
     let disk = machine.disk.begin_process();
     let mut segments: Vec<_> =

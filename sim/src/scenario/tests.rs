@@ -1,3 +1,5 @@
+//! Tests that scenarios are printed as they were read, and that errors name their place and suggest a word.
+
 use super::*;
 use crate::actions::{Action, DiskErrorRates};
 use crate::world::dice::{Dice, Latency};

@@ -1,4 +1,5 @@
-//! The founders of a cluster. Each has a machine of its own, with a peer port on which the test serves what it wants.
+//! The founders of a cluster. Each has a machine of its own, with a peer port on which the test can serve any service.
+//! The tests in `hashes` and `membership` start their clusters from them.
 
 use std::path::Path;
 use std::sync::Arc;

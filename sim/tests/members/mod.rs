@@ -1,4 +1,5 @@
-//! Clusters whose peer ports a test can call and make lie: how members change, and how they compare their rows.
+//! Tests of how members change, and of how they compare their rows. The tests serve the members' peer ports themselves,
+//! so they can call them and falsify their answers.
 
 mod founders;
 mod hashes;

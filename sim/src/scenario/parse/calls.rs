@@ -1,4 +1,5 @@
-//! Lines that call a member as a client or an operator would.
+//! Reads the lines of a timeline that call a member as a client or an operator would. `parse` uses it for such lines,
+//! and `conditions` for calls after `expect`.
 
 use super::phrases::{span, who};
 use crate::scenario::read::{LineWords, ScenarioError};

@@ -1,4 +1,4 @@
-//! Lines that begin with `expect`: what must be true, and for how long.
+//! Reads the lines of a timeline that begin with `expect`: the condition, and how long it is checked. `parse` calls it.
 
 use super::calls::{call, called, user};
 use super::phrases::{percent, read_name, span, who};

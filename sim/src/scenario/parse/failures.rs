@@ -1,4 +1,4 @@
-//! Lines that make something fail or recover: machines, disks, clocks and the network.
+//! Reads the lines of a timeline that make machines, disks, clocks or the network fail or recover. `parse` calls it.
 
 use super::phrases::{percent, share, span, who};
 use crate::actions::{Action, DiskErrorRates};
@@ -8,7 +8,8 @@ use crate::world::dice::Latency;
 use crate::world::net::NetKnobs;
 use crate::world::units::Signed;
 
-/// Reads a failure that consists of several actions, or that goes beyond them.
+/// Reads a failure that is more than a plain `Action`, such as a partition or a lost disk. Also reads `heal` and
+/// `crash`.
 pub(super) fn harm(words: &mut LineWords) -> Result<Option<Deed>, ScenarioError> {
     Ok(Some(if words.take("partition") {
         let these = who(words)?;

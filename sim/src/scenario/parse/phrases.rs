@@ -1,4 +1,5 @@
-//! Phrases that many lines of a timeline contain: times, shares, names and members.
+//! Reads phrases that many lines of a timeline contain: times, shares, names and members. `parse` and its other modules
+//! use it.
 
 use std::time::Duration;
 
