@@ -878,7 +878,7 @@ mod tests {
     use crate::checkers;
 
     #[test]
-    fn names_are_unique_and_every_checker_is_one() {
+    fn names_are_unique_and_every_named_checker_exists() {
         let checkers: Vec<_> = checkers::all().iter().map(|checker| checker.name()).collect();
         for bug in ALL {
             assert_eq!(ALL.iter().filter(|other| other.name == bug.name).count(), 1, "{} is there twice", bug.name);

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn each_member_has_its_own() {
+    fn only_switched_thresholds_differ_from_production() {
         switch_to(&[Tuned::new("apply-slice-rows", "3/-").unwrap()]);
         assert_eq!(tunable::value("apply-slice-rows", 1000_usize), 3);
         assert_eq!(tunable::value("apply-messages", 64_usize), 64);

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_covered_is_named() {
+    fn pairs_that_never_met_are_listed_as_missing() {
         let mut covered = BTreeMap::new();
         let all = missing(&covered);
         assert!(all.contains(&("partition", "compaction")) && all.contains(&("member_removed", "txns")));

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_in_which_little_happens_is_told_so() {
+    fn a_sweep_in_which_little_happens_has_unmet_demands() {
         let mut tally = Tally { runs: RUNS_FOR_ALL, ..Tally::default() };
         let all = unmet(&tally);
         assert!(all.iter().any(|what| what.contains("mark snapshot_installed")));

@@ -184,7 +184,7 @@ fn an_error_has_its_place_and_a_suggestion() {
 }
 
 #[test]
-fn a_header_is_checked_too() {
+fn an_error_in_the_header_has_its_place() {
     for (header, place, expected) in [
         ("titel: t\n", (1, 1), "a key of the header"),
         ("title: t\ntitle: u\n", (2, 1), "only once"),

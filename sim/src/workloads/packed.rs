@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_can_be_unpacked_and_what_is_cut_off_cannot() {
+    fn a_packed_message_can_be_unpacked_and_a_truncated_one_cannot() {
         let packed = pack(b"aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa");
         assert!(packed.len() < 40);
         assert_eq!(unpack(&packed).unwrap(), &[b'a'; 60][..]);

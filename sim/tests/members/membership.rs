@@ -508,6 +508,6 @@ fn a_watch_that_requires_a_leader_ends_without_one() {
         assert!(took >= 2 * ELECTION, "elections are sat out: {took:?}");
         assert_refused(WatchStream::open(&connection, true).await, Error::NoLeader);
         // The other stream gets no response.
-        assert!(clock::timeout(&*cluster.rt, ELECTION, plain.next()).await.is_err());
+        assert_eq!(clock::timeout(&*cluster.rt, ELECTION, plain.next()).await.err(), Some(clock::Elapsed));
     });
 }

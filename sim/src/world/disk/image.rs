@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn behaves_as_a_plain_vector() {
+    fn an_image_behaves_as_a_plain_vector() {
         let mut dice = crate::world::dice::Dice::new(3, "image");
         let (mut image, mut plain) = (Image::default(), Vec::new());
         for step in 0..2000_u32 {

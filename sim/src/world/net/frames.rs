@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_does_not_reach_whoever_has_come_after() {
+    fn a_refusal_does_not_reach_a_later_process_on_the_senders_machine() {
         in_world(5, |world| async move {
             let [one, two] = offices(&world);
             send(&one, 2, 1);
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_living_machine_tells_that_nobody_is_there_and_one_without_power_does_not() {
+    fn a_frame_to_a_dead_process_is_reported_as_lost_only_if_its_machine_has_power() {
         in_world(4, |world| async move {
             let [one, two] = offices(&world);
             send(&one, 2, 1);

@@ -98,7 +98,7 @@ fn a_server_hangs_up_if_it_ends_a_connection_that_its_caller_holds_and_goes_on_s
 }
 
 #[test]
-fn a_turn_that_reads_on_beyond_its_bytes_is_noted_and_many_turns_are_not() {
+fn a_turn_that_reads_too_many_bytes_is_noted_and_many_short_turns_are_not() {
     in_world(1, |world| async move {
         world.net.add_machine(1, "one", ip(1));
         world.net.add_machine(2, "two", ip(2));
@@ -147,7 +147,7 @@ fn a_cut_link_delays_one_direction_until_it_is_mended() {
 }
 
 #[test]
-fn who_dies_behind_a_cut_link_is_heard_of_when_it_is_mended_and_nobody_asks_until_then() {
+fn a_death_behind_a_cut_link_is_noticed_after_the_mending_without_busy_polling() {
     for seed in 0..4 {
         in_world(seed, |world| async move {
             let (mut left, mut right) = pair(&world).await;
