@@ -14,7 +14,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_sim::history::Outcome;
-use quorate_sim::run::shrink::{Shrunk, shrink};
+use quorate_sim::run::shrink::{ShrunkRun, shrink};
 use quorate_sim::run::soak::soak;
 use quorate_sim::run::{Options, Report, demands, run};
 use quorate_sim::scenario::Scenario;
@@ -241,7 +241,7 @@ fn reduce(options: &Options, report: &Report, matches: &ArgMatches) {
         bar.set_message(lines.to_string());
     });
     bar.finish_and_clear();
-    let Some(Shrunk { scenario, report: left, tried }) = shrunk else {
+    let Some(ShrunkRun { scenario, report: left, tried }) = shrunk else {
         println!(
             "The run does not fail again when its scenario is played. The failure depends on an exact moment that no line of a scenario can name."
         );

@@ -6,8 +6,8 @@
 //! them differ, and each member has its own value, because members that do the same work in different steps must reach
 //! the same result.
 //!
-//! The plan of a run calls [`draw`], a scenario can set values with [`Tuned::new`], and the run applies them with
-//! [`switch_to`].
+//! The plan of a run calls [`draw`], a scenario can set values with [`ThresholdOverride::new`], and the run applies
+//! them with [`switch_to`].
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,12 +28,12 @@ pub struct Threshold {
     /// The highest value that is drawn.
     pub most: u64,
     /// Which members share a value.
-    pub of: Of,
+    pub of: ThresholdScope,
 }
 
 /// Which members share the value of a threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Of {
+pub enum ThresholdScope {
     /// Each member has its own value for the whole run.
     Member,
     /// All members have the same value, because the replicated state depends on it, or because code outside the tasks
@@ -42,11 +42,11 @@ pub enum Of {
 }
 
 const fn of_member(name: &'static str, least: u64, most: u64) -> Threshold {
-    Threshold { name, least, most, of: Of::Member }
+    Threshold { name, least, most, of: ThresholdScope::Member }
 }
 
 const fn of_all(name: &'static str, least: u64, most: u64) -> Threshold {
-    Threshold { name, least, most, of: Of::All }
+    Threshold { name, least, most, of: ThresholdScope::All }
 }
 
 /// Every threshold. A test compares this list with the sources.
@@ -119,7 +119,7 @@ const MEMBERS: usize = 3;
 
 /// A threshold that differs from production.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tuned {
+pub struct ThresholdOverride {
     /// The name of the threshold.
     pub name: &'static str,
     /// The values for m1, m2 and so on. Further members start again with the first value. `None` is the production
@@ -127,14 +127,14 @@ pub struct Tuned {
     pub values: Vec<Option<u64>>,
 }
 
-impl fmt::Display for Tuned {
+impl fmt::Display for ThresholdOverride {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let values = self.values.iter().map(|value| value.map_or_else(|| "-".to_owned(), |value| value.to_string()));
         write!(f, "{} {}", self.name, values.collect::<Vec<_>>().join("/"))
     }
 }
 
-impl Tuned {
+impl ThresholdOverride {
     /// Reads the values as scenarios and reports write them: one value for all members, or one for each in turn, as in
     /// `3/-/7`, where `-` is the production value. `None` if there is no such threshold or it does not allow these
     /// values.
@@ -145,23 +145,23 @@ impl Tuned {
             _ => value.parse().ok().filter(|value| *value >= threshold.least).map(Some),
         };
         let values = values.split('/').map(value).collect::<Option<Vec<_>>>()?;
-        (threshold.of == Of::Member || values.len() == 1).then_some(Self { name: threshold.name, values })
+        (threshold.of == ThresholdScope::Member || values.len() == 1).then_some(Self { name: threshold.name, values })
     }
 }
 
 /// Draws the thresholds that differ from production in a run.
-pub fn draw(dice: &mut Dice) -> Vec<Tuned> {
+pub fn draw(dice: &mut Dice) -> Vec<ThresholdOverride> {
     let changed_percent = *dice.pick(CHANGED_PERCENT);
     let mut tuned = Vec::new();
     for threshold in ALL {
-        let count = if threshold.of == Of::Member { MEMBERS } else { 1 };
+        let count = if threshold.of == ThresholdScope::Member { MEMBERS } else { 1 };
         let mut value = |_| {
             let drawn = dice.magnitude(threshold.least + 1, threshold.most + 1) - 1;
             dice.percent(changed_percent).then_some(drawn)
         };
         let values: Vec<_> = (0..count).map(&mut value).collect();
         if values.iter().any(Option::is_some) {
-            tuned.push(Tuned { name: threshold.name, values });
+            tuned.push(ThresholdOverride { name: threshold.name, values });
         }
     }
     tuned
@@ -173,7 +173,7 @@ thread_local! {
 }
 
 /// Applies `tuned` to all members that run on this thread. All other thresholds get their production value.
-pub fn switch_to(tuned: &[Tuned]) {
+pub fn switch_to(tuned: &[ThresholdOverride]) {
     TUNED.set(tuned.iter().map(|tuned| (tuned.name, tuned.values.clone())).collect());
     tunable::decide_by((!tuned.is_empty()).then_some(value as tunable::Drawn));
 }
@@ -186,6 +186,14 @@ pub fn value(name: &'static str) -> Option<u64> {
         values[place % values.len()]
     })
 }
+
+/// The old name of `ThresholdOverride`.
+#[deprecated(note = "renamed to `ThresholdOverride`")]
+pub type Tuned = ThresholdOverride;
+
+/// The old name of `ThresholdScope`.
+#[deprecated(note = "renamed to `ThresholdScope`")]
+pub type Of = ThresholdScope;
 
 #[cfg(test)]
 mod tests {
@@ -210,19 +218,19 @@ mod tests {
             for tuned in tuned {
                 let text = tuned.to_string();
                 let (name, values) = text.split_once(' ').unwrap();
-                assert_eq!(Tuned::new(name, values), Some(tuned));
+                assert_eq!(ThresholdOverride::new(name, values), Some(tuned));
             }
         }
         let values = 200 * ALL.len() * MEMBERS;
         assert!((25..50).contains(&(changed * 100 / values)), "{changed} of {values}");
         assert!((40..120).contains(&runs_as_in_production), "{runs_as_in_production}");
-        assert_eq!(Tuned::new("apply-slice-rows", "0"), None, "less than one row gets nowhere");
-        assert_eq!(Tuned::new("pending-chunk-rows", "3/4"), None, "all have the same");
+        assert_eq!(ThresholdOverride::new("apply-slice-rows", "0"), None, "less than one row gets nowhere");
+        assert_eq!(ThresholdOverride::new("pending-chunk-rows", "3/4"), None, "all have the same");
     }
 
     #[test]
     fn only_switched_thresholds_differ_from_production() {
-        switch_to(&[Tuned::new("apply-slice-rows", "3/-").unwrap()]);
+        switch_to(&[ThresholdOverride::new("apply-slice-rows", "3/-").unwrap()]);
         assert_eq!(tunable::value("apply-slice-rows", 1000_usize), 3);
         assert_eq!(tunable::value("apply-messages", 64_usize), 64);
         switch_to(&[]);

@@ -47,22 +47,22 @@ impl CrashInCall {
     async fn crash(&self, stage: &Arc<Stage>, machine: &Arc<MemberMachine>, calls: u64) -> bool {
         stage.act(&Action::CrashAfter(machine.machine, calls));
         match burn_down(stage, machine).await {
-            Burnt::Down => {
+            FuseOutcome::Down => {
                 stage.strike("crash_in_call");
                 true
             }
-            Burnt::AtTheEnd => {
+            FuseOutcome::AtTheEnd => {
                 stage.act(&Action::Start(machine.machine));
                 false
             }
-            Burnt::Never => false,
+            FuseOutcome::Never => false,
         }
     }
 }
 
 /// How the wait for a fuse ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Burnt {
+pub enum FuseOutcome {
     /// The power failed during the wait.
     Down,
     /// The power failed just as the wait ended.
@@ -73,7 +73,7 @@ pub enum Burnt {
 
 /// Waits for the fuse that was lit on the disk of `machine`, and crashes the machine at the moment when the fuse cuts
 /// the power. Gives up after five seconds, or when the stage is over.
-pub async fn burn_down(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> Burnt {
+pub async fn burn_down(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> FuseOutcome {
     let crash = || Action::Crash(machine.machine).perform(&stage.world, &stage.cluster);
     let blown = quorate_runtime::select! {
         biased;
@@ -83,15 +83,15 @@ pub async fn burn_down(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> Burn
     if let Some(at) = blown {
         clock::sleep_until(at).await;
         crash();
-        return Burnt::Down;
+        return FuseOutcome::Down;
     }
     machine.disk.remove_fuse();
     // The fuse may have cut the power at this very moment.
     if machine.disk.is_fuse_blown() {
         crash();
-        return Burnt::AtTheEnd;
+        return FuseOutcome::AtTheEnd;
     }
-    Burnt::Never
+    FuseOutcome::Never
 }
 
 impl Fault for CrashInCall {
@@ -120,3 +120,7 @@ impl Fault for CrashInCall {
         })
     }
 }
+
+/// The old name of `FuseOutcome`.
+#[deprecated(note = "renamed to `FuseOutcome`")]
+pub type Burnt = FuseOutcome;

@@ -25,7 +25,7 @@ use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest
 use crate::history::{Outcome, Service};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::workloads::connection::{Connection, SharedToken};
-use crate::workloads::users::{self, Login};
+use crate::workloads::users::{self, UserLogin};
 use crate::workloads::{alarms, operate};
 use crate::world::clock;
 use crate::world::cluster::{Cluster, MemberMachine, client_runtime};
@@ -116,7 +116,7 @@ pub struct Operator {
     pub(super) dice: Dice,
     number: u64,
     rt: Rt,
-    login: Login,
+    login: UserLogin,
     /// Why the last call failed. A reason is written to the story only if it is a new one.
     last_refusal: String,
 }
@@ -125,7 +125,7 @@ impl Operator {
     /// Makes an operator who works on client machine number `machine`, which no other operator or client may use.
     pub fn new(stage: &Arc<Stage>, machine: u64, dice: Dice) -> Self {
         let (stage, rt) = (Arc::clone(stage), client_runtime(&stage.world, machine));
-        Self { stage, dice, number: machine, rt, login: Login::shared(users::ROOT), last_refusal: String::new() }
+        Self { stage, dice, number: machine, rt, login: UserLogin::shared(users::ROOT), last_refusal: String::new() }
     }
 
     /// The cluster that this operator looks after.

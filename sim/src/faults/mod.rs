@@ -31,7 +31,7 @@ use crate::world::clock::{self, SimTime};
 use crate::world::cluster::Cluster;
 use crate::world::dice::Dice;
 use crate::world::net::MachineId;
-use crate::world::trace::Event;
+use crate::world::trace::TraceEvent;
 use crate::world::{World, lock};
 
 /// What faults and workloads of a run share: the world, the cluster, the records of the run, and the time at which
@@ -97,7 +97,7 @@ impl Stage {
     /// Records a strike of `fault` at this moment, for the report and the trace.
     pub fn strike(&self, fault: &'static str) {
         lock(&self.strikes).push((clock::now(), fault));
-        self.world.trace.note(Event::Fault, &[], fault.as_bytes());
+        self.world.trace.note(TraceEvent::Fault, &[], fault.as_bytes());
     }
 
     /// How often each fault has struck.

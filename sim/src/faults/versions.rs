@@ -32,7 +32,7 @@ use crate::history::operator::{OperatorAnswer, OperatorRequest};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::workloads::operate::downgrade;
 use crate::world::clock;
-use crate::world::cluster::{Cluster, End, MemberMachine};
+use crate::world::cluster::{Cluster, MemberMachine, StopOutcome};
 use crate::world::dice::Dice;
 use crate::world::release::Minor;
 use crate::world::settings::{SERVER_VERSION, Setting};
@@ -87,7 +87,7 @@ impl Fault for Versions {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let mut upkeep = Upkeep { stage, operator: Operator::new(stage, OPERATOR, dice), downgrade: None };
+            let mut upkeep = ReleaseOperator { stage, operator: Operator::new(stage, OPERATOR, dice), downgrade: None };
             while stage.pause(upkeep.pause(self.every)).await {
                 // A member that has not run yet gets a release that the cluster accepts when it starts. The operator
                 // waits for that.
@@ -100,7 +100,7 @@ impl Fault for Versions {
 }
 
 /// The versions that a member reports.
-struct Spoken {
+struct ReportedVersions {
     version: Minor,
     down_to: Option<Minor>,
 }
@@ -115,14 +115,14 @@ struct Downgrade {
 }
 
 /// The operator who replaces members, with the state of the current downgrade.
-struct Upkeep<'a> {
+struct ReleaseOperator<'a> {
     stage: &'a Arc<Stage>,
     operator: Operator,
     /// The downgrade that was under way at the last look.
     downgrade: Option<Downgrade>,
 }
 
-impl Upkeep<'_> {
+impl ReleaseOperator<'_> {
     /// Draws the time until the next look. It is shorter during a downgrade, because an operator does not leave a
     /// cluster half downgraded for long.
     fn pause(&mut self, every: Duration) -> Duration {
@@ -154,14 +154,14 @@ impl Upkeep<'_> {
 
     /// Asks a member for its versions, after a linearizable read has shown that the member is up to date. `None` if it
     /// does not answer.
-    async fn ask(&mut self, machine: &Arc<MemberMachine>) -> Option<Spoken> {
+    async fn ask(&mut self, machine: &Arc<MemberMachine>) -> Option<ReportedVersions> {
         self.operator.ask_at(machine, OperatorRequest::List(MemberListRequest { linearizable: true })).await?;
         let OperatorAnswer::Status(status) = self.operator.ask_at(machine, OperatorRequest::Status).await? else {
             return None;
         };
         let down_to =
             status.downgrade_info.filter(|info| info.enabled).and_then(|info| Minor::of(&info.target_version));
-        Some(Spoken { version: Minor::of(&status.storage_version)?, down_to })
+        Some(ReportedVersions { version: Minor::of(&status.storage_version)?, down_to })
     }
 
     /// Upgrades one of the members with the oldest release, or begins a downgrade of the whole cluster.
@@ -215,7 +215,7 @@ impl Upkeep<'_> {
             return false;
         }
         self.stage.deeds.note(Deed::Stop(MachineSelector::Machine(machine.machine)));
-        let is_clean = self.stage.cluster.stop_within(machine, STOPS_WITHIN).await == End::Clean;
+        let is_clean = self.stage.cluster.stop_within(machine, STOPS_WITHIN).await == StopOutcome::Clean;
         if is_clean {
             start(self.stage, machine, release);
             self.stage.strike(MEMBER_DOWNGRADED);

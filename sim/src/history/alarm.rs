@@ -4,7 +4,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 
-use super::{Operation, Recorded, Service, access};
+use super::{Operation, RecordedHistory, Service, access};
 
 /// A call of Maintenance.Alarm with its outcome.
 pub type AlarmCall = Operation<pb::AlarmRequest, pb::AlarmResponse>;
@@ -14,7 +14,7 @@ impl Service for pb::AlarmRequest {
     const NUMBER: u64 = 6;
     const REFUSALS: &'static [Error] = access::REFUSALS;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<AlarmCall> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<AlarmCall> {
         &mut recorded.alarms
     }
 

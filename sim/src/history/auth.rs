@@ -5,7 +5,7 @@ use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 
-use super::{Operation, Recorded, Service};
+use super::{Operation, RecordedHistory, Service};
 
 /// A request to the Auth service.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,7 +74,7 @@ impl Service for AuthRequest {
     const NUMBER: u64 = 8;
     const REFUSALS: &'static [Error] = REFUSALS;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<AuthCall> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<AuthCall> {
         &mut recorded.auth
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_proto::v3electionpb as pb;
 
-use super::{KvRequest, Operation, Outcome, Recorded, Service, queue, revision_of};
+use super::{KvRequest, Operation, Outcome, RecordedHistory, Service, queue, revision_of};
 use crate::world::clock::SimTime;
 
 /// A request to the election service that has one answer.
@@ -87,7 +87,7 @@ impl Service for ElectionRequest {
     type Answer = ElectionAnswer;
     const NUMBER: u64 = 4;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<ElectionCall> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<ElectionCall> {
         &mut recorded.elections
     }
 

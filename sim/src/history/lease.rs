@@ -7,7 +7,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 
-use super::{KvOp, KvRequest, Operation, Outcome, Recorded, Service, access};
+use super::{KvOp, KvRequest, Operation, Outcome, RecordedHistory, Service, access};
 
 /// A request to the lease service. Each message on a keep-alive stream counts as a request.
 #[derive(Clone, Debug, PartialEq)]
@@ -111,7 +111,7 @@ impl Service for LeaseRequest {
     const NUMBER: u64 = 1;
     const REFUSALS: &'static [Error] = access::REFUSALS;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<LeaseCall> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<LeaseCall> {
         &mut recorded.leases
     }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_proto::v3lockpb as pb;
 
-use super::{KvRequest, Operation, Outcome, Recorded, Service, queue, revision_of};
+use super::{KvRequest, Operation, Outcome, RecordedHistory, Service, queue, revision_of};
 
 /// A request to the lock service.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,7 +66,7 @@ impl Service for LockRequest {
     type Answer = LockAnswer;
     const NUMBER: u64 = 2;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<LockCall> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<LockCall> {
         &mut recorded.locks
     }
 

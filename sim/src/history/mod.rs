@@ -32,7 +32,7 @@ use quorate_types::Error;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::lock;
-use crate::world::trace::{Event, Trace};
+use crate::world::trace::{Trace, TraceEvent};
 
 pub use self::ops::{KvOp, contains};
 pub use crate::world::loss::DeclaredLoss;
@@ -206,13 +206,13 @@ pub type RevisionDiff = BTreeMap<Bytes, Option<Bytes>>;
 /// Records the calls of a run. Clones write into the same record.
 #[derive(Clone)]
 pub struct Recorder {
-    state: Arc<Mutex<Recorded>>,
+    state: Arc<Mutex<RecordedHistory>>,
     trace: Trace,
 }
 
 /// All calls, watches and losses that a `Recorder` has recorded.
 #[derive(Default)]
-pub struct Recorded {
+pub struct RecordedHistory {
     operations: Vec<Operation>,
     leases: Vec<lease::LeaseCall>,
     locks: Vec<lock::LockCall>,
@@ -232,7 +232,7 @@ pub struct Recorded {
     taps: BTreeMap<i64, RevisionDiff>,
 }
 
-impl Recorded {
+impl RecordedHistory {
     /// True if the answer tells of a revision that the survivor of a loss did not hold.
     fn is_lost(&self, operation: &Operation) -> bool {
         let revision = operation.answer().map_or(0, KvAnswer::revision);
@@ -270,7 +270,7 @@ pub trait Service: Sized {
     const REFUSALS: &'static [Error] = &[];
 
     /// The recorded calls of this service.
-    fn calls(recorded: &mut Recorded) -> &mut Vec<Operation<Self, Self::Answer>>;
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<Operation<Self, Self::Answer>>;
 
     /// The encoded answer, as it came over the wire.
     fn encoded(answer: &Self::Answer) -> Vec<u8>;
@@ -281,7 +281,7 @@ impl Service for KvRequest {
     const NUMBER: u64 = 0;
     const REFUSALS: &'static [Error] = access::REFUSALS;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<Operation> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<Operation> {
         &mut recorded.operations
     }
 
@@ -329,7 +329,7 @@ impl Recorder {
             Outcome::Unknown => (u64::MAX, Vec::new()),
         };
         let number = (Q::NUMBER << SERVICE_SHIFT) | ticket.0 as u64;
-        self.trace.note(Event::Answer, &[number, kind], &bytes);
+        self.trace.note(TraceEvent::Answer, &[number, kind], &bytes);
         let mut state = lock(&self.state);
         state.answered += u64::from(matches!(outcome, Outcome::Answered(_)));
         let operation = &mut Q::calls(&mut state)[ticket.0];
@@ -363,7 +363,7 @@ impl Recorder {
     /// Records a response to a watch.
     pub fn watched(&self, ticket: WatchTicket, response: pb::WatchResponse) {
         let number = (WATCHES << SERVICE_SHIFT) | ticket.0 as u64;
-        self.trace.note(Event::Answer, &[number, 0], &response.encode_to_vec());
+        self.trace.note(TraceEvent::Answer, &[number, 0], &response.encode_to_vec());
         lock(&self.state).watches[ticket.0].responses.push((clock::now(), response));
     }
 
@@ -388,7 +388,7 @@ impl Recorder {
     /// Records a response to an observer.
     pub fn observed(&self, ticket: ObservationTicket, response: LeaderResponse) {
         let number = (OBSERVATIONS << SERVICE_SHIFT) | ticket.0 as u64;
-        self.trace.note(Event::Answer, &[number, 0], &response.encode_to_vec());
+        self.trace.note(TraceEvent::Answer, &[number, 0], &response.encode_to_vec());
         lock(&self.state).observations[ticket.0].told.push((clock::now(), response));
     }
 
@@ -561,6 +561,10 @@ pub type Answer = KvAnswer;
 /// The old name of [`KvRequest`].
 #[deprecated(note = "renamed to `KvRequest`")]
 pub type Request = KvRequest;
+
+/// The old name of `RecordedHistory`.
+#[deprecated(note = "renamed to `RecordedHistory`")]
+pub type Recorded = RecordedHistory;
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 
-use super::{Operation, Recorded, Service};
+use super::{Operation, RecordedHistory, Service};
 use crate::world::net::MachineId;
 
 /// A request to the maintenance service or the cluster service.
@@ -63,7 +63,7 @@ impl Service for AddressedRequest {
     const NUMBER: u64 = 7;
     const REFUSALS: &'static [Error] = REFUSALS;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<OperatorCall> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<OperatorCall> {
         &mut recorded.operators
     }
 

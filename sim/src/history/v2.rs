@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use quorate_proto::etcdserverpb as pb;
 use quorate_store::v2;
 
-use super::{Operation, Recorded, Service};
+use super::{Operation, RecordedHistory, Service};
 use crate::world::clock::SimTime;
 use crate::world::net::MachineId;
 
@@ -91,7 +91,7 @@ impl Service for V2Request {
     type Answer = V2Answer;
     const NUMBER: u64 = 9;
 
-    fn calls(recorded: &mut Recorded) -> &mut Vec<V2Call> {
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<V2Call> {
         &mut recorded.v2
     }
 

@@ -23,11 +23,11 @@ const KEPT_LINES: usize = 5000;
 /// Collects the log of our own crates on each thread for which it is the default subscriber.
 #[derive(Clone, Default)]
 pub struct LogCollector {
-    state: Arc<Mutex<Collected>>,
+    state: Arc<Mutex<CollectorState>>,
 }
 
 #[derive(Default)]
-struct Collected {
+struct CollectorState {
     lines: VecDeque<(Option<MachineId>, String)>,
     /// Older lines were dropped.
     has_dropped: bool,

@@ -27,12 +27,12 @@ use crate::checkers::{self, Evidence, MemberHash, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{Stage, membership, versions};
 use crate::history::{KvAnswer, Outcome, Recorder};
-use crate::scenario::Caller;
+use crate::scenario::TimelineCaller;
 use crate::scenario::play::Player;
 use crate::thresholds;
 use crate::timeline::DeedLog;
-use crate::workloads::users::{self, Login};
-use crate::workloads::{Client, Knowledge, auth, quota, tap};
+use crate::workloads::users::{self, UserLogin};
+use crate::workloads::{Knowledge, SimClient, auth, quota, tap};
 use crate::world::clock::{self, ClockErrors, SimTime};
 use crate::world::cluster::{Cluster, client_machine, client_runtime};
 use crate::world::disk::{Death, DiskCounters, DiskKnobs};
@@ -138,7 +138,7 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
     let client_of = |number, recorder: &Recorder| {
         let rt = client_runtime(&world, number);
         let (stage, recorder, knowledge) = (Arc::clone(&stage), recorder.clone(), Arc::clone(&knowledge));
-        Client::new(number, rt, stage, recorder, knowledge, plan.client_options.clone())
+        SimClient::new(number, rt, stage, recorder, knowledge, plan.client_options.clone())
     };
     let new_client = |number| client_of(number, &recorder);
 
@@ -148,7 +148,7 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
     for (number, workload) in plan.clients.into_iter().enumerate().filter_map(there) {
         let mut client = new_client(number as u64);
         if !workload.needs_root() && world.dice(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
-            client.act_as(Login::shared(users::EVERYONE));
+            client.act_as(UserLogin::shared(users::EVERYONE));
         }
         let node = world.new_node(&format!("workload {number}"));
         playing.push(node.spawn(async move {
@@ -174,7 +174,7 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
         Some(scenario) => {
             let unrecorded = Recorder::new(world.trace.clone());
             let (client, outsider) = (new_client(client_count + 1), client_of(client_count + 2, &unrecorded));
-            let caller = Caller::new(&stage, client_runtime(&world, SCENARIO_OPERATOR), client, outsider);
+            let caller = TimelineCaller::new(&stage, client_runtime(&world, SCENARIO_OPERATOR), client, outsider);
             let player = Player::new(&stage, log.clone(), world.dice("scenario"), caller);
             quorate_runtime::select! {
                 biased;
@@ -440,7 +440,7 @@ async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
 }
 
 /// Repeats a put and a read until both were answered. There is no time limit; the caller sets one.
-async fn farewell(client: &mut Client) {
+async fn farewell(client: &mut SimClient) {
     let (mut wrote, mut read) = (false, false);
     while !(wrote && read) {
         let key = client.key();
@@ -450,7 +450,7 @@ async fn farewell(client: &mut Client) {
 }
 
 /// Tries to open a watch that requires a leader until it succeeds, without limit.
-async fn watch_with_leader(client: &mut Client) {
+async fn watch_with_leader(client: &mut SimClient) {
     while !client.watches_with_leader().await {
         clock::sleep(Duration::from_millis(100)).await;
     }
@@ -459,7 +459,7 @@ async fn watch_with_leader(client: &mut Client) {
 /// Reads the changes of every revision that no answer claims, and the final state, both linearizably and serializably.
 /// There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only when it has also
 /// explained the newest revision in its own answers. Returns a time before which no newer revision was made.
-async fn audit(client: &mut Client) -> SimTime {
+async fn audit(client: &mut SimClient) -> SimTime {
     farewell(client).await;
     let mut explained = 0;
     loop {

@@ -11,7 +11,7 @@ use quorate_store::watch::WatchLimits;
 
 use crate::faults::{self, Fault, full_disk, membership, quorum_lost};
 use crate::scenario::{self, Scenario};
-use crate::thresholds::{self, Tuned};
+use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
 use crate::world::cluster::{Depth, Limits};
 use crate::world::dice::Dice;
@@ -149,7 +149,7 @@ pub struct Plan {
     /// True if the founders were restored from a backup: see [`crate::world::restored`].
     pub is_restored: bool,
     /// The thresholds of the product that differ from production.
-    pub thresholds: Vec<Tuned>,
+    pub thresholds: Vec<ThresholdOverride>,
 }
 
 /// The longest pause between two batches of a compaction in runs in which space must be freed. A batch may be a single

@@ -27,7 +27,7 @@ const SEEDS_TRIED_FIRST: u64 = 12;
 
 /// The result of cutting a run down.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrunkRun {
     /// The scenario, which fails like the run.
     pub scenario: Arc<Scenario>,
     /// The report of the scenario's failing run.
@@ -39,7 +39,7 @@ pub struct Shrunk {
 /// Cuts the run `failed` down, which had these `options`, in at most `runs_max` runs. `None` if its scenario does not
 /// fail. Then the failure depends on a moment that no line describes. Before each run, `on_run` is called with the
 /// number of lines that are left.
-pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<Shrunk> {
+pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
     if !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST) {
         return None;
@@ -59,7 +59,7 @@ pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn
     }
     let tried = runs_max - shrinker.runs_left;
     let (scenario, report) = shrinker.best?;
-    Some(Shrunk { scenario, report, tried })
+    Some(ShrunkRun { scenario, report, tried })
 }
 
 /// Writes a run as a scenario.
@@ -255,3 +255,7 @@ impl<F: Fn(usize)> Shrinker<'_, F> {
         }
     }
 }
+
+/// The old name of `ShrunkRun`.
+#[deprecated(note = "renamed to `ShrunkRun`")]
+pub type Shrunk = ShrunkRun;

@@ -26,9 +26,9 @@ use crate::history::access::KeyRange;
 use crate::history::auth::AuthRequest;
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::{KvAnswer, KvRequest, Outcome};
-use crate::workloads::Client;
+use crate::workloads::SimClient;
 use crate::workloads::connection::Connection;
-use crate::workloads::users::{self, Login};
+use crate::workloads::users::{self, UserLogin};
 use crate::world::backup::KeptBackup;
 use crate::world::clock;
 use crate::world::cluster::MemberMachine;
@@ -54,22 +54,22 @@ const IS_DONE: [Error; 6] = [
 const UNIQUE: &str = " #";
 
 /// Makes the calls of a timeline.
-pub struct Caller {
+pub struct TimelineCaller {
     stage: Arc<Stage>,
     rt: Rt,
     /// A client whose calls are recorded.
-    client: Client,
+    client: SimClient,
     /// A client whose calls are not recorded.
-    outsider: Client,
+    outsider: SimClient,
     /// The users whom the timeline has added, with their passwords and tokens.
-    users: BTreeMap<String, Login>,
+    users: BTreeMap<String, UserLogin>,
     last_backup: Option<KeptBackup>,
 }
 
-impl Caller {
+impl TimelineCaller {
     /// Makes a caller whose operator works on the machine of `rt`. `client` and `outsider` make the calls to the KV
     /// service; only those of `client` are recorded.
-    pub fn new(stage: &Arc<Stage>, rt: Rt, client: Client, outsider: Client) -> Self {
+    pub fn new(stage: &Arc<Stage>, rt: Rt, client: SimClient, outsider: SimClient) -> Self {
         Self { stage: Arc::clone(stage), rt, client, outsider, users: BTreeMap::new(), last_backup: None }
     }
 
@@ -78,7 +78,7 @@ impl Caller {
         self.last_backup.clone()
     }
 
-    /// Makes a call as `user`, or as `root`. See [`Caller::call`].
+    /// Makes a call as `user`, or as `root`. See [`TimelineCaller::call`].
     pub async fn call_as(
         &mut self,
         user: Option<&str>,
@@ -94,13 +94,13 @@ impl Caller {
     }
 
     /// Lets the client call as `user`. Returns the user as whom it called before.
-    fn become_user(&mut self, user: Option<&str>) -> Result<Option<Login>, String> {
+    fn become_user(&mut self, user: Option<&str>) -> Result<Option<UserLogin>, String> {
         let Some(user) = user else { return Ok(None) };
         let login = self.users.get(user).ok_or_else(|| format!("the timeline has not added the user {user}"))?;
         Ok(Some(self.client.act_as(login.clone())))
     }
 
-    fn become_root(&mut self, root: Option<Login>) {
+    fn become_root(&mut self, root: Option<UserLogin>) {
         if let Some(root) = root {
             let login = self.client.act_as(root);
             self.users.insert(login.user.to_string(), login);
@@ -293,8 +293,8 @@ impl Caller {
             }
         }
         let login = match change {
-            UserChange::AddUser(user) => Login::new(user, user),
-            UserChange::ChangePassword(user) => Login::new(user, &mark),
+            UserChange::AddUser(user) => UserLogin::new(user, user),
+            UserChange::ChangePassword(user) => UserLogin::new(user, &mark),
             _ => return Ok(()),
         };
         self.users.insert(login.user.to_string(), login);
@@ -378,7 +378,7 @@ impl Caller {
 
     /// Returns the client for calls to the member `at`. For a member outside the cluster this is `outsider`, whose
     /// calls are not recorded.
-    fn client_for(&mut self, at: Option<MachineId>) -> &mut Client {
+    fn client_for(&mut self, at: Option<MachineId>) -> &mut SimClient {
         let machine = at.map(|machine| self.stage.cluster.machine(machine));
         let client = match machine {
             Some(machine) if machine.is_spare() => &mut self.outsider,

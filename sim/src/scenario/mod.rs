@@ -36,7 +36,7 @@ mod tests;
 
 use std::time::Duration;
 
-use crate::thresholds::Tuned;
+use crate::thresholds::ThresholdOverride;
 use crate::world::cluster::Depth;
 
 pub use crate::timeline::{
@@ -44,7 +44,7 @@ pub use crate::timeline::{
     TimelineLine, UserChange, WantedResult, WatchedEvents, When,
 };
 pub use crate::world::settings::{self as options, Setting};
-pub use calls::Caller;
+pub use calls::TimelineCaller;
 pub use parse::parse;
 pub use read::ScenarioError;
 
@@ -72,7 +72,7 @@ pub struct Scenario {
     /// The settings of members that are not the defaults.
     pub settings: Vec<Setting>,
     /// The thresholds of the product that differ from production.
-    pub thresholds: Vec<Tuned>,
+    pub thresholds: Vec<ThresholdOverride>,
     /// The number of reactors that each process believes to have.
     pub reactors: usize,
     /// The percentage of time in which processors are busy with other work.
@@ -192,3 +192,7 @@ pub type Wanted = WantedResult;
 /// The old name of [`MachineSelector`].
 #[deprecated(note = "renamed to `MachineSelector`")]
 pub type Who = MachineSelector;
+
+/// The old name of `TimelineCaller`.
+#[deprecated(note = "renamed to `TimelineCaller`")]
+pub type Caller = TimelineCaller;

@@ -18,7 +18,7 @@ use super::{
     Deed, Load, NEEDS, NOBODY, Scenario, SeededBug, Setting, TimelineCall, TimelineLine, WantedResult, When, options,
 };
 use crate::actions::Action;
-use crate::thresholds::{self, Tuned};
+use crate::thresholds::{self, ThresholdOverride};
 use crate::world::cluster::Depth;
 use crate::{bugs, checkers, workloads};
 
@@ -208,9 +208,11 @@ fn setting(words: &mut LineWords) -> Result<Setting, ScenarioError> {
     words.value(&format!("a value of {name}"), |value| Setting::new(name, value))
 }
 
-fn threshold(words: &mut LineWords) -> Result<Tuned, ScenarioError> {
+fn threshold(words: &mut LineWords) -> Result<ThresholdOverride, ScenarioError> {
     let name = words.one_of("a threshold of the product", thresholds::ALL.iter().map(|threshold| threshold.name))?;
-    words.value("a value that it takes, or those of m1, m2 and so on as in 3/-/7", |values| Tuned::new(name, values))
+    words.value("a value that it takes, or those of m1, m2 and so on as in 3/-/7", |values| {
+        ThresholdOverride::new(name, values)
+    })
 }
 
 /// The end of a list of lines: the word `or`, the word `end`, or the end of the file.

@@ -13,14 +13,14 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::witness;
 
-use super::calls::Caller;
+use super::calls::TimelineCaller;
 use super::{
     Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, Quantity, TimelineCall, TimelineLine,
     WantedResult, WatchedEvents, When, must_wait,
 };
 use crate::actions::Action;
 use crate::faults::Stage;
-use crate::faults::crash_in_call::{Burnt, burn_down};
+use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::run::LogCollector;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};
@@ -42,10 +42,10 @@ pub struct Player {
     stage: Arc<Stage>,
     log: LogCollector,
     dice: Dice,
-    caller: Caller,
+    caller: TimelineCaller,
     machines: BTreeMap<String, Vec<MachineId>>,
     numbers: BTreeMap<String, u64>,
-    fuses: Vec<JoinHandle<Burnt>>,
+    fuses: Vec<JoinHandle<FuseOutcome>>,
 }
 
 /// The result of playing a line. The error says why the line failed.
@@ -53,7 +53,7 @@ type LineResult = Result<(), String>;
 
 impl Player {
     /// A player that makes its calls through `caller`.
-    pub fn new(stage: &Arc<Stage>, log: LogCollector, dice: Dice, caller: Caller) -> Self {
+    pub fn new(stage: &Arc<Stage>, log: LogCollector, dice: Dice, caller: TimelineCaller) -> Self {
         Self {
             stage: Arc::clone(stage),
             log,
@@ -242,7 +242,7 @@ impl Player {
     async fn crash_in_call(&mut self, number: MachineId, calls: u64) {
         let machine = Arc::clone(self.stage.cluster.machine(number));
         let fuse = Action::CrashAfter(number, self.dice.below(calls.max(1)));
-        if self.stage.act(&fuse) && burn_down(&self.stage, &machine).await == Burnt::Never {
+        if self.stage.act(&fuse) && burn_down(&self.stage, &machine).await == FuseOutcome::Never {
             self.stage.act(&Action::Crash(number));
         }
     }

@@ -160,9 +160,9 @@ impl Display for MachineSelector {
 }
 
 /// A text in quotes. It uses the kind of quotes that the text does not contain.
-struct Quoted<'a>(&'a str);
+struct QuotedText<'a>(&'a str);
 
-impl Display for Quoted<'_> {
+impl Display for QuotedText<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let quote = if self.0.contains('"') { '\'' } else { '"' };
         write!(f, "{quote}{}{quote}", self.0)
@@ -178,7 +178,7 @@ impl Display for WordOrQuoted<'_> {
         if !self.0.is_empty() && self.0.chars().all(is_plain) {
             return write!(f, "{}", self.0);
         }
-        write!(f, "{}", Quoted(self.0))
+        write!(f, "{}", QuotedText(self.0))
     }
 }
 
@@ -227,7 +227,7 @@ impl Display for Deed {
                     }
                 }
                 match wanted {
-                    WantedResult::Failure(Some(words)) => write!(f, " fails with {}", Quoted(words)),
+                    WantedResult::Failure(Some(words)) => write!(f, " fails with {}", QuotedText(words)),
                     WantedResult::Failure(None) => write!(f, " fails"),
                     WantedResult::Success | WantedResult::Anything => Ok(()),
                 }
@@ -331,9 +331,9 @@ impl Display for Condition {
             Condition::Leads(who) => write!(f, "{who} leads"),
             Condition::Serves(who) => write!(f, "{who} serves"),
             Condition::Ended(who, None) => write!(f, "{who} ended"),
-            Condition::Ended(who, Some(words)) => write!(f, "{who} ended with {}", Quoted(words)),
-            Condition::Logged(who, words, true) => write!(f, "log of {who} has {}", Quoted(words)),
-            Condition::Logged(who, words, false) => write!(f, "log of {who} lacks {}", Quoted(words)),
+            Condition::Ended(who, Some(words)) => write!(f, "{who} ended with {}", QuotedText(words)),
+            Condition::Logged(who, words, true) => write!(f, "log of {who} has {}", QuotedText(words)),
+            Condition::Logged(who, words, false) => write!(f, "log of {who} lacks {}", QuotedText(words)),
             Condition::Number(quantity, who, comparison, figure) => {
                 let words = match comparison {
                     Comparison::Is => "is",
@@ -354,7 +354,7 @@ impl Display for Condition {
                 match sees {
                     WatchedEvents::Events(count) => write!(f, " sees {count} events"),
                     WatchedEvents::Value(value) => write!(f, " sees {}", WordOrQuoted(value)),
-                    WatchedEvents::Failure(words) => write!(f, " fails with {}", Quoted(words)),
+                    WatchedEvents::Failure(words) => write!(f, " fails with {}", QuotedText(words)),
                 }
             }
             Condition::Token(user, who, is_valid) => {

@@ -48,7 +48,7 @@ impl ScenarioError {
 
 /// A word of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Word {
+pub struct LineWord {
     /// The text, without quotes.
     pub text: String,
     /// The column in characters, from 1.
@@ -61,7 +61,7 @@ pub struct Word {
 #[derive(Clone, Debug)]
 pub struct LineWords {
     line: usize,
-    words: Vec<Word>,
+    words: Vec<LineWord>,
     next: usize,
     end_column: usize,
 }
@@ -73,7 +73,7 @@ impl LineWords {
         let (mut words, mut at) = (Vec::new(), 0);
         while at < characters.len() && characters[at] != '#' {
             let start = at;
-            let mut word = Word { text: String::new(), column: first_column + start, width: 1, is_quoted: false };
+            let mut word = LineWord { text: String::new(), column: first_column + start, width: 1, is_quoted: false };
             match characters[at] {
                 character if character.is_whitespace() => {
                     at += 1;

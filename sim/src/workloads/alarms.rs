@@ -14,7 +14,7 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::BoxFuture;
 use quorate_types::Error;
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::Outcome;
 use crate::world::clock::{self, SimTime};
 use crate::world::dice::Dice;
@@ -48,7 +48,7 @@ impl Workload for Alarms {
         true
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             // Until this time, a request to raise an alarm whose outcome is unknown may still take effect.
             let mut unsure_until = SimTime::default();
@@ -64,7 +64,7 @@ impl Workload for Alarms {
 }
 
 impl Alarms {
-    async fn step(&self, client: &mut Client, unsure_until: &mut SimTime) {
+    async fn step(&self, client: &mut SimClient, unsure_until: &mut SimTime) {
         let drawn = client.dice.below(100);
         if drawn < self.raises {
             let accused = *client.dice.pick(&ACCUSED);
@@ -89,7 +89,7 @@ fn request(action: AlarmAction, member_id: u64) -> pb::AlarmRequest {
 }
 
 /// Takes back the alarms of this workload. True if every call was answered.
-async fn take_all_back(client: &mut Client) -> bool {
+async fn take_all_back(client: &mut SimClient) -> bool {
     let mut all = true;
     for accused in ACCUSED {
         all &= matches!(client.alarm(request(AlarmAction::Deactivate, accused)).await, Outcome::Answered(_));

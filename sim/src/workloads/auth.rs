@@ -20,9 +20,9 @@ use quorate_runtime::BoxFuture;
 use quorate_types::Error;
 
 use super::ranges::draw_bounds;
-use super::users::{self, Login};
+use super::users::{self, UserLogin};
 use super::watch::{self, Watch};
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::access::KeyRange;
 use crate::history::auth::AuthRequest;
 use crate::history::lease::LeaseRequest;
@@ -54,7 +54,7 @@ const STREAMS_MAX: usize = 3;
 const STREAM_ENDS: u64 = 5;
 
 /// Makes the shared users and enables authentication, as long as the stage goes on.
-pub async fn found(client: &mut Client) {
+pub async fn found(client: &mut SimClient) {
     let exists = [Error::UserAlreadyExist, Error::RoleAlreadyExist];
     for request in users::founding() {
         while client.goes_on() {
@@ -81,10 +81,10 @@ pub struct Auth {
 
 /// What a client knows of the users and roles that it has made.
 #[derive(Default)]
-struct Staff {
-    users: Vec<Login>,
+struct UsersAndRoles {
+    users: Vec<UserLogin>,
     /// Users who were deleted or have a new password, with their old tokens.
-    former: Vec<Login>,
+    former: Vec<UserLogin>,
     roles: Vec<String>,
     /// Each role with a range for which it got a permission.
     permissions: Vec<(String, KeyRange)>,
@@ -117,9 +117,9 @@ impl Workload for Auth {
         true
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let mut staff = Staff::default();
+            let mut staff = UsersAndRoles::default();
             while client.goes_on() {
                 self.step(client, &mut staff).await;
                 client.think().await;
@@ -134,7 +134,7 @@ impl Workload for Auth {
 }
 
 impl Auth {
-    async fn step(&self, client: &mut Client, staff: &mut Staff) {
+    async fn step(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
         // Members differ for a moment after each change, so the client does not stay with one of them.
         if client.dice.percent(30) {
             let addresses = client.addresses();
@@ -155,7 +155,7 @@ impl Auth {
         }
     }
 
-    async fn change(&self, client: &mut Client, staff: &mut Staff) {
+    async fn change(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
         match client.dice.below(20) {
             _ if staff.roles.is_empty() => staff.add_role(client).await,
             _ if staff.users.is_empty() => staff.add_user(client).await,
@@ -173,7 +173,7 @@ impl Auth {
     }
 
     /// Makes some calls as one of the users, or with a token that must be refused.
-    async fn call_as_user(&self, client: &mut Client, staff: &mut Staff) {
+    async fn call_as_user(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
         let is_former = !staff.former.is_empty() && client.dice.percent(15);
         let among = if is_former { &mut staff.former } else { &mut staff.users };
         let index = client.dice.below(among.len() as u64) as usize;
@@ -196,7 +196,7 @@ impl Auth {
     }
 
     /// Makes a call that the client's user may or may not make.
-    async fn attempt(&self, client: &mut Client, staff: &mut Staff) {
+    async fn attempt(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
         let (mark, serializable) = (client.mark(), client.dice.percent(30));
         let lease = match staff.leases.is_empty() {
             true => 0,
@@ -252,7 +252,7 @@ impl Auth {
 }
 
 /// Draws a put, a delete or a read of few keys, often inside nested transactions with a compare.
-fn draw_request(client: &mut Client, mark: &str) -> KvRequest {
+fn draw_request(client: &mut SimClient, mark: &str) -> KvRequest {
     let (key, prev_kv) = (client.key(), client.dice.percent(40));
     let mut op = match client.dice.below(10) {
         0..5 => {
@@ -284,7 +284,7 @@ fn draw_request(client: &mut Client, mark: &str) -> KvRequest {
 }
 
 /// Disables authentication and enables it again a moment later.
-async fn turn_off_for_a_moment(client: &mut Client) {
+async fn turn_off_for_a_moment(client: &mut SimClient) {
     client.auth(AuthRequest::Disable).await;
     for _ in 0..client.dice.below(5) {
         let key = client.key();
@@ -296,49 +296,49 @@ async fn turn_off_for_a_moment(client: &mut Client) {
     }
 }
 
-impl Staff {
+impl UsersAndRoles {
     /// A name or a password that this client has not used before.
-    fn new_name(&mut self, client: &Client, kind: &str) -> String {
+    fn new_name(&mut self, client: &SimClient, kind: &str) -> String {
         self.made += 1;
         format!("{kind}{}.{}", client.number, self.made)
     }
 
     /// Adds a user, sometimes with the name of a former one, and grants it a role.
-    async fn add_user(&mut self, client: &mut Client) {
+    async fn add_user(&mut self, client: &mut SimClient) {
         let mut name = self.new_name(client, "user");
         if !self.former.is_empty() && client.dice.percent(50) {
             name = client.dice.pick(&self.former).user.to_string();
         }
         let password = self.new_name(client, PASSWORD);
         if matches!(client.auth(users::add_user(&name, &password)).await, Outcome::Answered(_)) {
-            self.users.push(Login::new(&name, &password));
+            self.users.push(UserLogin::new(&name, &password));
             let role = client.dice.pick(&self.roles).clone();
             client.auth(users::grant_role(&name, &role)).await;
         }
     }
 
-    async fn delete_user(&mut self, client: &mut Client) {
+    async fn delete_user(&mut self, client: &mut SimClient) {
         let login = self.take_user(client);
         client.auth(users::delete_user(&login.user)).await;
         self.part_with(login);
     }
 
-    async fn change_password(&mut self, client: &mut Client) {
+    async fn change_password(&mut self, client: &mut SimClient) {
         let login = self.take_user(client);
         let password = self.new_name(client, PASSWORD);
         if matches!(client.auth(users::change_password(&login.user, &password)).await, Outcome::Answered(_)) {
-            self.users.push(Login::new(&login.user, &password));
+            self.users.push(UserLogin::new(&login.user, &password));
         }
         self.part_with(login);
     }
 
-    fn take_user(&mut self, client: &mut Client) -> Login {
+    fn take_user(&mut self, client: &mut SimClient) -> UserLogin {
         let index = client.dice.below(self.users.len() as u64) as usize;
         self.users.swap_remove(index)
     }
 
     /// Remembers a user whose token and password members must refuse from now on.
-    fn part_with(&mut self, login: Login) {
+    fn part_with(&mut self, login: UserLogin) {
         self.former.push(login);
         if self.former.len() > FORMER_MAX {
             self.former.remove(0);
@@ -346,7 +346,7 @@ impl Staff {
     }
 
     /// Adds a role with a permission.
-    async fn add_role(&mut self, client: &mut Client) {
+    async fn add_role(&mut self, client: &mut SimClient) {
         let name = self.new_name(client, "role");
         if matches!(client.auth(users::add_role(&name)).await, Outcome::Answered(_)) {
             self.roles.push(name);
@@ -354,21 +354,21 @@ impl Staff {
         }
     }
 
-    async fn delete_role(&mut self, client: &mut Client) {
+    async fn delete_role(&mut self, client: &mut SimClient) {
         let index = client.dice.below(self.roles.len() as u64) as usize;
         let role = self.roles.swap_remove(index);
         self.permissions.retain(|(other, _)| *other != role);
         client.auth(users::delete_role(&role)).await;
     }
 
-    async fn grant_role(&mut self, client: &mut Client) {
+    async fn grant_role(&mut self, client: &mut SimClient) {
         let (user, role) = self.draw_pair(client);
         if client.auth(users::grant_role(&user, &role)).await == Outcome::Unknown {
             self.users.retain(|login| *login.user != *user);
         }
     }
 
-    async fn revoke_role(&mut self, client: &mut Client) {
+    async fn revoke_role(&mut self, client: &mut SimClient) {
         let (user, role) = self.draw_pair(client);
         if client.auth(users::revoke_role(&user, &role)).await == Outcome::Unknown {
             self.users.retain(|login| *login.user != *user);
@@ -376,11 +376,11 @@ impl Staff {
     }
 
     /// Draws a user and a role.
-    fn draw_pair(&self, client: &mut Client) -> (String, String) {
+    fn draw_pair(&self, client: &mut SimClient) -> (String, String) {
         (client.dice.pick(&self.users).user.to_string(), client.dice.pick(&self.roles).clone())
     }
 
-    async fn grant_permission(&mut self, client: &mut Client) {
+    async fn grant_permission(&mut self, client: &mut SimClient) {
         let role = client.dice.pick(&self.roles).clone();
         let (key, range_end) = draw_bounds(client);
         let keys = KeyRange { key, range_end };
@@ -393,7 +393,7 @@ impl Staff {
         }
     }
 
-    async fn revoke_permission(&mut self, client: &mut Client) {
+    async fn revoke_permission(&mut self, client: &mut SimClient) {
         if self.permissions.is_empty() {
             return self.grant_permission(client).await;
         }
@@ -411,7 +411,7 @@ impl Staff {
     }
 
     /// Grants a lease and attaches a key to it.
-    async fn grant_lease(&mut self, client: &mut Client) {
+    async fn grant_lease(&mut self, client: &mut SimClient) {
         if self.leases.len() == LEASES_MAX {
             self.leases.remove(0);
         }
@@ -423,7 +423,7 @@ impl Staff {
     }
 
     /// Draws a question about users and roles.
-    fn question(&self, client: &mut Client) -> AuthRequest {
+    fn question(&self, client: &mut SimClient) -> AuthRequest {
         let user = || self.users.first().map_or_else(|| users::EVERYONE.to_owned(), |login| login.user.to_string());
         let role = || self.roles.last().cloned().unwrap_or_else(|| users::ROOT.to_owned());
         match client.dice.below(6) {
@@ -436,7 +436,7 @@ impl Staff {
     }
 
     /// Reads what the watches of users were told, and closes broken streams and some others.
-    async fn listen(&mut self, client: &mut Client) {
+    async fn listen(&mut self, client: &mut SimClient) {
         for mut open in std::mem::take(&mut self.streams) {
             let goes_on = open.listen(client, Duration::from_millis(1)).await;
             if goes_on && !client.dice.percent(STREAM_ENDS) {

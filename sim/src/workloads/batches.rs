@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
 
 use super::client::key_name;
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::dice::Dice;
 
@@ -28,7 +28,7 @@ impl Workload for Batches {
         "batches"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 if client.dice.percent(self.reads) {

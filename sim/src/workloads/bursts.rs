@@ -19,7 +19,7 @@ use quorate_runtime::BoxFuture;
 
 use super::client::within;
 use super::connection::Connection;
-use super::{Client, Workload, watch};
+use super::{SimClient, Workload, watch};
 use crate::history::{KvAnswer, KvRequest};
 use crate::world::cluster::Depth;
 use crate::world::dice::Dice;
@@ -48,15 +48,15 @@ impl Workload for Bursts {
         "bursts"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (_, percent) = BURSTS_PERCENT.iter().find(|(depth, _)| *depth == client.depth()).expect("it is there");
-            let (mut open, mut opened): (Option<Open>, _) = (None, 0);
+            let (mut open, mut opened): (Option<WatchedConnection>, _) = (None, 0);
             while client.goes_on() {
                 if client.dice.percent(*percent) {
                     if open.is_none() {
                         opened += 1;
-                        open = Open::new(client, client.number << 32 | opened).await;
+                        open = WatchedConnection::new(client, client.number << 32 | opened).await;
                     }
                     if let Some(open) = &open {
                         self.burst(client, &open.connection).await;
@@ -82,13 +82,13 @@ impl Workload for Bursts {
 }
 
 /// A connection with a watch on it. The watch shows whether the bursts harm other traffic on the connection.
-struct Open {
+struct WatchedConnection {
     connection: Connection,
     watches: watch::OpenStream,
 }
 
-impl Open {
-    async fn new(client: &mut Client, number: u64) -> Option<Self> {
+impl WatchedConnection {
+    async fn new(client: &mut SimClient, number: u64) -> Option<Self> {
         let connection = client.connection_to_any().await?;
         let stream = within(client.options.timeout, WatchStream::open(&connection.signed(), false)).await?.ok()?;
         let mut watches = watch::OpenStream::new(client, stream, number);
@@ -99,7 +99,7 @@ impl Open {
 }
 
 impl Bursts {
-    async fn burst(&self, client: &mut Client, connection: &Connection) {
+    async fn burst(&self, client: &mut SimClient, connection: &Connection) {
         let is_patient = client.dice.percent(PATIENT_PERCENT);
         let mut calls = Vec::new();
         for _ in 0..client.dice.between(1, self.calls_max) {

@@ -22,9 +22,9 @@ use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest
 use crate::history::v2::{V2Answer, V2Request};
 use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Service, Ticket, revision_of};
 use crate::workloads::connection::{Connection, SharedToken};
-use crate::workloads::link::{self, Link};
+use crate::workloads::link::{self, MemberLink};
 use crate::workloads::packed;
-use crate::workloads::users::{self, Login};
+use crate::workloads::users::{self, UserLogin};
 use crate::workloads::v2;
 use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, client_machine};
@@ -68,7 +68,7 @@ impl Knowledge {
 }
 
 /// One client of a run, on a machine of its own.
-pub struct Client {
+pub struct SimClient {
     /// The number of the client.
     pub number: u64,
     /// The client's own stream of random numbers.
@@ -81,7 +81,7 @@ pub struct Client {
     pub knowledge: Arc<Mutex<Knowledge>>,
     stage: Arc<Stage>,
     rt: Rt,
-    link: Option<Link>,
+    link: Option<MemberLink>,
     /// The connection of the newest watch stream. It is kept open here.
     watched: Option<Connection>,
     pinned: Option<Address>,
@@ -94,7 +94,7 @@ pub struct Client {
     /// The machine of the member to which the link leads.
     linked_to: MachineId,
     /// The user as whom the client calls.
-    login: Login,
+    login: UserLogin,
     /// The token of `login`, for the client's connections.
     token: SharedToken,
     marks: u64,
@@ -102,7 +102,7 @@ pub struct Client {
     pub last_error: String,
 }
 
-impl Client {
+impl SimClient {
     /// Makes client number `number`. `rt` is the runtime of its machine.
     pub fn new(
         number: u64,
@@ -129,7 +129,7 @@ impl Client {
             packs: manners.percent(PACKS_PERCENT),
             ends_late: manners.percent(ENDS_LATE_PERCENT),
             linked_to: 0,
-            login: Login::shared(users::ROOT),
+            login: UserLogin::shared(users::ROOT),
             token: SharedToken::default(),
             marks: 0,
             last_error: String::new(),
@@ -154,7 +154,7 @@ impl Client {
     }
 
     /// From now on the client calls as this user. Returns the user as whom it has called so far.
-    pub fn act_as(&mut self, login: Login) -> Login {
+    pub fn act_as(&mut self, login: UserLogin) -> UserLogin {
         self.token.set(login.token());
         std::mem::replace(&mut self.login, login)
     }
@@ -177,7 +177,7 @@ impl Client {
         self.log_in_over(link).await
     }
 
-    async fn log_in_over(&mut self, mut link: Link) -> bool {
+    async fn log_in_over(&mut self, mut link: MemberLink) -> bool {
         let request = self.login.request();
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = within(self.options.timeout, link.auth(request)).await;
@@ -287,7 +287,7 @@ impl Client {
         let access = self.begin_access(request.needs(), is_local);
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = match &mut link {
-            Link::Grpc(connection, _) if self.packs => {
+            MemberLink::Grpc(connection, _) if self.packs => {
                 within(self.options.timeout, packed::kv(connection, request)).await
             }
             link => within(self.options.timeout, link.call(request)).await,
@@ -547,7 +547,8 @@ impl Client {
             .collect()
     }
 
-    /// Records the beginning of a call of the KV service that the workload makes by itself, without [`Client::call`].
+    /// Records the beginning of a call of the KV service that the workload makes by itself, without
+    /// [`SimClient::call`].
     pub(super) fn begin(&self, request: KvRequest) -> Ticket {
         self.recorder.begin(self.number, request)
     }
@@ -557,7 +558,8 @@ impl Client {
         self.stage.cluster.complain(complaint);
     }
 
-    /// Records the outcome of a call that began with [`Client::begin`]. A `result` of `None` means that no answer came.
+    /// Records the outcome of a call that began with [`SimClient::begin`]. A `result` of `None` means that no answer
+    /// came.
     pub(super) fn finish(&mut self, ticket: Ticket, result: Option<Result<KvAnswer, tonic::Status>>) -> Outcome {
         if let Some(Ok(answer)) = &result {
             self.recorder.saw_revision(answer.revision());
@@ -625,7 +627,7 @@ impl Client {
     }
 
     /// The link to a member, over which the client can call as its user. Tries until a member accepts it.
-    async fn connect(&mut self) -> Link {
+    async fn connect(&mut self) -> MemberLink {
         loop {
             let link = self.reach().await;
             if !self.login.must_renew() || self.log_in_over(link.clone()).await {
@@ -642,7 +644,7 @@ impl Client {
     }
 
     /// The link to a member. Opens a new one if the last is closed, and tries until a member accepts it.
-    async fn reach(&mut self) -> Link {
+    async fn reach(&mut self) -> MemberLink {
         loop {
             if let Some(link) = self.link.as_ref().filter(|link| !link.is_closed()) {
                 return link.clone();
@@ -653,7 +655,7 @@ impl Client {
             let pinned = pinned.and_then(|address| cluster.machines.iter().find(|it| it.client_address() == *address));
             let to = pinned.cloned().unwrap_or(drawn);
             self.linked_to = to.machine;
-            let opening = Link::open(
+            let opening = MemberLink::open(
                 &self.rt,
                 &self.stage.world.net,
                 client_machine(self.number),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::BoxFuture;
 
-use super::{Client, Workload, tap, watch};
+use super::{SimClient, Workload, tap, watch};
 use crate::world::dice::Dice;
 use crate::world::lock;
 
@@ -38,7 +38,7 @@ impl Workload for Compaction {
         true
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut streams = 0;
             while client.goes_on() {
@@ -75,7 +75,7 @@ impl Workload for Compaction {
 }
 
 /// Watches all keys from the oldest revision that is not compacted.
-fn from_the_oldest_revision(client: &Client) -> pb::WatchCreateRequest {
+fn from_the_oldest_revision(client: &SimClient) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest {
         key: Bytes::from_static(b"\0"),
         range_end: Bytes::from_static(b"\0"),

@@ -11,7 +11,7 @@ use quorate_proto::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, Pro
 use quorate_runtime::BoxFuture;
 
 use super::client::within;
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::Outcome;
 use crate::history::election::{ElectionAnswer, ElectionRequest};
 use crate::history::lease::LeaseRequest;
@@ -51,7 +51,7 @@ impl Workload for Elections {
         "elections"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut lease = None;
             while client.goes_on() {
@@ -71,7 +71,7 @@ impl Workload for Elections {
 
 impl Elections {
     /// Campaigns once, and proclaims values if the campaign is won. Returns the lease if it may still be alive.
-    async fn run_for(&self, client: &mut Client, name: Bytes, lease: Option<i64>) -> Option<i64> {
+    async fn run_for(&self, client: &mut SimClient, name: Bytes, lease: Option<i64>) -> Option<i64> {
         let lease = match lease {
             Some(lease) => lease,
             None => client.grant(self.ttl_max_secs).await?,
@@ -107,7 +107,7 @@ impl Elections {
     }
 
     /// Observes the election `name` for a while, and records what the member tells.
-    async fn observe(&self, client: &mut Client, name: Bytes) {
+    async fn observe(&self, client: &mut SimClient, name: Bytes) {
         let Some(connection) = client.connection().await else { return };
         let patience = self.patience(client);
         let mut elections = ElectionClient::with_origin(connection.clone(), connection.origin());
@@ -124,12 +124,12 @@ impl Elections {
         within(patience, listening).await;
     }
 
-    fn patience(&self, client: &mut Client) -> Duration {
+    fn patience(&self, client: &mut SimClient) -> Duration {
         Duration::from_millis(client.dice.between(100, self.patience_max_ms))
     }
 }
 
-async fn proclaim(client: &mut Client, leader: &LeaderKey, value: Bytes) {
+async fn proclaim(client: &mut SimClient, leader: &LeaderKey, value: Bytes) {
     let request = ProclaimRequest { leader: Some(leader.clone()), value };
     client.elect(ElectionRequest::Proclaim(request), client.options.timeout).await;
 }

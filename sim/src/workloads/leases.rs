@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
@@ -62,7 +62,7 @@ impl Workload for Leases {
         "leases"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut held = Vec::new();
             while client.goes_on() {
@@ -74,7 +74,7 @@ impl Workload for Leases {
 }
 
 impl Leases {
-    async fn step(&self, client: &mut Client, held: &mut Vec<i64>) {
+    async fn step(&self, client: &mut SimClient, held: &mut Vec<i64>) {
         let mut drawn = client.dice.below(100);
         let mut chosen = |percent: u64| {
             let chosen = drawn < percent;
@@ -115,7 +115,7 @@ impl Leases {
     }
 
     /// Asks for a lease, and adds it to `held`. False if none was granted.
-    async fn grant(&self, client: &mut Client, held: &mut Vec<i64>) -> bool {
+    async fn grant(&self, client: &mut SimClient, held: &mut Vec<i64>) -> bool {
         let id = if client.dice.percent(30) { 1 + client.dice.below(CHOSEN_IDS) as i64 } else { 0 };
         // The member raises a TTL that is below its minimum.
         let ttl = client.dice.between(0, self.ttl_max_secs) as i64;
@@ -127,7 +127,7 @@ impl Leases {
 }
 
 /// Draws a lease: mostly one of the client's own.
-fn some_lease(client: &mut Client, held: &[i64]) -> i64 {
+fn some_lease(client: &mut SimClient, held: &[i64]) -> i64 {
     if held.is_empty() || client.dice.percent(5) {
         return 1 + client.dice.below(CHOSEN_IDS) as i64;
     }
@@ -135,7 +135,7 @@ fn some_lease(client: &mut Client, held: &[i64]) -> i64 {
 }
 
 /// Puts one key or several in one transaction, and attaches them to a lease.
-async fn attach(client: &mut Client, held: &[i64]) {
+async fn attach(client: &mut SimClient, held: &[i64]) {
     let lease = some_lease(client, held);
     let mark = client.mark();
     let count = if client.dice.percent(70) { 1 } else { client.dice.between(2, 5) };
@@ -157,7 +157,7 @@ async fn attach(client: &mut Client, held: &[i64]) {
 }
 
 /// Renews a lease. Returns its new TTL in seconds, or `None` if the lease has ended or no answer came.
-async fn renew(client: &mut Client, held: &mut Vec<i64>, id: i64) -> Option<u64> {
+async fn renew(client: &mut SimClient, held: &mut Vec<i64>, id: i64) -> Option<u64> {
     let renewed = client.lease(LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id })).await;
     forget_dead(held, id, &renewed);
     match renewed {
@@ -168,7 +168,7 @@ async fn renew(client: &mut Client, held: &mut Vec<i64>, id: i64) -> Option<u64>
 
 /// Renews a lease, sleeps for its whole TTL and up to 0.8 s more, and renews it again. By then the lease has just ended
 /// or is about to end, and its revocation may be on its way.
-async fn renew_too_late(client: &mut Client, held: &mut Vec<i64>) {
+async fn renew_too_late(client: &mut SimClient, held: &mut Vec<i64>) {
     let id = some_lease(client, held);
     let Some(ttl_secs) = renew(client, held, id).await else { return };
     let late_ms = client.dice.below(800);
@@ -177,7 +177,7 @@ async fn renew_too_late(client: &mut Client, held: &mut Vec<i64>) {
 }
 
 /// Renews all leases of the client on one stream, without waiting for an answer before the next request.
-async fn renew_all(client: &mut Client, held: &mut Vec<i64>) {
+async fn renew_all(client: &mut SimClient, held: &mut Vec<i64>) {
     let Some(mut stream) = client.keep_alive_stream().await else { return };
     let turns = client.dice.between(1, 4);
     for _ in 0..turns {
@@ -191,7 +191,11 @@ async fn renew_all(client: &mut Client, held: &mut Vec<i64>) {
     }
 }
 
-async fn renew_on(client: &mut Client, stream: &mut KeepAliveStream, ids: &[i64]) -> Vec<(i64, Outcome<LeaseAnswer>)> {
+async fn renew_on(
+    client: &mut SimClient,
+    stream: &mut KeepAliveStream,
+    ids: &[i64],
+) -> Vec<(i64, Outcome<LeaseAnswer>)> {
     let asked: Vec<_> = ids.iter().map(|&id| (id, client.begin_keep_alive(stream, id))).collect();
     let mut renewed = Vec::new();
     let mut is_broken = false;

@@ -29,12 +29,12 @@ use crate::history::operator::{OperatorAnswer, OperatorRequest};
 use crate::history::{KvAnswer, KvRequest};
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::{operate, users};
-use crate::world::cluster::{Depth, MemberMachine, Server};
+use crate::world::cluster::{Depth, MemberMachine, MemberServices};
 use crate::world::net::{MachineId, SimNet};
 
 /// A client's link to one member, in either depth.
 #[derive(Clone)]
-pub enum Link {
+pub enum MemberLink {
     /// In full depth: a connection that carries gRPC.
     Grpc(Connection, Box<KvClient<Connection>>),
     /// In core depth: calls are handed to the member's service as values.
@@ -71,7 +71,7 @@ pub async fn connect(
     Ok(Connection::new(connection, token.clone()))
 }
 
-impl Link {
+impl MemberLink {
     /// Opens a link from the machine `from`, on which the process of `rt` runs, to a member. `None` if no process
     /// serves there. Calls have the `token`. For `ends_late` see [`connect`].
     pub async fn open(
@@ -238,7 +238,7 @@ impl Link {
 
 impl DirectLink {
     /// The server at the other end, if it is still the process to which the link leads.
-    fn server(&self) -> Option<Server> {
+    fn server(&self) -> Option<MemberServices> {
         self.to.server().filter(|server| server.process == self.process)
     }
 

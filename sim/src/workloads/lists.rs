@@ -17,7 +17,7 @@ use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::BoxFuture;
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::lists::{self, decode, encode};
 use crate::world::dice::Dice;
@@ -36,7 +36,7 @@ pub struct Lists {
 /// A list as a client last saw it: its elements and its revision. An append requires that the revision is still the
 /// same.
 #[derive(Clone, Debug, Default)]
-struct Seen {
+struct ListVersion {
     elements: Vec<Bytes>,
     mod_revision: i64,
 }
@@ -58,7 +58,7 @@ impl Workload for Lists {
         "lists"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             // The numbers of the lists that grow now. A full list is replaced by a new one at the same position.
             let mut growing: Vec<u64> = (0..self.open).collect();
@@ -75,14 +75,14 @@ impl Workload for Lists {
 }
 
 impl Lists {
-    async fn read_all(&self, client: &mut Client) {
+    async fn read_all(&self, client: &mut SimClient) {
         let serializable = client.dice.percent(self.serializable_reads);
         let (key, range_end) = (Bytes::from_static(lists::FIRST_KEY), Bytes::from_static(lists::END_KEY));
         client.call(KvRequest::Range(pb::RangeRequest { key, range_end, serializable, ..Default::default() })).await;
     }
 
     /// Reads some lists, and appends elements to some of them.
-    async fn round(&self, client: &mut Client, growing: &mut [u64]) {
+    async fn round(&self, client: &mut SimClient, growing: &mut [u64]) {
         let mut places: Vec<usize> = (0..growing.len()).collect();
         let wanted = client.dice.between(1, self.keys_max) as usize;
         while places.len() > wanted {
@@ -116,19 +116,24 @@ impl Lists {
         }
     }
 
-    fn is_full(&self, seen: Option<&Seen>) -> bool {
+    fn is_full(&self, seen: Option<&ListVersion>) -> bool {
         seen.is_some_and(|seen| seen.elements.len() >= self.elements_max)
     }
 
     /// Draws a transaction that appends to at least one of the lists that are not full, and reads others. `None` if all
     /// are full.
-    fn draw_append(&self, client: &mut Client, keys: &[Bytes], seen: &BTreeMap<Bytes, Seen>) -> Option<pb::TxnRequest> {
+    fn draw_append(
+        &self,
+        client: &mut SimClient,
+        keys: &[Bytes],
+        seen: &BTreeMap<Bytes, ListVersion>,
+    ) -> Option<pb::TxnRequest> {
         let mark = client.mark();
         let mut txn = pb::TxnRequest::default();
         for (key, part) in keys.iter().zip(0..) {
             let appends = !self.is_full(seen.get(key)) && (txn.compare.is_empty() || client.dice.percent(60));
             if appends {
-                let Seen { mut elements, mod_revision } = seen.get(key).cloned().unwrap_or_default();
+                let ListVersion { mut elements, mod_revision } = seen.get(key).cloned().unwrap_or_default();
                 elements.push(client.element(&mark, part));
                 txn.compare.push(pb::Compare {
                     result: CompareResult::Equal as i32,
@@ -156,7 +161,7 @@ fn read(key: &Bytes, serializable: bool) -> pb::RequestOp {
 }
 
 /// The lists that an answer contains. Rows that do not decode are left out here; the checkers report them.
-fn rows(answer: &pb::TxnResponse) -> BTreeMap<Bytes, Seen> {
+fn rows(answer: &pb::TxnResponse) -> BTreeMap<Bytes, ListVersion> {
     let ranges = answer.responses.iter().filter_map(|op| match &op.response {
         Some(Response::ResponseRange(range)) => Some(&range.kvs),
         _ => None,
@@ -164,7 +169,7 @@ fn rows(answer: &pb::TxnResponse) -> BTreeMap<Bytes, Seen> {
     let rows = ranges.flatten().filter_map(|row| KeyValue::decode(row.clone()).ok());
     rows.filter_map(|row| {
         let elements = decode(&row.value)?;
-        Some((row.key, Seen { elements, mod_revision: row.mod_revision }))
+        Some((row.key, ListVersion { elements, mod_revision: row.mod_revision }))
     })
     .collect()
 }

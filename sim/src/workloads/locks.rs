@@ -14,7 +14,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::v3lockpb::{LockRequest as Lock, UnlockRequest as Unlock};
 use quorate_runtime::BoxFuture;
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::lock::{LockAnswer, LockRequest};
 use crate::history::{KvRequest, Outcome, queue};
@@ -55,7 +55,7 @@ impl Workload for Locks {
         "locks"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut lease = None;
             while client.goes_on() {
@@ -68,7 +68,7 @@ impl Workload for Locks {
 
 impl Locks {
     /// Takes one lock, writes under it and gives it back. Returns the lease if it may still be alive.
-    async fn turn(&self, client: &mut Client, lease: Option<i64>) -> Option<i64> {
+    async fn turn(&self, client: &mut SimClient, lease: Option<i64>) -> Option<i64> {
         let lease = match lease {
             Some(lease) => lease,
             None => client.grant(self.ttl_max_secs).await?,
@@ -105,7 +105,7 @@ impl Locks {
 }
 
 /// Puts a value in a transaction that requires the owner's key `owned` in the queue of the lock.
-async fn write_as_owner(client: &mut Client, owned: &Bytes) {
+async fn write_as_owner(client: &mut SimClient, owned: &Bytes) {
     let mark = client.mark();
     let (key, value) = (client.key(), client.value(&mark, 0));
     let is_owner = queue::created(owned, CompareResult::Greater, 0);
@@ -114,7 +114,7 @@ async fn write_as_owner(client: &mut Client, owned: &Bytes) {
     client.call(KvRequest::Txn(guarded)).await;
 }
 
-impl Client {
+impl SimClient {
     /// Asks for a lease with a TTL of at most `ttl_max_secs`, for the queue of a lock or an election. The member
     /// chooses the id. `None` if no lease was granted.
     pub(super) async fn grant(&mut self, ttl_max_secs: u64) -> Option<i64> {

@@ -22,7 +22,7 @@ use tonic::Status;
 
 use super::client::within;
 use super::connection::Connection;
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::{KvAnswer, KvRequest};
 use crate::world::clock;
 use crate::world::cluster::Depth;
@@ -74,7 +74,7 @@ impl Workload for Maintenance {
         true
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 self.step(client).await;
@@ -85,7 +85,7 @@ impl Workload for Maintenance {
 }
 
 impl Maintenance {
-    async fn step(&self, client: &mut Client) {
+    async fn step(&self, client: &mut SimClient) {
         let (times, insists) = match client.depth() {
             Depth::Full => (1, self.insists),
             Depth::Core => (CORE_TIMES, 0),
@@ -105,7 +105,7 @@ impl Maintenance {
         }
     }
 
-    async fn save(&self, client: &mut Client) {
+    async fn save(&self, client: &mut SimClient) {
         let Some(connection) = client.connection().await else { return };
         let ticket = client.begin(KvRequest::Range(everything()));
         let saving = self.receive(client, &connection);
@@ -131,7 +131,11 @@ impl Maintenance {
     }
 
     /// Receives a snapshot. Returns the file, or what is wrong with the messages.
-    async fn receive(&self, client: &mut Client, connection: &Connection) -> Result<Result<Vec<u8>, String>, Status> {
+    async fn receive(
+        &self,
+        client: &mut SimClient,
+        connection: &Connection,
+    ) -> Result<Result<Vec<u8>, String>, Status> {
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
         let mut messages = maintenance.snapshot(pb::SnapshotRequest {}).await?.into_inner();
         let (mut file, mut remaining_bytes, mut digest) = (Vec::new(), None, None);
@@ -164,7 +168,7 @@ impl Maintenance {
 
 /// Finds a member that is far behind, and defragments it again and again until it has caught up. Some operators believe
 /// that this helps.
-async fn insist(client: &mut Client) {
+async fn insist(client: &mut SimClient) {
     let Some(address) = client.address_of_one_far_behind() else { return };
     let until = clock::now().plus_nanos(PATIENCE.as_nanos() as u64);
     while client.goes_on() && clock::now() < until && client.is_far_behind(&address) {
@@ -180,7 +184,7 @@ async fn insist(client: &mut Client) {
 
 /// Calls the maintenance service of a drawn member. Operators maintain every member, so the drawn one may be unable to
 /// serve clients now. The answer is ignored: it contains nothing that could be checked.
-async fn ask(client: &mut Client, call: impl AsyncFnOnce(&mut MaintenanceClient<Connection>) -> Result<(), Status>) {
+async fn ask(client: &mut SimClient, call: impl AsyncFnOnce(&mut MaintenanceClient<Connection>) -> Result<(), Status>) {
     if let Some(connection) = client.connection_to_any().await {
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
         // The call may fail, because members die meanwhile.

@@ -35,7 +35,7 @@ use quorate_runtime::BoxFuture;
 
 use crate::world::dice::Dice;
 
-pub use client::{Client, ClientOptions, Knowledge};
+pub use client::{ClientOptions, Knowledge, SimClient};
 
 /// What one client does during a run.
 pub trait Workload: Send + Sync {
@@ -48,7 +48,7 @@ pub trait Workload: Send + Sync {
     }
 
     /// Makes calls until `client.goes_on()` is false.
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()>;
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()>;
 }
 
 /// A function that makes a workload and draws its odds.
@@ -75,3 +75,7 @@ pub const ALL: &[(&str, Make)] = &[
     (auth::NAME, |dice| Box::new(auth::Auth::draw(dice))),
     (v2::NAME, |dice| Box::new(v2::V2::draw(dice))),
 ];
+
+/// The old name of `SimClient`.
+#[deprecated(note = "renamed to `SimClient`")]
+pub type Client = SimClient;

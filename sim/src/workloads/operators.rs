@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_runtime::BoxFuture;
 
 use super::operate::downgrade;
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::operator::OperatorRequest;
 use crate::world::cluster::Depth;
 use crate::world::dice::Dice;
@@ -43,7 +43,7 @@ impl Workload for Operators {
         true
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 self.step(client).await;
@@ -55,7 +55,7 @@ impl Workload for Operators {
 }
 
 impl Operators {
-    async fn step(&self, client: &mut Client) {
+    async fn step(&self, client: &mut SimClient) {
         let hashes = match client.depth() {
             Depth::Full => self.hashes,
             Depth::Core => u64::from(client.dice.below(CORE_TIMES) < self.hashes),
@@ -96,7 +96,7 @@ impl Operators {
 }
 
 /// Asks the leader, as far as the client can see, to transfer the leadership to a drawn member.
-async fn move_the_lead(client: &mut Client) {
+async fn move_the_lead(client: &mut SimClient) {
     let Some((leader, members)) = client.leader_and_members() else { return };
     client.prefer(leader);
     let target_id = *client.dice.pick(&members);

@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_runtime::BoxFuture;
 
 use super::client::within;
-use super::{Client, Workload, tap};
+use super::{SimClient, Workload, tap};
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
 use crate::world::dice::Dice;
@@ -56,7 +56,7 @@ impl Workload for Quota {
         true
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 if client.dice.percent(self.looks) {
@@ -72,7 +72,7 @@ impl Workload for Quota {
 }
 
 /// Makes room whenever a NOSPACE alarm stands. Never returns; the run drops the future when it needs no more room.
-pub async fn keep_room(client: &mut Client) {
+pub async fn keep_room(client: &mut SimClient) {
     loop {
         make_room(client).await;
         clock::sleep(LOOK_INTERVAL).await;
@@ -80,7 +80,7 @@ pub async fn keep_room(client: &mut Client) {
 }
 
 /// If a NOSPACE alarm stands, makes room and takes the alarm back, as far as members answer.
-async fn make_room(client: &mut Client) {
+async fn make_room(client: &mut SimClient) {
     let Outcome::Answered(list) = client.alarm(pb::AlarmRequest::default()).await else { return };
     let no_space: Vec<_> = list.alarms.into_iter().filter(|alarm| alarm.alarm == AlarmType::Nospace as i32).collect();
     if no_space.is_empty() {

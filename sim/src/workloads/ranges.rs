@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::BoxFuture;
 
 use super::client::key_name;
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::dice::Dice;
 use crate::world::lock;
@@ -29,7 +29,7 @@ impl Workload for Ranges {
         "ranges"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 let range = draw_range(client);
@@ -49,7 +49,7 @@ impl Workload for Ranges {
 }
 
 /// Draws the start and the end of a range in the key space.
-pub(super) fn draw_bounds(client: &mut Client) -> (Bytes, Bytes) {
+pub(super) fn draw_bounds(client: &mut SimClient) -> (Bytes, Bytes) {
     let from = client.key();
     let to_number = client.dice.below(client.options.keys + 1);
     match client.dice.below(6) {
@@ -62,7 +62,7 @@ pub(super) fn draw_bounds(client: &mut Client) -> (Bytes, Bytes) {
     }
 }
 
-fn draw_range(client: &mut Client) -> pb::RangeRequest {
+fn draw_range(client: &mut SimClient) -> pb::RangeRequest {
     let (key, range_end) = draw_bounds(client);
     let (newest, compacted) = (client.newest_revision().max(1), lock(&client.knowledge).compacted.max(1));
     let dice = &mut client.dice;

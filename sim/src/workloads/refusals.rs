@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::model::MAX_TXN_OPS;
 
@@ -18,7 +18,7 @@ impl Workload for Refusals {
         "refusals"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 let request = draw_bad(client);
@@ -29,7 +29,7 @@ impl Workload for Refusals {
     }
 }
 
-fn draw_bad(client: &mut Client) -> KvRequest {
+fn draw_bad(client: &mut SimClient) -> KvRequest {
     let key = client.key();
     let mark = client.mark();
     let value = client.value(&mark, 0);

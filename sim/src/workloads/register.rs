@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::BoxFuture;
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::world::dice::Dice;
 
@@ -38,7 +38,7 @@ impl Workload for Register {
         "register"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 self.step(client).await;
@@ -49,7 +49,7 @@ impl Workload for Register {
 }
 
 impl Register {
-    async fn step(&self, client: &mut Client) {
+    async fn step(&self, client: &mut SimClient) {
         let key = client.key();
         let mut drawn = client.dice.below(100);
         let mut chosen = |percent: u64| {
@@ -76,7 +76,7 @@ impl Register {
 
 /// Reads the key, thinks, and puts a value only if no other client has changed the key meanwhile. Otherwise the same
 /// transaction reads the key again.
-async fn compare_and_put(client: &mut Client, key: Bytes) {
+async fn compare_and_put(client: &mut SimClient, key: Bytes) {
     let Outcome::Answered(KvAnswer::Range(read)) = client.read(key.clone(), Bytes::new()).await else { return };
     let seen = match read.kvs.first().map(|row| KeyValue::decode(row.clone())) {
         Some(Ok(row)) => row.mod_revision,

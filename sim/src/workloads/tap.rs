@@ -13,28 +13,28 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_types::Error;
 
-use super::Client;
+use super::SimClient;
 use crate::history::{KvAnswer, KvRequest, Outcome, RevisionDiff};
 
 /// Explains every revision from 2 to `to`. False if a revision could not be read now.
 ///
 /// Revisions that a member has compacted by itself are left out. The checkers know them from the committed entries.
-pub async fn explain(client: &mut Client, to: i64) -> bool {
+pub async fn explain(client: &mut SimClient, to: i64) -> bool {
     let losses = client.recorder.losses().len();
     let explained = match explain_since(client, to, losses).await {
         // If a revision is compacted, all revisions before it are hidden as well.
-        Ok(()) | Err(Unread::Compacted) => true,
-        Err(Unread::NotNow) => false,
+        Ok(()) | Err(ReadFailure::Compacted) => true,
+        Err(ReadFailure::NotNow) => false,
     };
     // If revisions were declared lost meanwhile, the states that were read may belong to the lost history.
     explained && client.recorder.losses().len() == losses
 }
 
 /// Explains the revisions from `to` backwards. Stops if there are more than `losses` declared losses.
-async fn explain_since(client: &mut Client, to: i64, losses: usize) -> Result<(), Unread> {
+async fn explain_since(client: &mut SimClient, to: i64, losses: usize) -> Result<(), ReadFailure> {
     // The state that was read last, and its revision. If two revisions follow each other, the state before the later
     // one is the state after the earlier one.
-    let mut last: Option<(i64, State)> = None;
+    let mut last: Option<(i64, StoreContents)> = None;
     for revision in client.recorder.unexplained(2, to).into_iter().rev() {
         let after = match last.take() {
             Some((at, state)) if at == revision => state,
@@ -43,7 +43,7 @@ async fn explain_since(client: &mut Client, to: i64, losses: usize) -> Result<()
         let before = read_at(client, revision - 1).await?;
         if client.recorder.losses().len() > losses {
             // The two states may belong to histories that differ.
-            return Err(Unread::NotNow);
+            return Err(ReadFailure::NotNow);
         }
         let mut diff = RevisionDiff::new();
         for (key, row) in &after {
@@ -61,23 +61,23 @@ async fn explain_since(client: &mut Client, to: i64, losses: usize) -> Result<()
 }
 
 /// The state of the whole store: the encoded row of each key.
-type State = BTreeMap<Bytes, Bytes>;
+type StoreContents = BTreeMap<Bytes, Bytes>;
 
 /// Why a state could not be read.
-enum Unread {
+enum ReadFailure {
     Compacted,
     NotNow,
 }
 
-async fn read_at(client: &mut Client, revision: i64) -> Result<State, Unread> {
+async fn read_at(client: &mut SimClient, revision: i64) -> Result<StoreContents, ReadFailure> {
     let everything = Bytes::from_static(b"\0");
     let range = pb::RangeRequest { key: everything.clone(), range_end: everything, revision, ..Default::default() };
     match client.call(KvRequest::Range(range)).await {
         Outcome::Answered(KvAnswer::Range(answer)) => {
             let rows = answer.kvs.into_iter().map(|row| Some((KeyValue::decode(row.clone()).ok()?.key, row)));
-            rows.collect::<Option<State>>().ok_or(Unread::NotNow)
+            rows.collect::<Option<StoreContents>>().ok_or(ReadFailure::NotNow)
         }
-        Outcome::Refused { message, .. } if message == Error::Compacted.message() => Err(Unread::Compacted),
-        _ => Err(Unread::NotNow),
+        Outcome::Refused { message, .. } if message == Error::Compacted.message() => Err(ReadFailure::Compacted),
+        _ => Err(ReadFailure::NotNow),
     }
 }

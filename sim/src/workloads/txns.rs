@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
 
 use super::ranges::draw_bounds;
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::dice::Dice;
 
@@ -33,7 +33,7 @@ impl Workload for Txns {
         "txns"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
                 let mark = client.mark();
@@ -47,15 +47,15 @@ impl Workload for Txns {
 }
 
 impl Txns {
-    fn draw_txn(&self, client: &mut Client, mark: &str, parts: &mut u64, depth: u64) -> pb::TxnRequest {
+    fn draw_txn(&self, client: &mut SimClient, mark: &str, parts: &mut u64, depth: u64) -> pb::TxnRequest {
         let compare = (0..client.dice.below(3)).map(|_| draw_compare(client)).collect();
-        let mut branch = |client: &mut Client| -> Vec<pb::RequestOp> {
+        let mut branch = |client: &mut SimClient| -> Vec<pb::RequestOp> {
             (0..client.dice.between(0, self.ops_max)).map(|_| self.draw_op(client, mark, parts, depth)).collect()
         };
         pb::TxnRequest { compare, success: branch(client), failure: branch(client) }
     }
 
-    fn draw_op(&self, client: &mut Client, mark: &str, parts: &mut u64, depth: u64) -> pb::RequestOp {
+    fn draw_op(&self, client: &mut SimClient, mark: &str, parts: &mut u64, depth: u64) -> pb::RequestOp {
         let drawn = client.dice.below(100);
         let request = if depth > 0 && drawn < 20 {
             Op::RequestTxn(self.draw_txn(client, mark, parts, depth - 1))
@@ -78,7 +78,7 @@ impl Txns {
     }
 }
 
-fn draw_compare(client: &mut Client) -> pb::Compare {
+fn draw_compare(client: &mut SimClient) -> pb::Compare {
     let newest = client.newest_revision().max(1) as u64;
     let (key, range_end) = if client.dice.percent(20) { draw_bounds(client) } else { (client.key(), Bytes::new()) };
     let dice = &mut client.dice;

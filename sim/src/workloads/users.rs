@@ -31,7 +31,7 @@ const NEEDS_A_TOKEN: [Error; 3] = [Error::InvalidAuthToken, Error::AuthOldRevisi
 
 /// A user, and the token that its client got last.
 #[derive(Clone, Debug)]
-pub struct Login {
+pub struct UserLogin {
     /// The name of the user.
     pub user: Arc<str>,
     /// The password.
@@ -43,7 +43,7 @@ pub struct Login {
     pub is_renewed: bool,
 }
 
-impl Login {
+impl UserLogin {
     /// A user who has not logged in yet.
     pub fn new(user: &str, password: &str) -> Self {
         let (user, password) = (user.into(), password.to_owned());
@@ -84,8 +84,8 @@ impl Login {
         AuthRequest::Authenticate(pb::AuthenticateRequest { name, password })
     }
 
-    /// Notes the answer to [`Login::request`]. While authentication is off, calls need no token. False if the client
-    /// still needs one.
+    /// Notes the answer to [`UserLogin::request`]. While authentication is off, calls need no token. False if the
+    /// client still needs one.
     pub fn answered(&mut self, answer: Result<&AuthAnswer, &str>) -> bool {
         match answer {
             Ok(AuthAnswer::Token(token)) => self.token = Some((token.as_str().into(), clock::now())),
@@ -220,3 +220,7 @@ fn changed<T>(_: T) -> AuthAnswer {
 fn status(answer: &pb::AuthStatusResponse) -> AuthAnswer {
     AuthAnswer::Status { is_enabled: answer.enabled, revision: answer.auth_revision }
 }
+
+/// The old name of `UserLogin`.
+#[deprecated(note = "renamed to `UserLogin`")]
+pub type Login = UserLogin;

@@ -15,7 +15,7 @@ use quorate_runtime::{BoxFuture, Rt, clock::timeout};
 use quorate_store::v2::Event;
 use tonic::Status;
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::Outcome;
 use crate::history::v2::{V2Answer, V2Request, V2Told};
 use crate::world::clock::{self, SimTime};
@@ -64,7 +64,7 @@ impl V2 {
         (0..levels).fold("/1".to_owned(), |path, _| format!("{path}/{}", name(dice)))
     }
 
-    fn write(&self, client: &mut Client, last: &Option<Event>) -> V2Request {
+    fn write(&self, client: &mut SimClient, last: &Option<Event>) -> V2Request {
         let mark = client.mark();
         let val = String::from_utf8_lossy(&client.value(&mark, 0)).into_owned();
         let dice = &mut client.dice;
@@ -108,7 +108,7 @@ impl Workload for V2 {
         NAME
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (mut last, mut seen) = (None, 0);
             while client.goes_on() {
@@ -201,7 +201,7 @@ async fn handle(rt: &Rt, member: &Member, request: V2Request) -> Result<V2Told, 
 }
 
 /// The index at which a watch began or its error, its events, and whether the member has ended it.
-type Watched = (Option<Result<u64, quorate_store::v2::Error>>, Vec<(SimTime, Event)>, bool);
+type WatchProgress = (Option<Result<u64, quorate_store::v2::Error>>, Vec<(SimTime, Event)>, bool);
 
 /// Watches for the time `limit`. Each event goes to `watched` at once, so that it is not lost if the member dies.
 async fn watch(
@@ -210,7 +210,7 @@ async fn watch(
     request: V2Request,
     limit: Duration,
     reads_slowly: bool,
-    watched: &Mutex<Watched>,
+    watched: &Mutex<WatchProgress>,
 ) {
     let V2Request::Watch { path, is_recursive, is_stream, since } = request else { unreachable!("a watch") };
     let mut watcher = match member.v2_watch(&path, is_recursive, is_stream, since) {

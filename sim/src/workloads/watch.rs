@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::{BoxFuture, select};
 
-use super::{Client, Workload};
+use super::{SimClient, Workload};
 use crate::history::WatchTicket;
 use crate::history::watch::is_progress;
 use crate::world::clock;
@@ -46,7 +46,7 @@ impl Watch {
     }
 
     /// Draws a request for a watch.
-    pub(super) fn request(&self, client: &mut Client) -> pb::WatchCreateRequest {
+    pub(super) fn request(&self, client: &mut SimClient) -> pb::WatchCreateRequest {
         let newest = client.newest_revision();
         let start_revision = match client.dice.below(10) {
             0..4 => 0,
@@ -78,7 +78,7 @@ impl Watch {
     /// Watches on one stream until it breaks or the actions are used up. Returns requests that resume its watches.
     async fn one_stream(
         &self,
-        client: &mut Client,
+        client: &mut SimClient,
         number: u64,
         resumed: Vec<pb::WatchCreateRequest>,
     ) -> Vec<pb::WatchCreateRequest> {
@@ -123,7 +123,7 @@ impl Workload for Watch {
         "watch"
     }
 
-    fn run<'a>(&'a self, client: &'a mut Client) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut resumed = Vec::new();
             let mut streams = 0;
@@ -166,7 +166,7 @@ struct CreatedWatch {
 
 impl OpenStream {
     /// A stream without watches, which `client` has just opened. `number` must be unique among all streams of the run.
-    pub(super) fn new(client: &Client, stream: WatchStream, number: u64) -> Self {
+    pub(super) fn new(client: &SimClient, stream: WatchStream, number: u64) -> Self {
         client.watches_as(number);
         Self { stream, number, requested: VecDeque::new(), watches: BTreeMap::new() }
     }
@@ -176,14 +176,14 @@ impl OpenStream {
     }
 
     /// Requests a watch, and records it.
-    pub(super) fn ask(&mut self, client: &Client, request: pb::WatchCreateRequest) {
+    pub(super) fn ask(&mut self, client: &SimClient, request: pb::WatchCreateRequest) {
         let ticket = client.recorder.begin_watch(client.number, self.number, request.clone());
         self.stream.create(request.clone());
         self.requested.push_back(RequestedWatch { ticket, request, cancelled_ids: Vec::new() });
     }
 
     /// Cancels one of the watches, or one that does not exist.
-    fn cancel(&mut self, client: &mut Client) {
+    fn cancel(&mut self, client: &mut SimClient) {
         let ids: Vec<i64> = self.watches.keys().copied().chain([99]).collect();
         let id = *client.dice.pick(&ids);
         if let Some(watching) = self.watches.get(&id) {
@@ -194,7 +194,7 @@ impl OpenStream {
     }
 
     /// Reads responses for `time`. False if the stream broke.
-    pub(super) async fn listen(&mut self, client: &Client, time: Duration) -> bool {
+    pub(super) async fn listen(&mut self, client: &SimClient, time: Duration) -> bool {
         let until = clock::sleep(time);
         quorate_runtime::pin!(until);
         loop {
@@ -209,7 +209,7 @@ impl OpenStream {
         }
     }
 
-    fn take(&mut self, client: &Client, response: pb::WatchResponse) {
+    fn take(&mut self, client: &SimClient, response: pb::WatchResponse) {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         client.recorder.saw_revision(revision);
         if response.created {
@@ -255,7 +255,7 @@ impl OpenStream {
     }
 
     /// Ends the record of all watches on the stream. Returns the requests that resume them on another stream.
-    pub(super) fn close(self, client: &Client) -> Vec<pb::WatchCreateRequest> {
+    pub(super) fn close(self, client: &SimClient) -> Vec<pb::WatchCreateRequest> {
         let mut resumed = Vec::new();
         for RequestedWatch { ticket, request, .. } in self.requested {
             client.recorder.end_watch(ticket);

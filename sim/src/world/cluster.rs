@@ -40,7 +40,7 @@ use crate::world::net::MachineId;
 use crate::world::release::{Installed, Minor};
 use crate::world::runtime::SimRuntime;
 use crate::world::settings::{SERVER_VERSION, Setting};
-use crate::world::trace::Event;
+use crate::world::trace::TraceEvent;
 use crate::world::{World, lock};
 
 /// How much of a member's surroundings is as in production.
@@ -76,7 +76,7 @@ impl fmt::Display for Depth {
 
 /// The services of a member process, which clients call directly in core depth.
 #[derive(Clone)]
-pub struct Server {
+pub struct MemberServices {
     /// The runtime of the process.
     pub rt: Rt,
     /// The services of the process.
@@ -140,7 +140,7 @@ pub struct MemberMachine {
 
 /// How a process ended after it was asked to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum StopOutcome {
     /// It ended by itself as asked. Everything that its member had applied is in its database.
     Clean,
     /// It did not end in time, and was killed.
@@ -151,7 +151,7 @@ pub enum End {
 
 /// Whether a machine has a founder, a joining member, or no member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Role {
+enum MachineRole {
     /// Its member is a founder of the cluster.
     Founder,
     /// Its member joins an existing cluster. Holds the peer URLs of each member, as in the answer to its addition.
@@ -161,12 +161,12 @@ enum Role {
 }
 
 struct MachineState {
-    role: Role,
+    role: MachineRole,
     /// True if a founder on this machine begins with what [`restored`](crate::world::restored) makes.
     is_restored: bool,
     /// The backup from which the next process makes its data directory.
     backup: Option<KeptBackup>,
-    process: Option<Process>,
+    process: Option<MemberProcess>,
     starts: u64,
     /// The ID of the last member that was started here.
     last_member: Option<MemberId>,
@@ -174,7 +174,7 @@ struct MachineState {
     last_words: Option<String>,
     /// True if the last process ended because its member was removed.
     knows_of_removal: bool,
-    forced: Forced,
+    forced: ForcedStart,
     /// The release of the next process.
     release: &'static str,
     /// True once the member that is meant to run here has been started successfully.
@@ -183,7 +183,7 @@ struct MachineState {
 
 /// Whether the member of a machine was made a cluster of its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Forced {
+enum ForcedStart {
     No,
     /// The member was started with `--force-new-cluster`, and has not been ready since.
     Asked,
@@ -191,13 +191,13 @@ enum Forced {
     Done(DeclaredLoss),
 }
 
-struct Process {
+struct MemberProcess {
     number: u64,
     node: NodeHandle,
     member: Option<Member>,
     shutdown: Option<watch::Sender<bool>>,
     /// The services for clients, once the process serves them.
-    server: Option<Server>,
+    server: Option<MemberServices>,
     paused_since: Option<SimTime>,
     /// The number of errors that had been injected into the disk when the process started.
     errors_before: u64,
@@ -266,7 +266,7 @@ impl Cluster {
                 peer_address: SocketAddr::new(ip, PEER_PORT),
                 peer_url: peer_url(number),
                 state: Mutex::new(MachineState {
-                    role: if number <= count { Role::Founder } else { Role::Spare },
+                    role: if number <= count { MachineRole::Founder } else { MachineRole::Spare },
                     is_restored: false,
                     backup: None,
                     process: None,
@@ -274,7 +274,7 @@ impl Cluster {
                     last_member: None,
                     last_words: None,
                     knows_of_removal: false,
-                    forced: Forced::No,
+                    forced: ForcedStart::No,
                     release: limits.settings.server_version,
                     has_run: false,
                 }),
@@ -367,7 +367,7 @@ impl Cluster {
         self.wipe(machine, Death::Kill);
         {
             let mut state = lock(&machine.state);
-            (state.role, state.has_run) = (Role::Joiner(members), false);
+            (state.role, state.has_run) = (MachineRole::Joiner(members), false);
         }
         self.world.tell(format!("{} is to join", machine.name));
     }
@@ -376,7 +376,7 @@ impl Cluster {
     pub fn restore(&self, machine: &MemberMachine, backup: KeptBackup) {
         self.wipe(machine, Death::Kill);
         let mut state = lock(&machine.state);
-        (state.role, state.is_restored, state.backup) = (Role::Founder, false, Some(backup));
+        (state.role, state.is_restored, state.backup) = (MachineRole::Founder, false, Some(backup));
     }
 
     /// Ends the process on `machine`, and gives the machine an empty disk.
@@ -387,7 +387,7 @@ impl Cluster {
 
     /// Makes `machine` spare, because its member was removed. A process that still runs there must find out by itself.
     pub fn retire(&self, machine: &MemberMachine) {
-        lock(&machine.state).role = Role::Spare;
+        lock(&machine.state).role = MachineRole::Spare;
         lock(&self.installed).push(Installed { at: clock::now(), machine: machine.machine, release: None });
         self.world.tell(format!("{} is no member any more", machine.name));
     }
@@ -402,7 +402,7 @@ impl Cluster {
             settings.server_version = state.release;
             state.role.clone()
         };
-        if let Role::Joiner(told) = role {
+        if let MachineRole::Joiner(told) = role {
             settings.initial_cluster_state = ClusterState::Existing;
             let members = self.newest_membership().filter(|members| machine.is_among(members)).unwrap_or(told);
             let name = |urls: &[String]| {
@@ -437,12 +437,12 @@ impl Cluster {
         (state.last_words, state.knows_of_removal) = (None, false);
         let forces = flags.iter().any(|flag| flag.name == FORCE_NEW_CLUSTER);
         if forces {
-            state.forced = Forced::Asked;
+            state.forced = ForcedStart::Asked;
         }
         let number = state.starts;
         let with: String = flags.iter().map(|flag| format!(" --{}={}", flag.name, flag.value)).collect();
         self.world.tell(format!("{} starts{with} (process {number})", machine.name));
-        self.world.trace.note(Event::Fault, &[machine.machine, number], b"start");
+        self.world.trace.note(TraceEvent::Fault, &[machine.machine, number], b"start");
         self.world.net.power_returned(machine.machine);
         let node = self.world.new_node(&format!("{}.{number}", machine.name));
         let errors_before = machine.disk.counters().errors;
@@ -467,7 +467,7 @@ impl Cluster {
             number,
             flags,
         )));
-        state.process = Some(Process {
+        state.process = Some(MemberProcess {
             number,
             node,
             member: None,
@@ -493,7 +493,7 @@ impl Cluster {
         }
         let (own, has_run) = {
             let state = lock(&machine.state);
-            (state.release, state.has_run || state.role == Role::Founder)
+            (state.release, state.has_run || state.role == MachineRole::Founder)
         };
         if has_run {
             return own;
@@ -535,7 +535,7 @@ impl Cluster {
         }
         handle.kill(process.node.id());
         self.world.tell(format!("{} dies: {death:?}", machine.name));
-        self.world.trace.note(Event::Fault, &[machine.machine, process.number], b"kill");
+        self.world.trace.note(TraceEvent::Fault, &[machine.machine, process.number], b"kill");
         if death != Death::Exit {
             lock(&self.crashes).push(clock::now());
         }
@@ -546,21 +546,21 @@ impl Cluster {
     /// it does not end in time, it is killed, which is a complaint. False if it had to be killed.
     pub async fn stop(&self, machine: &MemberMachine) -> bool {
         let end = self.stop_within(machine, STOPS_WITHIN).await;
-        if end == End::Hung {
+        if end == StopOutcome::Hung {
             self.complain(format!("{} does not stop within {STOPS_WITHIN:?} of being asked", machine.name));
         }
-        end != End::Hung
+        end != StopOutcome::Hung
     }
 
     /// Stops the member on `machine` as SIGTERM does, or kills it after `limit`, which is no complaint.
-    pub async fn stop_within(&self, machine: &MemberMachine, limit: Duration) -> End {
+    pub async fn stop_within(&self, machine: &MemberMachine, limit: Duration) -> StopOutcome {
         let (number, member, shutdown) = match &mut lock(&machine.state).process {
             Some(process) => (process.number, process.member.clone(), process.shutdown.take()),
-            None => return End::Other,
+            None => return StopOutcome::Other,
         };
         let Some(member) = member else {
             self.kill(machine, Death::Kill);
-            return End::Other;
+            return StopOutcome::Other;
         };
         let ending = async {
             member.transfer_leadership().await;
@@ -572,15 +572,19 @@ impl Cluster {
         };
         let end = quorate_runtime::select! {
             biased;
-            reason = ending => if reason == StopReason::Asked && !machine.is_excused() { End::Clean } else { End::Other },
-            () = clock::sleep(limit) => End::Hung,
+            reason = ending => if reason == StopReason::Asked && !machine.is_excused() {
+                StopOutcome::Clean
+            } else {
+                StopOutcome::Other
+            },
+            () = clock::sleep(limit) => StopOutcome::Hung,
         };
         drop(member);
         if lock(&machine.state).process.as_ref().is_none_or(|process| process.number != number) {
             // Another task has ended this process meanwhile.
-            return End::Other;
+            return StopOutcome::Other;
         }
-        self.kill(machine, if end == End::Hung { Death::Kill } else { Death::Exit });
+        self.kill(machine, if end == StopOutcome::Hung { Death::Kill } else { Death::Exit });
         end
     }
 
@@ -680,8 +684,8 @@ impl MemberMachine {
     /// Records that the member is ready to answer requests.
     fn on_ready(&self, member: &Member) {
         let (mut state, view) = (lock(&self.state), member.view());
-        if state.forced == Forced::Asked {
-            state.forced = Forced::Done(DeclaredLoss { at: clock::now(), revision: view.revision().0 });
+        if state.forced == ForcedStart::Asked {
+            state.forced = ForcedStart::Done(DeclaredLoss { at: clock::now(), revision: view.revision().0 });
         }
     }
 
@@ -689,8 +693,8 @@ impl MemberMachine {
     /// `None` until it is ready after that start.
     pub fn kept_when_forced(&self) -> Option<DeclaredLoss> {
         match lock(&self.state).forced {
-            Forced::Done(kept) => Some(kept),
-            Forced::No | Forced::Asked => None,
+            ForcedStart::Done(kept) => Some(kept),
+            ForcedStart::No | ForcedStart::Asked => None,
         }
     }
 
@@ -700,7 +704,7 @@ impl MemberMachine {
     }
 
     /// Returns the services for clients of the running process, once it serves them.
-    pub fn server(&self) -> Option<Server> {
+    pub fn server(&self) -> Option<MemberServices> {
         lock(&self.state).process.as_ref().filter(|process| !process.exited).and_then(|process| process.server.clone())
     }
 
@@ -731,7 +735,7 @@ impl MemberMachine {
 
     /// True if no member is meant to run here now.
     pub fn is_spare(&self) -> bool {
-        lock(&self.state).role == Role::Spare
+        lock(&self.state).role == MachineRole::Spare
     }
 
     /// True if there is a process. It may still be starting, or be paused.
@@ -760,7 +764,7 @@ impl MemberMachine {
     /// It refuses to start until a start with the flag has succeeded.
     fn is_halfway(&self) -> bool {
         let state = lock(&self.state);
-        state.forced == Forced::Asked && state.process.as_ref().is_some_and(|process| !process.forces)
+        state.forced == ForcedStart::Asked && state.process.as_ref().is_some_and(|process| !process.forces)
     }
 
     /// How long the member waits for a proposed request to be applied, by its own clock.
@@ -783,3 +787,11 @@ impl MemberMachine {
         lock(&self.state).starts
     }
 }
+
+/// The old name of `StopOutcome`.
+#[deprecated(note = "renamed to `StopOutcome`")]
+pub type End = StopOutcome;
+
+/// The old name of `MemberServices`.
+#[deprecated(note = "renamed to `MemberServices`")]
+pub type Server = MemberServices;

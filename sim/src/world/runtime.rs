@@ -28,7 +28,7 @@ use crate::world::dice::Dice;
 use crate::world::disk::{ProcessDisk, SimDisk};
 use crate::world::lock;
 use crate::world::net::{MachineId, SimNet};
-use crate::world::trace::{Event, Trace};
+use crate::world::trace::{Trace, TraceEvent};
 use crate::world::wakes::{self, WakeOrder};
 use crate::world::whose;
 
@@ -308,6 +308,6 @@ impl Net for SimRuntime {
 impl Random for SimRuntime {
     fn fill_random(&self, buffer: &mut [u8]) {
         lock(&self.dice).fill(buffer);
-        self.trace.note(Event::Random, &[self.machine], buffer);
+        self.trace.note(TraceEvent::Random, &[self.machine], buffer);
     }
 }

@@ -12,7 +12,7 @@ use crate::world::{clock, lock};
 /// The kinds of events in the trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Event {
+pub enum TraceEvent {
     /// A call to a disk: machine, kind of call, file, offset, length.
     Disk = 1,
     /// Bytes that a reader got: connection, end.
@@ -47,7 +47,7 @@ impl Default for Trace {
 
 impl Trace {
     /// Mixes an event into the hash, with the current simulated time.
-    pub fn note(&self, event: Event, words: &[u64], bytes: &[u8]) {
+    pub fn note(&self, event: TraceEvent, words: &[u64], bytes: &[u8]) {
         let mut state = lock(&self.0);
         let mut hash = mix(state.hash, clock::now().as_nanos() << 3 | event as u64);
         for &word in words {
@@ -94,6 +94,10 @@ fn mix(hash: u64, word: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
+/// The old name of `TraceEvent`.
+#[deprecated(note = "renamed to `TraceEvent`")]
+pub type Event = TraceEvent;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -101,7 +105,7 @@ mod tests {
     fn hash_of(events: &[(&[u64], &[u8])]) -> u64 {
         let trace = Trace::default();
         for (words, bytes) in events {
-            trace.note(Event::Disk, words, bytes);
+            trace.note(TraceEvent::Disk, words, bytes);
         }
         trace.hash()
     }

@@ -12,7 +12,7 @@ use quorate_sim::world::World;
 use quorate_sim::world::cluster::client_runtime;
 
 /// A member that is not started yet.
-pub struct Founder {
+pub struct FounderMachine {
     /// The clock, disk and network of its machine.
     pub rt: Rt,
     /// Its peer port. Nothing is served on it yet.
@@ -32,7 +32,7 @@ pub async fn founders(
     count: u64,
     election_timeout: Duration,
     change: impl Fn(&mut MemberConfig),
-) -> Vec<Founder> {
+) -> Vec<FounderMachine> {
     let mut machines = Vec::new();
     for machine in 1..=count {
         let rt = client_runtime(world, machine);
@@ -47,7 +47,7 @@ pub async fn founders(
         config.heartbeat_ms = election_timeout.as_millis() as u64 / 10;
         config.election_ms = election_timeout.as_millis() as u64;
         change(&mut config);
-        Founder { rt, listener, config }
+        FounderMachine { rt, listener, config }
     };
     machines.into_iter().map(founder).collect()
 }

@@ -22,7 +22,7 @@ use quorate_sim::world::cluster::client_runtime;
 use quorate_types::{Error, Revision};
 use tower_service::Service;
 
-use super::founders::{Founder, founders};
+use super::founders::{FounderMachine, founders};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -77,7 +77,7 @@ impl TwoMembers {
         let rt = client_runtime(world, 0);
         let (runtimes, configs, members, lies) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let mut pair = TwoMembers { rt, runtimes, configs, members, lies, shutdown };
-        for Founder { rt, listener, config } in founders {
+        for FounderMachine { rt, listener, config } in founders {
             let member = Member::start(rt.clone(), config.clone()).await.unwrap();
             let api = quorate_api::service(rt.clone(), member.clone(), ApiOptions::default());
             let liar = Liar { port: PeerPort::new(api, member.clone()), lies: Arc::default() };

@@ -26,7 +26,7 @@ use quorate_sim::world::cluster::client_runtime;
 use quorate_types::{Error, MemberId, Revision};
 use tonic::Status;
 
-use super::founders::{Founder, any_port, founders};
+use super::founders::{FounderMachine, any_port, founders};
 
 const SOON: Duration = Duration::from_secs(20);
 const ELECTION: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ impl PeerCluster {
     async fn start(world: &Arc<World>, count: u64, change: impl Fn(&mut MemberConfig)) -> Self {
         let (shutdown, asked) = watch::channel(false);
         let mut served = Vec::new();
-        for Founder { rt, listener, config } in founders(world, count, ELECTION, change).await {
+        for FounderMachine { rt, listener, config } in founders(world, count, ELECTION, change).await {
             let member = Member::start(rt.clone(), config.clone()).await.unwrap();
             let service = quorate_api::service(rt.clone(), member.clone(), ApiOptions::default());
             let port = PeerPort::new(service, member.clone());

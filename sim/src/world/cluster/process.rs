@@ -11,7 +11,7 @@ use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::sync::watch;
 use quorate_tls::{TlsListener, TlsServer};
 
-use super::{Cluster, Depth, MemberMachine, Role, Server};
+use super::{Cluster, Depth, MachineRole, MemberMachine, MemberServices};
 use crate::world::discovery::find_founders;
 use crate::world::net::frames::FrameNet;
 use crate::world::net::meter::MeteredListener;
@@ -77,7 +77,7 @@ pub(super) async fn live(cluster: Arc<Cluster>, machine: Arc<MemberMachine>, rt:
         let mut state = lock(&machine.state);
         (state.last_member, state.has_run) = (Some(member.id()), true);
         // The release of a removed member that is started again does not count.
-        if state.role != Role::Spare && state.process.is_some() && !counts_when_ready {
+        if state.role != MachineRole::Spare && state.process.is_some() && !counts_when_ready {
             lock(&cluster.installed).push(installed);
         }
         if let Some(process) = &mut state.process {
@@ -114,7 +114,7 @@ pub(super) async fn live(cluster: Arc<Cluster>, machine: Arc<MemberMachine>, rt:
                 let listener = prepared(listener, |tls| &tls.clients);
                 rt.spawn(Box::pin(quorate_api::serve(Rt::clone(&rt), listener, api, asked)));
                 if let Some(process) = lock(&machine.state).process.as_mut() {
-                    process.server = Some(Server { rt: Rt::clone(&rt), api: handlers, process: number });
+                    process.server = Some(MemberServices { rt: Rt::clone(&rt), api: handlers, process: number });
                 }
             }
             Err(error) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::dice::Dice;
-use crate::world::disk::image::{Image, SECTOR_BYTES};
+use crate::world::disk::image::{FileImage, SECTOR_BYTES};
 use crate::world::disk::pending::{self, CrashPattern, PendingChange, durable_by, take_durable};
 
 /// A change to a file.
@@ -36,8 +36,8 @@ pub struct CrashLoss {
 /// A file with its page cache.
 #[derive(Default)]
 pub struct CachedFile {
-    cache: Image,
-    durable: Image,
+    cache: FileImage,
+    durable: FileImage,
     pending: Vec<PendingChange<FileChange>>,
     /// A sync has failed, so the cache may show changes that are neither durable nor pending.
     cache_lies: bool,
@@ -45,7 +45,7 @@ pub struct CachedFile {
 
 impl CachedFile {
     /// The contents that readers see.
-    pub fn cache(&self) -> &Image {
+    pub fn cache(&self) -> &FileImage {
         &self.cache
     }
 
@@ -135,7 +135,7 @@ impl CachedFile {
     }
 }
 
-fn apply(image: &mut Image, change: &FileChange) {
+fn apply(image: &mut FileImage, change: &FileChange) {
     match change {
         FileChange::Write { offset, data } => image.write(data, *offset),
         FileChange::SetLen(len_bytes) => image.set_len(*len_bytes),
@@ -144,13 +144,13 @@ fn apply(image: &mut Image, change: &FileChange) {
 }
 
 struct SurvivingImage {
-    image: Image,
+    image: FileImage,
     sectors: Vec<u64>,
     torn_sectors: u64,
 }
 
 impl SurvivingImage {
-    fn loss_against(&self, wanted: &Image) -> CrashLoss {
+    fn loss_against(&self, wanted: &FileImage) -> CrashLoss {
         let differing = |&sector: &u64| {
             let (left, right) = (self.image.sector(sector), wanted.sector(sector));
             left.iter().zip(&right).filter(|(left, right)| left != right).count() as u64
@@ -164,7 +164,7 @@ impl SurvivingImage {
 /// The new length is the one after some prefix of the changes. Each sector independently holds the result of some
 /// prefix of the writes to it, and perhaps a part of the next write. A truncation counts for the sectors if and only if
 /// it counts for the length.
-fn survive(durable: &Image, begun: &[FileChange], pattern: CrashPattern, dice: &mut Dice) -> SurvivingImage {
+fn survive(durable: &FileImage, begun: &[FileChange], pattern: CrashPattern, dice: &mut Dice) -> SurvivingImage {
     let mut lens = vec![durable.len_bytes()];
     let mut touching: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
     let mut cuts = Vec::new();
@@ -228,7 +228,7 @@ fn survive(durable: &Image, begun: &[FileChange], pattern: CrashPattern, dice: &
 
 /// Applies the part of `change` that lies in `sector`. If `tear` is given, it applies only a random piece of that part.
 /// Returns true if it tore a write in this way.
-fn apply_within(image: &mut Image, change: &FileChange, sector: u64, tear: Option<&mut Dice>) -> bool {
+fn apply_within(image: &mut FileImage, change: &FileChange, sector: u64, tear: Option<&mut Dice>) -> bool {
     let (low, high) = (sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES);
     match change {
         FileChange::Write { offset, data } => {

@@ -13,7 +13,7 @@ pub const SECTOR_BYTES: u64 = 512;
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
 #[derive(Clone)]
-enum Page {
+enum ImagePage {
     /// Was never written. It reads as zeros, and takes no space on the disk.
     Hole,
     Zeros,
@@ -22,14 +22,14 @@ enum Page {
 
 /// A file's contents.
 #[derive(Clone, Default)]
-pub struct Image {
+pub struct FileImage {
     len_bytes: u64,
-    pages: Vec<Page>,
+    pages: Vec<ImagePage>,
     /// The number of pages that are no holes.
     occupied_pages: u64,
 }
 
-impl Image {
+impl FileImage {
     /// Length in bytes.
     pub fn len_bytes(&self) -> u64 {
         self.len_bytes
@@ -42,7 +42,7 @@ impl Image {
 
     /// The additional space that the file takes after a write of `len` bytes at `offset`.
     pub fn grows_by(&self, offset: u64, len: usize) -> u64 {
-        let is_hole = |page: usize| matches!(self.pages.get(page), None | Some(Page::Hole));
+        let is_hole = |page: usize| matches!(self.pages.get(page), None | Some(ImagePage::Hole));
         pieces(offset, len).filter(|(page, ..)| is_hole(*page)).count() as u64 * PAGE_BYTES as u64
     }
 
@@ -51,7 +51,7 @@ impl Image {
         for (page, in_page, range) in pieces(offset, buffer.len()) {
             let target = &mut buffer[range.clone()];
             match self.pages.get(page) {
-                Some(Page::Data(bytes)) => target.copy_from_slice(&bytes[in_page..in_page + range.len()]),
+                Some(ImagePage::Data(bytes)) => target.copy_from_slice(&bytes[in_page..in_page + range.len()]),
                 _ => target.fill(0),
             }
         }
@@ -62,20 +62,20 @@ impl Image {
         for (page, in_page, range) in pieces(offset, data.len()) {
             let source = &data[range];
             if self.pages.len() <= page {
-                self.pages.resize(page + 1, Page::Hole);
+                self.pages.resize(page + 1, ImagePage::Hole);
             }
             let slot = &mut self.pages[page];
-            if let Page::Hole = slot {
+            if let ImagePage::Hole = slot {
                 self.occupied_pages += 1;
-                *slot = Page::Zeros;
+                *slot = ImagePage::Zeros;
             }
-            if let Page::Zeros = slot {
+            if let ImagePage::Zeros = slot {
                 if *source == ZEROS[..source.len()] {
                     continue;
                 }
-                *slot = Page::Data(Box::new([0; PAGE_BYTES]));
+                *slot = ImagePage::Data(Box::new([0; PAGE_BYTES]));
             }
-            if let Page::Data(bytes) = slot {
+            if let ImagePage::Data(bytes) = slot {
                 bytes[in_page..in_page + source.len()].copy_from_slice(source);
             }
         }
@@ -89,9 +89,9 @@ impl Image {
             let kept = if in_page == 0 { page } else { page + 1 };
             if kept < self.pages.len() {
                 let cut = self.pages.drain(kept..);
-                self.occupied_pages -= cut.filter(|page| !matches!(page, Page::Hole)).count() as u64;
+                self.occupied_pages -= cut.filter(|page| !matches!(page, ImagePage::Hole)).count() as u64;
             }
-            if let Some(Page::Data(last)) = self.pages.get_mut(page) {
+            if let Some(ImagePage::Data(last)) = self.pages.get_mut(page) {
                 last[in_page..].fill(0);
             }
         }
@@ -135,13 +135,17 @@ fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (usize, usize, Range<
     })
 }
 
+/// The old name of `FileImage`.
+#[deprecated(note = "renamed to `FileImage`")]
+pub type Image = FileImage;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_written_pages_take_space() {
-        let mut image = Image::default();
+        let mut image = FileImage::default();
         image.set_len(1 << 20);
         assert_eq!((image.occupied_bytes(), image.grows_by(5000, 5000)), (0, 8192));
         image.write(&[0; 5000], 5000);
@@ -153,7 +157,7 @@ mod tests {
     #[test]
     fn an_image_behaves_as_a_plain_vector() {
         let mut dice = crate::world::dice::Dice::new(3, "image");
-        let (mut image, mut plain) = (Image::default(), Vec::new());
+        let (mut image, mut plain) = (FileImage::default(), Vec::new());
         for step in 0..2000_u32 {
             let offset = dice.below(20_000) as usize;
             if dice.percent(10) {

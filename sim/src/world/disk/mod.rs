@@ -39,7 +39,7 @@ use crate::world::dice::{Dice, Latency};
 use crate::world::disk::file::{CachedFile, FileChange};
 use crate::world::disk::names::{CachedDirectory, InodeId, NameChange};
 use crate::world::lock;
-use crate::world::trace::{Event, Trace};
+use crate::world::trace::{Trace, TraceEvent};
 
 /// How the disk behaves. Faults change this at any time.
 #[derive(Clone, Copy, Debug)]
@@ -274,7 +274,7 @@ impl SimDisk {
         state.counters.crashes_with_lost_names += u64::from(names_lost > 0);
         state.counters.bytes_lost += loss_bytes;
         state.collect_unreachable();
-        state.trace.note(Event::Disk, &[state.machine, loss_bytes, torn_sectors, names_lost], b"crash");
+        state.trace.note(TraceEvent::Disk, &[state.machine, loss_bytes, torn_sectors, names_lost], b"crash");
     }
 
     /// Begins a job: the calls that follow belong to it.
@@ -398,7 +398,7 @@ impl DiskState {
             *cursor = end;
         }
         let words = [self.machine, call as u64, words[0], words[1], words[2]];
-        self.trace.note(Event::Disk, &words, bytes);
+        self.trace.note(TraceEvent::Disk, &words, bytes);
         if call != DiskCall::Read {
             if matches!(self.fuse, Some(Fuse::Blown(at)) if at <= start && self.cursor.is_none()) {
                 return Err(power_is_gone());
@@ -422,7 +422,7 @@ impl DiskState {
     fn injected(&mut self, per_million: u64) -> io::Result<()> {
         if self.dice.per_million(per_million) {
             self.counters.errors += 1;
-            self.trace.note(Event::Fault, &[self.machine], b"input/output error");
+            self.trace.note(TraceEvent::Fault, &[self.machine], b"input/output error");
             return Err(io::Error::other("input/output error (injected by the simulator)"));
         }
         Ok(())

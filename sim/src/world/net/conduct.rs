@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use quorate_runtime::net::Address;
 
-use super::connection::{Connection, End};
-use super::{ListenKey, MachineId, SimNet, State};
+use super::connection::{End, TcpConnection};
+use super::{ListenKey, MachineId, NetState, SimNet};
 use crate::world::clock::{self, SimTime};
 
 /// The highest number of events of each kind that are noted. One is enough for a failure.
@@ -56,7 +56,7 @@ impl SimNet {
         let mut state = self.state();
         let accepted =
             state.connections.values_mut().filter(|connection| connection.machine_of(End::Accepter) == machine);
-        accepted.for_each(Connection::clock_leapt);
+        accepted.for_each(TcpConnection::clock_leapt);
     }
 
     /// Notes a turn that was too long.
@@ -73,7 +73,7 @@ impl SimNet {
     }
 }
 
-impl State {
+impl NetState {
     /// Notes a hang-up, if it is one, when the accepting side drops its end of connection `id`.
     pub(super) fn note_drop(&mut self, id: u64) {
         let connection = &self.connections[&id];

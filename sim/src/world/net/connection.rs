@@ -13,8 +13,8 @@ use quorate_tls::HANDSHAKE_LIMIT;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::lock;
-use crate::world::net::{MachineId, SimNet, State};
-use crate::world::trace::Event;
+use crate::world::net::{MachineId, NetState, SimNet};
+use crate::world::trace::TraceEvent;
 
 /// One of the two ends of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl End {
 }
 
 /// A connection, from its first segment until both ends are gone.
-pub struct Connection {
+pub struct TcpConnection {
     machines: [MachineId; 2],
     opener_address: Address,
     /// The number of the listener that has accepted the connection.
@@ -63,7 +63,7 @@ enum EndState {
 /// The bytes that travel to one end.
 #[derive(Default)]
 struct Pipe {
-    segments: VecDeque<Segment>,
+    segments: VecDeque<TcpSegment>,
     bytes_under_way: usize,
     last_arrival: SimTime,
     /// When the end of the stream arrives.
@@ -77,7 +77,7 @@ struct Pipe {
     rings: SimTime,
 }
 
-struct Segment {
+struct TcpSegment {
     /// The time of arrival, or `NEVER` while the link is cut.
     arrives: SimTime,
     bytes: Vec<u8>,
@@ -132,7 +132,7 @@ impl Pipe {
     }
 }
 
-impl Connection {
+impl TcpConnection {
     pub(super) fn new(opener: MachineId, accepter: MachineId, opener_address: Address, listener: u64) -> Self {
         Self {
             machines: [opener, accepter],
@@ -264,7 +264,7 @@ impl Connection {
     }
 }
 
-impl State {
+impl NetState {
     /// Draws when a segment that is sent now to `end` of connection `id` arrives, including retransmissions. `NEVER` if
     /// the link is cut.
     fn arrival(&mut self, id: u64, end: End) -> SimTime {
@@ -320,7 +320,7 @@ impl AsyncRead for SimStream {
                 let take = take_at_most.min(segment.bytes.len() - segment.read);
                 let bytes = &segment.bytes[segment.read..segment.read + take];
                 buffer.put_slice(bytes);
-                state.trace.note(Event::Delivery, &[self.id, self.end as u64], bytes);
+                state.trace.note(TraceEvent::Delivery, &[self.id, self.end as u64], bytes);
                 state.counters.deliveries += 1;
                 state.counters.bytes += take as u64;
                 segment.read += take;
@@ -362,7 +362,7 @@ impl AsyncWrite for SimStream {
         let take = state.portion(data.len().min(room));
         if state.dice.per_million(state.knobs.reset_per_million) {
             state.counters.resets += 1;
-            state.trace.note(Event::Connection, &[self.id], b"reset");
+            state.trace.note(TraceEvent::Connection, &[self.id], b"reset");
             state.connections.get_mut(&self.id).expect("found above").reset(clock::now());
             return Poll::Ready(Err(broken()));
         }
@@ -381,7 +381,7 @@ impl AsyncWrite for SimStream {
             pipe.last_arrival = arrives;
         }
         pipe.bytes_under_way += take;
-        pipe.segments.push_back(Segment { arrives, bytes: data[..take].to_vec(), read: 0 });
+        pipe.segments.push_back(TcpSegment { arrives, bytes: data[..take].to_vec(), read: 0 });
         let is_silent = connection.ends[towards as usize] == EndState::Silent;
         if is_silent && state.machines[&connection.machines[towards as usize]].powered {
             // The machine is back and does not know this connection.
@@ -434,3 +434,7 @@ impl Drop for SimStream {
         }
     }
 }
+
+/// The old name of `TcpConnection`.
+#[deprecated(note = "renamed to `TcpConnection`")]
+pub type Connection = TcpConnection;

@@ -23,16 +23,16 @@ use quorate_proto::raftpb;
 use quorate_raft::transport::{CarriedFrame, Carrier, PeerUrl, Refusal, Transport};
 use quorate_types::MemberId;
 
-use super::{MachineId, SimNet, State};
+use super::{MachineId, NetState, SimNet};
 use crate::world::clock::{self, SimTime};
-use crate::world::trace::Event;
+use crate::world::trace::TraceEvent;
 
 /// A stream that carries nothing for this long is given up, together with the frames that it holds.
 const HELD_AT_MOST: Duration = Duration::from_secs(5);
 
 /// The offices of all running processes, and the frames that links hold.
 #[derive(Default)]
-pub(super) struct Frames {
+pub(super) struct FrameTraffic {
     offices: BTreeMap<MachineId, Office>,
     links: BTreeMap<(MachineId, MachineId), FrameLink>,
     next_office: u64,
@@ -88,7 +88,7 @@ impl Office {
     }
 }
 
-impl State {
+impl NetState {
     fn send(&mut self, from: MachineId, to: MachineId, parcel: Parcel) {
         let link = (from, to);
         if self.cut.contains_key(&link) {
@@ -231,7 +231,7 @@ impl FrameNet {
                 state.counters.deliveries += 1;
                 let words = frame.messages.iter().flat_map(words);
                 let words: Vec<u64> = [*sender, self.machine].into_iter().chain(words).collect();
-                state.trace.note(Event::Delivery, &words, &[]);
+                state.trace.note(TraceEvent::Delivery, &words, &[]);
             }
             Poll::Ready(parcel)
         })

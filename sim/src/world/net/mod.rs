@@ -35,8 +35,8 @@ use quorate_runtime::sync::Notify;
 use crate::world::clock::{self, SimTime};
 use crate::world::dice::{Dice, Latency};
 use crate::world::lock;
-use crate::world::net::connection::{Connection, End, SimStream};
-use crate::world::trace::{Event, Trace};
+use crate::world::net::connection::{End, SimStream, TcpConnection};
+use crate::world::trace::{Trace, TraceEvent};
 
 /// The number of a machine.
 pub type MachineId = u64;
@@ -87,29 +87,29 @@ pub struct NetCounters {
 
 /// The network that all machines share.
 pub struct SimNet {
-    state: Mutex<State>,
+    state: Mutex<NetState>,
     /// Notified when a link is mended.
     mended: Notify,
 }
 
-struct State {
+struct NetState {
     knobs: NetKnobs,
     dice: Dice,
     trace: Trace,
     counters: NetCounters,
-    machines: BTreeMap<MachineId, Machine>,
+    machines: BTreeMap<MachineId, NetHost>,
     names: BTreeMap<String, IpAddr>,
     /// The links that are cut, and since when.
     cut: BTreeMap<(MachineId, MachineId), SimTime>,
     listeners: BTreeMap<ListenKey, Backlog>,
-    connections: BTreeMap<u64, Connection>,
-    frames: frames::Frames,
+    connections: BTreeMap<u64, TcpConnection>,
+    frames: frames::FrameTraffic,
     conduct: conduct::Conduct,
     next_connection: u64,
     next_listener: u64,
 }
 
-struct Machine {
+struct NetHost {
     address: IpAddr,
     powered: bool,
     next_port: u16,
@@ -145,7 +145,7 @@ impl SimNet {
     /// Makes a network without machines.
     pub fn new(dice: Dice, trace: Trace) -> Arc<Self> {
         Arc::new(Self {
-            state: Mutex::new(State {
+            state: Mutex::new(NetState {
                 knobs: NetKnobs::default(),
                 dice,
                 trace,
@@ -155,7 +155,7 @@ impl SimNet {
                 cut: BTreeMap::new(),
                 listeners: BTreeMap::new(),
                 connections: BTreeMap::new(),
-                frames: frames::Frames::default(),
+                frames: frames::FrameTraffic::default(),
                 conduct: conduct::Conduct::default(),
                 next_connection: 1,
                 next_listener: 1,
@@ -164,14 +164,14 @@ impl SimNet {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, NetState> {
         lock(&self.state)
     }
 
     /// Connects a machine to the network. Other machines find it by `name` and `address`.
     pub fn add_machine(&self, machine: MachineId, name: &str, address: IpAddr) {
         let mut state = self.state();
-        let old = state.machines.insert(machine, Machine { address, powered: true, next_port: 32_768 });
+        let old = state.machines.insert(machine, NetHost { address, powered: true, next_port: 32_768 });
         assert!(old.is_none(), "machine {machine} is plugged in already");
         state.names.insert(name.to_owned(), address);
     }
@@ -191,7 +191,7 @@ impl SimNet {
         let mut state = self.state();
         state.cut.entry((from, to)).or_insert_with(clock::now);
         state.counters.cuts += 1;
-        state.trace.note(Event::Fault, &[from, to], b"cut");
+        state.trace.note(TraceEvent::Fault, &[from, to], b"cut");
     }
 
     /// Mends the link from one machine to another, in this direction only. Segments that waited are sent again.
@@ -199,7 +199,7 @@ impl SimNet {
         let mut state = self.state();
         let state = &mut *state;
         let Some(since) = state.cut.remove(&(from, to)) else { return };
-        state.trace.note(Event::Fault, &[from, to], b"mend");
+        state.trace.note(TraceEvent::Fault, &[from, to], b"mend");
         // The longer the link was cut, the longer the sender waits before it tries again.
         let pause_ns = (clock::now().since(since).as_nanos() as u64).clamp(RETRANSMIT_NS, 5_000_000_000);
         for connection in state.connections.values_mut() {
@@ -237,7 +237,7 @@ impl SimNet {
         }
         let id = *state.dice.pick(&open);
         state.counters.resets += 1;
-        state.trace.note(Event::Connection, &[id], b"reset");
+        state.trace.note(TraceEvent::Connection, &[id], b"reset");
         state.connections.get_mut(&id).expect("it is in the list").reset(clock::now());
         true
     }
@@ -252,7 +252,7 @@ impl SimNet {
                 let travel_ns = state.knobs.latency.draw(&mut state.dice);
                 let arrives = news_arrive(&state.cut, machine, connection.machine_of(end.other()), travel_ns);
                 let abruptly = state.dice.percent(50);
-                state.trace.note(Event::Connection, &[id, end as u64, u64::from(abruptly)], b"died");
+                state.trace.note(TraceEvent::Connection, &[id, end as u64, u64::from(abruptly)], b"died");
                 connection.owner_died(end, Some((arrives, abruptly)));
             }
         }
@@ -343,17 +343,17 @@ impl SimNet {
             clock::sleep(there).await;
             let attempt = self.state().try_connect(machine, &key);
             match attempt {
-                Attempt::Connected(id) => {
+                ConnectAttempt::Connected(id) => {
                     // The stream exists during the wait, so that it is closed if the caller gives up.
                     let stream = SimStream::new(self, id, End::Opener);
                     clock::sleep(back).await;
                     return Ok(Box::new(stream));
                 }
-                Attempt::Refused => {
+                ConnectAttempt::Refused => {
                     clock::sleep(back).await;
                     return Err(io::ErrorKind::ConnectionRefused.into());
                 }
-                Attempt::NoAnswer => {
+                ConnectAttempt::NoAnswer => {
                     let next = clock::now().plus_nanos(pause_ns);
                     if next > gives_up {
                         clock::sleep_until(gives_up).await;
@@ -415,13 +415,13 @@ fn news_arrive(
     }
 }
 
-enum Attempt {
+enum ConnectAttempt {
     Connected(u64),
     Refused,
     NoAnswer,
 }
 
-impl State {
+impl NetState {
     fn latency(&mut self) -> Duration {
         Duration::from_nanos(self.knobs.latency.draw(&mut self.dice))
     }
@@ -438,24 +438,24 @@ impl State {
         travel_ns
     }
 
-    fn try_connect(&mut self, from: MachineId, key: &ListenKey) -> Attempt {
+    fn try_connect(&mut self, from: MachineId, key: &ListenKey) -> ConnectAttempt {
         let target = match key {
             ListenKey::Unix(machine, _) => Some(*machine),
             ListenKey::Tcp(address) => {
                 self.machines.iter().find(|(_, machine)| machine.address == address.ip()).map(|(&id, _)| id)
             }
         };
-        let Some(to) = target else { return Attempt::NoAnswer };
+        let Some(to) = target else { return ConnectAttempt::NoAnswer };
         let is_cut = self.cut.contains_key(&(from, to)) || self.cut.contains_key(&(to, from));
         if is_cut || !self.machines[&to].powered {
-            return Attempt::NoAnswer;
+            return ConnectAttempt::NoAnswer;
         }
         let opener_address = {
             let opener = self.machines.get_mut(&from).expect("a known machine");
             opener.next_port = opener.next_port.checked_add(1).unwrap_or(32_768);
             SocketAddr::new(opener.address, opener.next_port)
         };
-        let Some(backlog) = self.listeners.get_mut(key) else { return Attempt::Refused };
+        let Some(backlog) = self.listeners.get_mut(key) else { return ConnectAttempt::Refused };
         let id = self.next_connection;
         self.next_connection += 1;
         backlog.arrived.push_back(id);
@@ -463,10 +463,10 @@ impl State {
             waiter.wake();
         }
         let listener = backlog.listener;
-        self.connections.insert(id, Connection::new(from, to, Address::Tcp(opener_address), listener));
+        self.connections.insert(id, TcpConnection::new(from, to, Address::Tcp(opener_address), listener));
         self.counters.connections += 1;
-        self.trace.note(Event::Connection, &[id, from, to], b"open");
-        Attempt::Connected(id)
+        self.trace.note(TraceEvent::Connection, &[id, from, to], b"open");
+        ConnectAttempt::Connected(id)
     }
 
     fn drop_finished(&mut self) {
@@ -481,7 +481,7 @@ struct SimListener {
 }
 
 impl SimListener {
-    fn with_backlog<T>(&self, state: &mut State, visit: impl FnOnce(&mut Backlog) -> T) -> Option<T> {
+    fn with_backlog<T>(&self, state: &mut NetState, visit: impl FnOnce(&mut Backlog) -> T) -> Option<T> {
         state.listeners.get_mut(&self.key).filter(|backlog| backlog.listener == self.listener).map(visit)
     }
 }
