@@ -4,6 +4,9 @@
 //! An attacker can make the host name of a page point to this server (DNS rebinding, CVE-2018-5702). The browser then
 //! sends the page's requests here, but they name a host that is not this server. etcd does the same checks
 //! (`server/embed/serve.go`, `accessController`). gRPC is not checked, because pages cannot send it.
+//!
+//! `router` applies the checks to requests on the client port. The proxy for plain HTTP (`quorate_proxy`) adds the same
+//! headers for origins.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap,
@@ -20,10 +23,11 @@ const ALL: &str = "*";
 const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
-/// The operator's lists (`--cors`, `--host-whitelist`). A list that is empty or contains `*` allows everything.
+/// The origins and hosts that the operator allows (`--cors`, `--host-whitelist`). A list that is empty or contains `*`
+/// allows everything.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// The origins whose pages may read responses.
+    /// The origins whose web pages may read responses.
     pub origins: Vec<String>,
     /// The host names that requests may use for this server.
     pub hosts: Vec<String>,

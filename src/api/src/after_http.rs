@@ -1,7 +1,8 @@
 //! Goes on with a connection that has switched from HTTP to another protocol.
 //!
-//! A service that accepts an upgrade leaves a future in the request's [`AfterHttp`]. The server runs it in place of the
-//! HTTP connection: on the same reactor, counted as a connection, and cut off like one if a shutdown takes too long.
+//! A service that accepts an upgrade (`gateway::websocket`) leaves a future in the request's [`AfterHttp`]. The HTTP
+//! server (`server`) runs it in place of the HTTP connection: on the same reactor, counted as a connection, and cut off
+//! like one if a shutdown takes too long.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

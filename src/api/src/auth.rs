@@ -1,7 +1,9 @@
 //! The Auth service: logins, users, roles and permissions.
 //!
-//! All requests go through the log, also those that only ask. So the rules are in the store (`quorate_store`, `auth`),
-//! and here only passwords are hashed.
+//! All requests go through the log, also those that only read. So the store enforces the rules (`quorate_store`,
+//! `auth`). This file only hashes passwords, so that none gets into the log.
+//!
+//! `dispatch` calls these handlers.
 
 use std::sync::Arc;
 
@@ -80,7 +82,7 @@ impl AuthResponse for AuthRoleGetResponse {
     }
 }
 
-/// The handlers that only pass their request on.
+/// Defines handlers that propose their request unchanged.
 macro_rules! handlers {
     ($($(#[$doc:meta])* $name:ident $request:ident $field:ident $response:ident;)*) => {
         impl Api {$(

@@ -1,4 +1,7 @@
 //! The body of an HTTP response, for gRPC and for plain HTTP.
+//!
+//! `response` and `grpc::respond` put it into responses, and the HTTP server (`server`) polls it. The body of a gRPC
+//! call ends with a trailer that has the call's status.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -45,7 +45,7 @@ pub struct GrpcCall<B> {
 /// Completes with the HTTP response of a call.
 pub type ResponseFuture = BoxFuture<'static, Result<Response<ApiBody>, Infallible>>;
 
-/// A response that is ready already.
+/// A future that completes at once with `response`.
 pub fn now(response: Response<ApiBody>) -> ResponseFuture {
     Box::pin(std::future::ready(Ok(response)))
 }
@@ -69,7 +69,7 @@ where
         let answered = deadline::in_time(deadline.as_ref(), async {
             let AdmittedCall { request, encoded, metered, reservation: _reservation } =
                 receive_and_admit(&api, method, request, learner_may).await?;
-            // If the deadline passes, these two are dropped. Then they record that the call was given up.
+            // If the deadline passes, `metered` and `logged` are dropped. Then they record that the call was given up.
             let mut metered = metered.with_deadline(deadline.clone());
             let logged = LoggedCall::begin(Arc::clone(&api), method, remote, encoded);
             let answered = handler(Arc::clone(&api), request).await;
@@ -126,7 +126,7 @@ where
     })
 }
 
-/// Runs a call with many messages each way. A learner refuses all of them.
+/// Runs a call with many messages each way. A learner refuses all such calls.
 pub fn bidi<B>(call: GrpcCall<B>, handler: fn(Arc<Api>, RequestStream<B>, LeaderLost) -> Messages) -> ResponseFuture
 where
     B: Body<Data = Bytes, Error: Display> + Send + 'static,
@@ -153,7 +153,7 @@ where
     now(respond::answer(ApiBody::stream(messages, metered)))
 }
 
-/// A call that this member answers.
+/// A call that has passed `admission`, with its decoded request.
 struct AdmittedCall<Q> {
     request: Q,
     /// The request as it was received.

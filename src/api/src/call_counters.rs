@@ -3,6 +3,8 @@
 //! The counters are plain numbers, and become metrics only when `/metrics` is read. There is one for each method and
 //! each status code, and most of them stay 0. As counters of the metrics library they would cost a member more memory
 //! and time at its start than all its other metrics together.
+//!
+//! `metrics` owns the counters, and updates them for each call.
 
 use std::array;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Validates requests before they reach the store. The checks and their order are etcd's.
 //!
+//! The handlers of the KV service (`kv`) call these checks.
+//!
 //! Source: etcd `server/etcdserver/api/v3rpc/key.go`, `server/etcdserver/txn/util.go`. The order decides which error a
 //! client gets for a request with two mistakes.
 
@@ -108,8 +110,9 @@ fn overlaps(ops: &[RequestOp]) -> Result<(), Error> {
 
 /// The keys that a list of operations puts and deletes, with those of nested transactions.
 ///
-/// Only one branch of a nested transaction will run, so both may put the same key. Each branch must fit the list around
-/// it. Deletes in a nested transaction count for the operations after it, and for all puts of this list, as in etcd.
+/// Only one branch of a nested transaction will run, so both may put the same key. Neither branch may conflict with the
+/// list around it. As in etcd, a delete in a nested transaction conflicts with the puts of later nested transactions,
+/// and with all puts of this list.
 fn changes(ops: &[RequestOp]) -> Result<(BTreeSet<Bytes>, KeyRanges), Error> {
     let mut deletes = KeyRanges::default();
     for op in ops {

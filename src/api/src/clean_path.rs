@@ -3,6 +3,9 @@
 //!
 //! Go's `http.ServeMux` does this on every port of etcd, with the same headers and body. Since Go 1.26 the status is
 //! 307 for all methods, so that a POST stays a POST.
+//!
+//! `router` calls it for the client port, and `peer` for the port for other members. The v2 API (`v2::path`) uses the
+//! same functions with another status.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -17,7 +20,7 @@ use crate::response;
 /// A redirect, if the path of `uri` is not in its shortest form. `folders` are paths that must end with a slash.
 pub fn redirect(method: &Method, uri: &Uri, folders: &[&str]) -> Option<Response<ApiBody>> {
     let given = uri.path();
-    // These two forms have no path.
+    // A CONNECT request and the target `*` have no path.
     if method == Method::CONNECT || given == "*" {
         return None;
     }

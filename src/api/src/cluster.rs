@@ -1,6 +1,8 @@
 //! The Cluster service: lists the members, and adds, removes, updates and promotes them.
 //!
 //! Every response lists all members, sorted by id. Its header has no revision.
+//!
+//! `dispatch` calls these handlers. If clients must log in, a change needs the role `root`.
 
 use std::sync::Arc;
 

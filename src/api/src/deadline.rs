@@ -1,12 +1,15 @@
 //! Ends a gRPC call when its client stops waiting, and decides how such a call counts in the metrics.
 //!
-//! The client tells its time limit when it begins the call. Its own clock runs as well, and at the limit it cancels the
-//! call. That cancellation usually arrives at the moment when the server's deadline passes. In both cases the call took
-//! too long, and it counts so. If it counted as cancelled, an outage would look as if clients had changed their minds,
-//! and alerts on failing calls would stay silent.
+//! The client tells its time limit when it begins the call. It also measures the time itself, and cancels the call at
+//! the limit. That cancellation usually arrives at the moment when the server's deadline passes. In both cases the call
+//! took too long, and the metrics count it as too slow. If they counted it as cancelled, an outage would look as if
+//! clients had changed their minds, and alerts on failing calls would stay silent.
 //!
 //! etcd counts whichever comes first. If clients are close to the server, it counts three of four such calls as
 //! `Canceled`.
+//!
+//! `dispatch` and the JSON gateway read the time limit, `call` enforces it, and `metrics` asks which status code to
+//! count.
 
 use std::time::Duration;
 
@@ -24,7 +27,8 @@ const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The longest value of the header: eight digits and a unit.
 const LONGEST_BYTES: usize = 9;
 
-/// How much earlier than the deadline the cancellation of a client may arrive that has waited until its limit.
+/// A cancellation that arrives at most this long before the deadline counts as a client that has waited until its
+/// limit.
 ///
 /// The client's clock starts earlier than the server's, by the time that the request travels. The cancellation travels
 /// as long, but timers are not exact.
@@ -33,7 +37,7 @@ const TOLERANCE: Duration = Duration::from_millis(10);
 /// The time limit in the headers of a gRPC call, if there is one.
 ///
 /// # Errors
-/// Those of grpc-go, if the header is malformed.
+/// If the header is malformed. The texts are those of grpc-go.
 pub fn time_limit(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
     let Some(value) = headers.get(GRPC_TIMEOUT) else { return Ok(None) };
     let text = String::from_utf8_lossy(value.as_bytes());
@@ -108,13 +112,13 @@ impl Deadline {
         self.rt.sleep_until(self.at).await;
     }
 
-    /// The status code that counts if the call is given up now. It is the code of the error that etcd's handler would
-    /// return.
+    /// The status code for the metrics if the call is given up now. It is the code of the error that etcd's handler
+    /// would return.
     pub fn code_of_giving_up(&self) -> Code {
         if !is_due(self.rt.mono_now(), self.at, self.limit) {
             return Code::Cancelled;
         }
-        // A proposal that is not applied yet may still be. etcd has another error for that.
+        // The proposal may still be applied later. etcd reports this case with another error.
         let is_proposed = self.method.proposes() && self.member.raft_status().leader.is_some();
         if is_proposed { Code::Unavailable } else { Code::DeadlineExceeded }
     }

@@ -1,5 +1,7 @@
 //! Pages for an operator who looks for the cause of a problem: `/debug/vars`, and a way to change the log's level at
 //! run time.
+//!
+//! `router` calls these pages. The program supplies the variables and sets the level (`process`).
 
 use std::fmt::Display;
 
@@ -13,10 +15,10 @@ use crate::body::ApiBody;
 use crate::state::Api;
 use crate::{response, whole_body};
 
-/// Sets the log's level. etcd had this path up to 3.4.
+/// The path at which an operator sets the log's level. etcd had it up to 3.4.
 pub const LOG_LEVEL: &str = "/config/local/log";
 
-/// The largest request that can name a level.
+/// The largest body of a request that sets the level.
 const LEVEL_BYTES_MAX: usize = 4 << 10;
 
 const VARS_CONTENT_TYPE: &str = "application/json; charset=utf-8";

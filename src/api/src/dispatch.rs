@@ -1,7 +1,7 @@
 //! Finds the handler of a gRPC call.
 //!
-//! A call comes from a listener ([`answer`]) or from the JSON gateway ([`dispatch`]). `answer_method` has a line for
-//! each [`Method`], with its handler and whether a learner may answer it. `call` then runs the handler.
+//! A call comes from a listener's `service` ([`answer`]) or from the JSON gateway ([`dispatch`]). `answer_method` has a
+//! line for each [`Method`], with its handler and whether a learner may answer it. `call` then runs the handler.
 
 use std::fmt::Display;
 use std::sync::Arc;

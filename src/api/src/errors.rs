@@ -1,4 +1,6 @@
-//! Makes gRPC statuses of etcd's errors, with the same codes and texts.
+//! Converts etcd's errors to gRPC statuses, with etcd's codes and texts.
+//!
+//! The gRPC handlers call it for each error of the member or the store.
 
 use quorate_types::Error;
 use tonic::{Code, Status};

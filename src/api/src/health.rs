@@ -1,4 +1,6 @@
 //! `/health`: reports alarms, a missing leader, and a failed read.
+//!
+//! `router` calls it. `probes` uses the same read for its checks.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +53,7 @@ pub async fn read(api: &Api, serializable: bool) -> Result<(), Status> {
     api.member.view().range(&first_key).map(drop).map_err(|failure| api.read_failed(failure))
 }
 
-/// The reason for the first alarm that is not excluded.
+/// The text that `/health` reports for the first alarm that is not excluded.
 fn alarm_reason(alarms: &[AlarmMember], excluded: &BTreeSet<String>) -> Option<&'static str> {
     alarms.iter().find_map(|raised| match AlarmType::try_from(raised.alarm) {
         Ok(known) if excluded.contains(known.as_str_name()) => None,

@@ -1,7 +1,10 @@
-//! Ends streams whose clients want a leader, once there has been none for three election timeouts.
+//! Ends streams whose clients require a leader (header `hasleader`), once there has been none for three election
+//! timeouts.
 //!
 //! A client loses more when an open stream ends than when a new call is refused. So a stream survives a short time
-//! without a leader, such as an election. One task checks for all streams, once an election timeout.
+//! without a leader, such as an election. One task checks for all streams, once per election timeout.
+//!
+//! `state` starts that task, and `call` subscribes each streaming call to it.
 
 use quorate_member::Member;
 use quorate_runtime::sync::watch;
@@ -39,7 +42,8 @@ impl LeaderWatch {
         Self { losses }
     }
 
-    /// Tells a stream that begins now when to end, if its client `is_wanted` to have a leader.
+    /// Returns the signal that ends a stream that begins now. It never fires unless the client requires a leader
+    /// (`is_wanted`).
     ///
     /// Only checks from now on count. The stream began with a leader, so the last check may have seen an election that
     /// is over.

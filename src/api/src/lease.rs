@@ -5,6 +5,8 @@
 //!
 //! A keep-alive stream answers each request in order with the TTL of the lease, or with 0 if the lease does not exist.
 //! Requests that have arrived together are renewed together, so that a client with many leases waits for one quorum.
+//!
+//! `dispatch` calls these handlers. Locks and elections (`concurrency`) grant leases through them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -111,8 +113,8 @@ impl Api {
         Ok(response)
     }
 
-    /// Refuses the call unless the caller may do this with all keys that are attached to a lease, or to any lease if
-    /// `id` is `None`.
+    /// Refuses the call unless the caller has the right `access` to all keys that are attached to a lease, or to any
+    /// lease if `id` is `None`.
     async fn check_lease_keys(&self, access: KeyAccess, id: Option<LeaseId>) -> Result<(), Status> {
         if !self.member.auth().is_enabled() {
             return Ok(());
@@ -155,8 +157,8 @@ impl Api {
 /// Receives requests even while the client does not read responses, because a client may send many before it reads the
 /// first one.
 ///
-/// If the requests stayed with h2, many small ones would end the whole connection. An error is the last item that
-/// `requests` gets.
+/// If many small requests stayed unread in the HTTP/2 library (h2), it would end the whole connection. An error is the
+/// last item that `requests` gets.
 async fn read_ahead<B>(
     api: Arc<Api>,
     mut incoming: RequestStream<B>,

@@ -2,6 +2,9 @@
 //!
 //! Rights on keys are checked elsewhere: those of writes when the entry is applied, and those of reads on the view that
 //! is read.
+//!
+//! `service` and `call` attach the client's certificate and token to a call. Each handler then asks for the check that
+//! it needs.
 
 use std::sync::Arc;
 
@@ -33,7 +36,7 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
 }
 
 impl Api {
-    /// The handlers for a call with these headers.
+    /// The handlers for a call with these headers. They act with the call's token, if it has one.
     pub(crate) fn for_call(self: Arc<Self>, headers: &HeaderMap) -> Arc<Self> {
         match token(headers) {
             Some(token) => self.with_credentials(Credentials { token: Some(token), ..self.credentials.clone() }),
@@ -50,8 +53,8 @@ impl Api {
         }
     }
 
-    /// Refuses a request to the JSON gateway whose client has a certificate with a name. As in etcd, the name is no
-    /// login there, and the refusal tells the client so.
+    /// Refuses a request to the JSON gateway whose client has a certificate with a name. As in etcd, the gateway does
+    /// not accept the name as a login, and the refusal tells the client so.
     pub(crate) fn refuse_certificate(&self, certificate: &ClientCertificate) -> Option<Response<ApiBody>> {
         const TEXT: &str =
             "CommonName of client sending a request against gateway will be ignored and not used as expected";
@@ -60,7 +63,7 @@ impl Api {
         is_named.then(|| response::error(StatusCode::BAD_REQUEST, TEXT))
     }
 
-    /// In whose name the call is made. The name is empty if clients need not log in, or if this one has not.
+    /// The user in whose name the call is made. The name is empty if clients need not log in, or if this one has not.
     pub(crate) async fn caller(&self) -> Result<AuthInfo, Status> {
         let info = self.member.auth_info(&self.credentials).await.map_err(status)?;
         Ok(info.unwrap_or_default())

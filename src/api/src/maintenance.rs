@@ -1,5 +1,8 @@
 //! The Maintenance service, with which operators inspect and maintain one member: status, alarms, hashes,
 //! defragmentation, downgrade. Snapshots are in [`crate::snapshot`].
+//!
+//! `dispatch` calls these handlers. If clients must log in, all calls need the role `root`, except those that read the
+//! status or list alarms.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,6 +15,9 @@
 //!   little.
 //! - *A response* keeps its reservation until its last byte is handed to the connection, or the connection ends. So a
 //!   client that does not read only blocks the memory of its own response.
+//!
+//! `state` owns both budgets. `grpc::receive` reserves for requests, `timed_read` for reads, `call` for other
+//! responses, and `v2::keys` for the v2 API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +36,8 @@ use crate::grpc::frame;
 const SMALL_BYTES: usize = 64 << 10;
 const SMALL_PART: usize = 16;
 
-/// How much larger the next reservation of a read is. The factor is high, so that the last read takes most of the time.
+/// The factor by which the reservation of a read grows with each attempt. It is high, so that the discarded attempts
+/// take little time compared with the last one.
 const GROWTH: usize = 8;
 
 /// The unit in which the budget counts, because semaphores count in 32 bits.
@@ -106,7 +110,7 @@ impl MemoryBudget {
     /// `None` if that is too small.
     ///
     /// # Errors
-    /// Those of `read`, and `TooManyRequests` if not enough memory became free in time.
+    /// The errors of `read`, and `TooManyRequests` if not enough memory became free in time.
     pub async fn read<A: Message>(
         &self,
         mut read: impl FnMut(usize) -> Result<Option<A>, Status>,
@@ -124,11 +128,11 @@ impl MemoryBudget {
         }
     }
 
-    /// Makes a text with the memory that it needs. If that is not free, the first text is dropped, and `make` is called
-    /// again later. The bytes hold the reservation.
+    /// Calls `make` for the body of a response, and reserves memory for it. If too little is free, it drops the body,
+    /// waits for the memory, and calls `make` again. The returned bytes hold the reservation.
     ///
     /// # Errors
-    /// Those of `make`, and `TooManyRequests` if not enough memory became free in time.
+    /// The errors of `make`, and `TooManyRequests` if not enough memory became free in time.
     pub async fn make_text<E: From<Error>>(&self, mut make: impl FnMut() -> Result<Bytes, E>) -> Result<Bytes, E> {
         let text = make()?;
         let reservation = self.reserve_at_once(text.len());
@@ -143,8 +147,8 @@ impl MemoryBudget {
 
     /// Encodes a response with its prefix. The bytes hold the reservation.
     ///
-    /// If the response has none, it reserves what is free and does not wait, because it may belong to a write that was
-    /// applied.
+    /// If the response has no reservation yet, it reserves what is free and does not wait, because it may belong to a
+    /// write that was applied.
     pub fn encode(&self, reserved: Reserved<impl Message>) -> Result<Bytes, Status> {
         let Reserved { answer, mut reservation } = reserved;
         if reservation.0.is_none() {
@@ -167,7 +171,7 @@ impl Reservation {
         }
     }
 
-    /// Gives back what a message of `bytes` does not need.
+    /// Gives back the memory that a message of `bytes` does not need.
     pub fn shrink_to(&mut self, bytes: usize) {
         if let Some(permit) = &mut self.0 {
             let spare = permit.num_permits().saturating_sub(units(bytes) as usize);

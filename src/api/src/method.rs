@@ -150,7 +150,7 @@ impl Method {
                 | Method::Alarm
                 | Method::Downgrade
         );
-        // Questions about users and roles go through the log, too.
+        // Reads of users and roles go through the log, too.
         writes_keys_or_members || self.service() == "etcdserverpb.Auth"
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! The names are those of etcd and of grpc-go. As there, a call counts only once its request is valid: not if the
 //! method is unknown, or the request too large or not protobuf.
+//!
+//! `state` registers them, `call` counts each gRPC call, and `scrape` shows them at `/metrics`.
 
 use std::sync::{Arc, OnceLock};
 
@@ -105,13 +107,13 @@ impl ScrapeMetrics {
 
 /// How long it takes to make the responses of watch streams, and failures to receive their requests.
 pub struct WatchMetrics {
-    /// For a response with events.
+    /// The time to make a response with events.
     pub(crate) answer_seconds: Histogram,
-    /// For each event of a response.
+    /// The time to make a response, divided by the number of its events.
     pub(crate) event_seconds: Histogram,
-    /// For a response without events.
+    /// The time to make a response without events.
     pub(crate) control_seconds: Histogram,
-    /// For sending the progress of all watches of a stream.
+    /// The time to send the progress of all watches of a stream.
     pub(crate) progress_seconds: Histogram,
     /// Requests that could not be received.
     pub(crate) receive_failures: IntCounter,
@@ -145,13 +147,13 @@ struct ClientVersions {
     /// The known versions, in the order in which they first appeared. Most calls compare only one or two, and never
     /// wait for a lock.
     known: [OnceLock<ClientVersion>; ClientVersions::MOST],
-    /// For clients that name no version, and for those that name a new one when the list is full.
+    /// The counters for clients that name no version, and for those that name a new one when the list is full.
     unknown: OnceLock<[IntCounter; 2]>,
 }
 
 struct ClientVersion {
     name: String,
-    /// For unary calls, and for streams.
+    /// The counters for unary calls and for streams, in this order.
     counters: [IntCounter; 2],
 }
 
@@ -307,7 +309,7 @@ impl MeteredCall {
         self.metrics.sent_bytes.inc_by(bytes as u64);
     }
 
-    /// Counts the call as ended with `code`. Later calls of this have no effect.
+    /// Counts the call as ended with `code`. Only the first `finish` of a call counts.
     pub fn finish(&mut self, code: Code) {
         if !self.finished {
             self.finished = true;

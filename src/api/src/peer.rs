@@ -7,6 +7,8 @@
 //! | `/leases`, `/leases/internal` | `leases` |
 //! | `/members/hashkv`, `/downgrade/enabled` | this file |
 //! | `/version`, `/health` | the pages of the client port; `quorate_member::READS_V2` may be added |
+//!
+//! The program (`quorate`) and the simulator serve it with `serve_peers`.
 
 mod leases;
 mod members;

@@ -3,6 +3,8 @@
 //! Paths, headers and errors are those of Go's `net/http/pprof`, which etcd uses. The program that embeds the API takes
 //! the profiles ([`Profiler`]); without it these paths do not exist. Profiles of goroutines and of Go's scheduler are
 //! refused, because there are none.
+//!
+//! `router` calls it, and so does the gRPC proxy (`quorate_proxy`).
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -94,7 +96,7 @@ fn duration(uri: &Uri) -> Duration {
     Duration::from_secs(seconds.unwrap_or(SECONDS_DEFAULT).min(SECONDS_MAX))
 }
 
-/// True if the request wants a text for people. Go would write one.
+/// True if the request asks for a profile as readable text (`debug=1`), which Go offers.
 fn is_for_eyes(uri: &Uri) -> bool {
     query::values(uri, "debug").next().is_some_and(|debug| debug != "0")
 }

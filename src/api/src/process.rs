@@ -1,5 +1,6 @@
-//! What the program that embeds the API does for operators: it shows variables, sets the log's level, and takes
-//! profiles.
+//! Hooks into the program that embeds the API. They show variables, set the log's level, and take profiles.
+//!
+//! The program (`quorate`) supplies them, and the pages in `debug` and `pprof` call them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,11 +16,11 @@ pub type SetLogLevel = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 /// The functions of the program around the member. Each one may be missing.
 #[derive(Clone, Default)]
 pub struct Process {
-    /// For `/debug/vars`.
+    /// Returns the variables for `/debug/vars`.
     pub variables: Option<TellVariables>,
-    /// For changing the log's level at run time.
+    /// Changes the log's level at run time.
     pub set_log_level: Option<SetLogLevel>,
-    /// For `/debug/pprof/`.
+    /// Takes the profiles for `/debug/pprof/`.
     pub profiler: Option<Arc<dyn Profiler>>,
     /// The command line that started the process.
     pub command_line: Vec<String>,

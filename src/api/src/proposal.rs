@@ -1,5 +1,7 @@
-//! Proposes a write to the cluster and returns its response. The handlers of `kv`, `lease`, `maintenance` and `auth`
-//! write this way.
+//! Proposes a write to the cluster and returns its response. The proposal names the caller, so that members can check
+//! the caller's rights when they apply it.
+//!
+//! The handlers of `kv`, `lease` and `maintenance` write this way.
 
 use quorate_proto::etcdserverpb::{
     AlarmResponse, CompactionResponse, DeleteRangeResponse, InternalRaftRequest, LeaseGrantResponse,

@@ -3,6 +3,8 @@
 //! The page imitates Go's `golang.org/x/net/trace`, which etcd serves while its log shows the level debug. It has a row
 //! for each service, and columns for durations and errors. A call that has ended is in the column of each duration that
 //! it reached, and among the errors if it failed. Each column keeps the last ten calls. Requests are not shown.
+//!
+//! `metrics` records each call here, and `page` shows the record.
 
 pub mod page;
 
@@ -19,7 +21,7 @@ use crate::method::Method;
 /// How many calls a column keeps.
 const KEPT: usize = 10;
 
-/// The columns for calls that have ended: the name, and the least duration in milliseconds.
+/// The columns for calls that have ended, each with its name and its minimum duration in milliseconds.
 const LENGTHS: [(&str, u64); 8] = [
     ("≥0s", 0),
     ("≥0.05s", 50),

@@ -1,6 +1,8 @@
 //! gRPC reflection: lists the services and the `.proto` files that describe them.
 //!
 //! etcd does not have it. Tools such as grpcurl and Postman use it, and otherwise need etcd's files.
+//!
+//! `dispatch` calls the handler, for versions `v1` and `v1alpha` of the protocol.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

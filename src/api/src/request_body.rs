@@ -7,6 +7,8 @@
 //!
 //! So when a handler drops a body before its end, a task goes on reading. The client has its response, and the stream
 //! ends normally. A client that sends too much, or never ends its request, is still reset.
+//!
+//! `service` wraps the body of each request in it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,8 +23,8 @@ use quorate_runtime::{bug, select};
 
 use crate::state::Api;
 
-/// How long the end of a request may take. Clients send it at once, so only a client or a network that hangs reaches
-/// this limit.
+/// How long the task waits for the end of a request. Clients send it at once, so only a client or a network that hangs
+/// reaches this limit.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// How much a client may still send. For more than this, a reset is cheaper.
@@ -35,7 +37,7 @@ where
 {
     /// `None` only while this is dropped.
     body: Option<Pin<Box<B>>>,
-    /// `None` over HTTP/1, where the body needs no care.
+    /// `None` over HTTP/1, where the body can be dropped before its end.
     api: Option<Arc<Api>>,
 }
 

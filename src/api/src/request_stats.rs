@@ -4,6 +4,8 @@
 //!
 //! Only the end of a call tells whether it was slow. Until then the request's bytes are kept as they were received.
 //! Values may be secret, so the log only shows their lengths.
+//!
+//! `call` passes each unary call through it.
 
 use std::sync::Arc;
 
@@ -42,7 +44,7 @@ impl Drop for LoggedCall {
     }
 }
 
-/// The operation as which the member's metrics count a call of `method` that was given up. `None` if they do not count
+/// The label under which the member's metrics count a call of `method` that was given up. `None` if they do not count
 /// it.
 fn operation(method: Method) -> Option<Operation> {
     Some(match method {

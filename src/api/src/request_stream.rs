@@ -1,4 +1,6 @@
 //! Receives, counts and decodes the requests of a streaming call, one after the other.
+//!
+//! `call` makes the stream, and the handlers in `watch`, `lease` and `reflection` read it.
 
 use std::fmt::Display;
 

@@ -1,6 +1,6 @@
-//! Finds the page for a path of plain HTTP. Every request on the client port that is not gRPC comes here.
+//! Finds the page for a path of plain HTTP. `service` passes every request on the client port here that is not gRPC.
 //!
-//! After the checks of `access` and `clean_path`, the first of these that has the path answers:
+//! After the checks of `access` and `clean_path`, the first of these handlers that knows the path answers:
 //!
 //! 1. the v2 API,
 //! 2. the JSON gateway,
@@ -32,7 +32,8 @@ const VARIABLES: &str = "/debug/vars";
 
 /// Answers a request that is not gRPC. `certificate` tells whether it came over TLS, and from whom.
 ///
-/// Each request copies this future, which is as large as its largest branch. So the large branches are in boxes.
+/// Each request copies this future, which is as large as its largest branch. So the futures of the large branches are
+/// boxed.
 pub async fn answer<B>(
     api: Arc<Api>,
     remote: ClientAddress,
@@ -81,14 +82,14 @@ where
     } else {
         Box::pin(answer_page(&api, &parts.method, &parts.uri)).await
     };
-    // The new protocol knows no origins.
+    // A response that switches to a WebSocket gets no headers for origins.
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         api.access.tell_origin(origin.as_ref(), response.headers_mut());
     }
     Ok(response)
 }
 
-/// The beginnings of paths that other files route.
+/// The prefixes of the paths that the gateway and `pprof` answer.
 fn folders(api: &Api) -> Vec<&'static str> {
     let gateway = api.has_gateway.then_some(gateway::PREFIX);
     gateway.into_iter().chain(api.process.profiler.as_ref().map(|_| pprof::PREFIX)).collect()

@@ -1,4 +1,6 @@
 //! `/metrics`: every metric of the process, in Prometheus' text format.
+//!
+//! `router` calls it, for the client port and for listeners for metrics.
 
 use bytes::Bytes;
 use http::{Response, StatusCode};

@@ -16,6 +16,9 @@
 //! A mistake of a client ends its stream or its connection, and affects no others. If the server cannot accept a
 //! connection, for example because it has no file descriptors left, it tries again after a pause. The pause doubles
 //! each time, so that the loop does not spin.
+//!
+//! The program (`quorate`) runs it for each listener of a member, of the gRPC proxy and of the proxy for plain HTTP.
+//! The simulator runs it, too.
 
 use std::error::Error as StdError;
 use std::future::Future;
@@ -49,14 +52,15 @@ const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// How much of all requests of a connection may arrive before their handlers read it.
 ///
-/// h2 also derives a limit from it: small frames that are not read yet may have an overhead of half of this, at 256
-/// bytes each. With more, h2 ends the connection. So many thousand watches or renewals may arrive at once.
+/// The HTTP/2 library (h2) derives a second limit from it. h2 counts 256 bytes of overhead for each small frame that is
+/// not read yet, and ends the connection if the sum exceeds half of this window. This size lets many thousand watches
+/// or renewals arrive at once.
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// The largest size of request headers. They may contain a signed token of several kilobytes.
 const HEADERS_BYTES_MAX: u32 = 64 << 10;
 
-/// How many calls a client may begin and cancel again before the server sees them, within one turn of reading. Go's
-/// server counts such calls, too.
+/// How many calls a client may begin and cancel again before the server accepts them, within one turn of reading
+/// (`TURN_BYTES`). Go's server counts such calls, too.
 ///
 /// After a pause of the machine there may be hundreds, and they are harmless. But a call takes at least 41 bytes
 /// (headers, a message and the reset, each with its frame header). More calls than fit into one turn are therefore a
@@ -79,7 +83,7 @@ pub struct ServerOptions {
     pub keepalive_interval: Option<Duration>,
     /// If the client does not answer a ping in this time, its connection ends (etcd's `--grpc-keepalive-timeout`).
     pub keepalive_timeout: Duration,
-    /// The least time between two pings of a client (etcd's `--grpc-keepalive-min-time`).
+    /// The minimum time between two pings of a client (etcd's `--grpc-keepalive-min-time`).
     pub keepalive_min_time: Duration,
     /// How long requests in flight may go on after a shutdown begins.
     pub grace: Duration,

@@ -1,5 +1,7 @@
 //! Maintenance.Snapshot. Sends the state as etcd's database file, in messages of 32 KiB, and then its SHA-256.
 //!
+//! `dispatch` calls the handler. If clients must log in, it needs the role `root`.
+//!
 //! Source: etcd `server/etcdserver/api/v3rpc/maintenance.go`.
 
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use crate::version::storage_version;
 /// How much of the file one message has, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 
-/// What remains to be sent.
+/// The part of a snapshot that remains to be sent.
 enum SnapshotStream {
     Nothing,
     /// The whole file. It has not been made yet.
@@ -32,7 +34,7 @@ struct OpenSnapshot {
     api: Arc<Api>,
     saved: SavedSnapshot,
     version: String,
-    /// The rest of the piece that was read last.
+    /// The bytes that were read from the file and not sent yet.
     data: Bytes,
     remaining_bytes: u64,
     begun_at: MonoTime,

@@ -1,4 +1,4 @@
-//! What all handlers share: the member, the runtime, the metrics and the limits of one server.
+//! The state that all handlers share: the member, the runtime, the metrics and the limits of one server.
 //!
 //! The handlers are methods of [`Api`]. Each service has a file of its own for them (`kv`, `lease`, `maintenance`, …).
 //! `dispatch` calls them, and so does the simulator, directly and without HTTP.
@@ -29,8 +29,7 @@ use crate::metrics::Metrics;
 use crate::process::Process;
 use crate::recent_calls::RecentCalls;
 
-/// How much larger than `max_request_bytes` a gRPC message may be. As in etcd, this allows for everything around a
-/// value.
+/// How much larger than `max_request_bytes` a gRPC message may be. As in etcd, this leaves room for gRPC's overhead.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 
 /// The options of an [`Api`].
@@ -38,7 +37,8 @@ const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 pub struct ApiOptions {
     /// Further metrics for `/metrics`, such as those of the process.
     pub registries: Vec<Registry>,
-    /// A watch that asks for progress gets it after this time without an event, plus up to a tenth.
+    /// A watch that asks for progress notifications gets one after this time without an event. Each stream adds a
+    /// random part of up to a tenth.
     pub watch_progress_interval: Duration,
     /// Serves gRPC methods as JSON, too (`--enable-grpc-gateway`).
     pub has_gateway: bool,
@@ -61,7 +61,7 @@ pub struct ApiOptions {
     pub has_latencies: bool,
     /// Serves `/debug/requests`, which shows recent calls.
     pub has_recent_calls: bool,
-    /// What the program around the member offers to operators.
+    /// Hooks into the program that embeds the API: variables, the log's level, and profiles.
     pub process: Process,
 }
 
@@ -89,7 +89,7 @@ impl Default for ApiOptions {
 /// Clones for further callers share everything else. See [`Api::with_credentials`].
 pub struct Api {
     server: Arc<Server>,
-    /// What the caller has shown to prove who it is.
+    /// The caller's token, and the name in its certificate.
     pub(crate) credentials: Credentials,
 }
 
@@ -101,7 +101,7 @@ impl Deref for Api {
     }
 }
 
-/// What the handlers of all callers share.
+/// The state that the handlers of all callers share.
 pub struct Server {
     pub(crate) rt: Rt,
     pub(crate) member: Member,
@@ -120,7 +120,8 @@ pub struct Server {
     pub(crate) v2_directories_made: AtomicBool,
     /// When this server was started.
     pub(crate) started: WallTime,
-    /// For how many reasons gRPC's health service currently reports that the server does not serve.
+    /// The number of `NotServing` guards that exist. While it is above 0, gRPC's health service reports that the server
+    /// does not serve.
     pub(crate) unwell: Arc<watch::Sender<usize>>,
     pub(crate) unwell_in_defragmentation: bool,
     pub(crate) process: Process,

@@ -1,4 +1,4 @@
-//! Measures a read for the metrics, and logs it if it was slow.
+//! Runs a read of keys, measures it for the metrics, and logs it if it was slow. The handlers of `kv` read through it.
 //!
 //! It reads the clock when the read begins, when the member has agreed with the cluster on the newest revision, and
 //! when the keys are read.
@@ -79,8 +79,8 @@ impl<'a> TimedRead<'a> {
     }
 }
 
-/// Returns an error if the member is behind the auth revision at which the caller has logged in. Then it cannot know
-/// the caller's present rights.
+/// Returns an error if the caller has logged in at another auth revision than that of `view`. If the view is behind the
+/// login, the member cannot know the caller's present rights.
 fn still_valid(view: &View, caller: &AuthInfo) -> Result<(), Error> {
     let is_known = !view.auth().is_enabled() || [0, view.auth().revision()].contains(&caller.revision);
     if is_known { Ok(()) } else { Err(Error::AuthOldRevision) }

@@ -1,4 +1,6 @@
 //! The versions that `/version` reports: those of this server, of the cluster, and of the stored data.
+//!
+//! `router` serves the page. `maintenance` and `snapshot` report the version of the stored data, too.
 
 /// The body of `/version`. The cluster has no version until its first leader has proposed one.
 pub fn version_json(server: &str, cluster: Option<&str>) -> String {
@@ -9,8 +11,8 @@ pub fn version_json(server: &str, cluster: Option<&str>) -> String {
 
 /// The version of the stored data, which is that of the cluster.
 ///
-/// etcd stores it only since 3.6, and reports the last version before that until then. This also applies while a new
-/// cluster has version 3.0 because not all members have answered yet.
+/// etcd stores it only since 3.6, and reports 3.5.0 for older cluster versions. This also applies while a new cluster
+/// has version 3.0 because not all members have answered yet.
 pub fn storage_version(cluster: Option<&str>) -> Option<&str> {
     let is_noted = |version: &str| version.split('.').nth(1).and_then(|minor| minor.parse().ok()) >= Some(6_u64);
     cluster.map(|version| if is_noted(version) { version } else { "3.5.0" })

@@ -1,4 +1,6 @@
 //! Reads the whole body of a plain HTTP request, up to a limit.
+//!
+//! The JSON gateway, the v2 API, the peer port and the debug pages read their requests with it.
 
 use std::fmt::Display;
 

@@ -34,7 +34,7 @@ fn a_connection_survives_thousands_of_requests_that_end_after_their_response() {
         // The first two are answered. The third one is refused after its request was read, and the last one before.
         let calls = [(PUT, put_of("v")), (RANGE, get.clone()), (RANGE, nothing), ("/etcdserverpb.Auth/Nonsense", get)];
         let mut client = Frames::connect(&served.rt, served.address.clone()).await;
-        // More than the HTTP library tolerates on one connection.
+        // These are more errors than the HTTP library tolerates on one connection.
         for number in 0..3000 {
             let id = 2 * number + 1;
             let (path, message) = &calls[number as usize % calls.len()];
@@ -75,7 +75,7 @@ fn a_request_that_goes_on_after_its_response_is_reset_after_a_mebibyte() {
     });
 }
 
-/// A server finds this after a pause: clients have begun calls and cancelled them meanwhile.
+/// After a pause, a server may find many calls that clients have begun and cancelled meanwhile.
 #[test]
 fn thousands_of_cancelled_calls_do_not_disturb_a_watch_on_their_connection() {
     with_member(plain, 1, async |served| {
@@ -102,7 +102,7 @@ fn thousands_of_cancelled_calls_do_not_disturb_a_watch_on_their_connection() {
 fn a_flood_of_resets_ends_its_connection() {
     with_member(plain, 1, async |served| {
         let mut client = Frames::connect(&served.rt, served.address.clone()).await;
-        // These are no complete calls, only headers with a path of one letter.
+        // These are not complete calls, only headers with a path of one letter.
         let flood = (0..10_000).flat_map(|number| {
             let id = 2 * number + 1;
             [frame(1, 0x4, id, b"\x83\x86\x84"), frame(RST_STREAM, 0, id, CANCEL)].concat()

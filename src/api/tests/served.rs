@@ -1,4 +1,6 @@
 //! Starts a member with its client port on a real socket, and connects to it.
+//!
+//! The tests of this directory that need a member use it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -104,7 +106,7 @@ impl ServedMember {
         self.until(&format!("{count} keys in {queue}"), is_reached).await;
     }
 
-    /// Checks that `work` waits for another event: a put that begins later is answered first.
+    /// Checks that `work` is blocked: a put that begins later is answered first.
     pub async fn expect_waiting<T>(&self, work: impl Future<Output = T> + Unpin) {
         select! {
             // If both can go on, `work` comes first.

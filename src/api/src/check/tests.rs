@@ -1,3 +1,5 @@
+//! Tests which requests the checks refuse, and with which error.
+
 use quorate_proto::etcdserverpb::Compare;
 use tonic::Code;
 

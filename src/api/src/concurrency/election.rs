@@ -3,6 +3,8 @@
 //! A campaign puts a key with the candidate's value, and returns once this key is the first of its queue. The caller
 //! then leads until it resigns or its lease ends. It can change its value with a proclamation. Observers get each new
 //! leader and each new value.
+//!
+//! `dispatch` calls these handlers. The parent module describes the queue.
 
 use std::sync::Arc;
 
@@ -32,7 +34,7 @@ impl Api {
     /// Election.Campaign. Returns once the caller leads. For the lease 0, the caller gets a new lease of 60 seconds.
     ///
     /// # Errors
-    /// Those of the transactions and reads, as `Unknown`.
+    /// The errors of its transactions and reads, with the code `Unknown`.
     pub async fn campaign(self: Arc<Self>, request: CampaignRequest) -> Result<CampaignResponse, Status> {
         let lease = self.session(request.lease).await?;
         let prefix = queue_prefix(&request.name);
@@ -80,7 +82,7 @@ impl Api {
         Ok(ProclaimResponse { header: self.put_as_leader(put, leader.rev).await? })
     }
 
-    /// Puts a value if its key is still the one that was created at `create_revision`.
+    /// Puts a value if its key still has the create revision `create_revision`.
     async fn put_as_leader(
         self: &Arc<Self>,
         put: PutRequest,

@@ -3,6 +3,8 @@
 //! A lock request puts a key for the caller's lease, unless the key exists already. It waits until this key is the
 //! first of its queue, and then checks that the key still exists, because the lease may have ended meanwhile. The
 //! response has a revision at which the caller owned the lock.
+//!
+//! `dispatch` calls these handlers. The parent module describes the queue.
 
 use std::sync::Arc;
 
@@ -26,7 +28,8 @@ impl Api {
     /// lease of 60 seconds.
     ///
     /// # Errors
-    /// Those of the transactions and reads, as `Unknown`, and one if the lease has ended meanwhile.
+    /// The errors of its transactions and reads, with the code `Unknown`. It also fails if the lease has ended
+    /// meanwhile.
     pub async fn lock(self: Arc<Self>, request: LockRequest) -> Result<LockResponse, Status> {
         let lease = self.session(request.lease).await?;
         let prefix = queue_prefix(&request.name);
@@ -64,7 +67,7 @@ impl Api {
     /// Lock.Unlock. Deletes the key that Lock has returned. It also succeeds if the key does not exist.
     ///
     /// # Errors
-    /// Those of the deletion, as `Unknown`.
+    /// The errors of the deletion, with the code `Unknown`.
     pub async fn unlock(self: Arc<Self>, request: UnlockRequest) -> Result<UnlockResponse, Status> {
         let delete = DeleteRangeRequest { key: request.key, ..Default::default() };
         let deleted = self.delete_range(delete).await.map_err(client_error)?;

@@ -2,11 +2,11 @@
 //!
 //! A caller that wants a lock, or wants to lead, puts the key `<name>/<lease in hex>`, which is attached to its lease.
 //! The owner is the caller whose key has the lowest create revision. Each other caller waits until the key right before
-//! its own is deleted, so one deletion wakes one caller. The store alone makes this safe. This module only remembers
-//! the calls that wait. If such a call is cancelled, its key is deleted.
+//! its own is deleted, so one deletion wakes one caller. The store's transactions alone guarantee that there is only
+//! one owner. This module only remembers the calls that wait. If such a call is cancelled, its key is deleted.
 //!
-//! [`lock`] and [`election`] use the handlers of KV, Lease and Watch of this member. As in etcd, where errors pass
-//! through a client, their errors keep their texts and get the code [`Code::Unknown`].
+//! `dispatch` calls the handlers in [`lock`] and [`election`]. They use KV, Lease and Watch of this member. Errors of
+//! those services keep their texts and get the code [`Code::Unknown`], because in etcd they pass through a client.
 //!
 //! Source: etcd `client/v3/concurrency`, `server/etcdserver/api/v3lock`, `server/etcdserver/api/v3election`.
 
@@ -283,14 +283,14 @@ impl Drop for QueuedKey {
         let leave = delete_if_created_at(&self.key, self.create_revision);
         self.api.rt.spawn(Box::pin(async move {
             if let Err(status) = api.txn(leave).await {
-                // The key also goes when its lease ends.
+                // The key is still deleted when its lease ends.
                 tracing::warn!(error = %status, "failed to delete the key of a cancelled call");
             }
         }));
     }
 }
 
-/// Deletes `key` if it is still the one that was created at `revision`.
+/// A transaction that deletes `key` if it still has the create revision `revision`.
 fn delete_if_created_at(key: &Bytes, revision: i64) -> TxnRequest {
     let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
     TxnRequest {

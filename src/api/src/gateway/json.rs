@@ -2,6 +2,8 @@
 //!
 //! JSON uses the names of the `.proto` files, and lower camel case is accepted, too. Fields that are zero or empty are
 //! left out, and unknown fields are ignored. Bytes are base64, and numbers of 64 bits are strings.
+//!
+//! The gateway converts single messages with it, and `streams` converts those of streaming calls.
 
 use bytes::{Bytes, BytesMut};
 use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
@@ -59,10 +61,10 @@ impl MessageTypes {
     }
 }
 
-/// Adapts base64 in a request to the library, so that it is read by Go's rules.
+/// Prepares the base64 fields of a request, so that `prost_reflect` reads them by Go's rules.
 ///
 /// Go allows line ends, which many tools write, so they are removed. If the length shows that there is no padding, Go
-/// refuses padding. The library itself reads both alphabets.
+/// refuses padding. `prost_reflect` itself reads the standard alphabet and the one for URLs.
 fn read_base64(value: &mut Value, kind: &MessageDescriptor) -> Result<(), Status> {
     let Value::Object(members) = value else { return Ok(()) };
     for (name, value) in members {

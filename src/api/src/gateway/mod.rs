@@ -1,8 +1,8 @@
 //! etcd's JSON gateway: clients without gRPC call its methods with a POST of JSON.
 //!
-//! [`routes`] finds the method for a path, and [`json`] converts the request to the method's message. [`dispatch`] then
-//! answers it like any gRPC call, and the response is converted to JSON. So the gateway needs no code for single
-//! methods, and behaves like gRPC.
+//! `router` passes requests below `/v3/` here. [`routes`] finds the method for a path, and [`json`] converts the
+//! request to the method's message. [`dispatch`] then answers it like any gRPC call, and the response is converted to
+//! JSON. So the gateway needs no code for individual methods, and behaves like gRPC.
 //!
 //! If a call has many responses, each is a line `{"result": …}`, and an error is a line `{"error": …}` ([`streams`]).
 //! If it has many requests, the body holds one JSON object after the other. Both also work over a WebSocket
@@ -45,7 +45,7 @@ use crate::{deadline, whole_body};
 
 /// The beginning of the gateway's paths.
 pub const PREFIX: &str = "/v3/";
-/// The beginning of the same paths in etcd 3.3.
+/// The beginning of the gateway's paths in etcd 3.3.
 const OLD_PREFIX: &str = "/v3beta/";
 
 /// Tells the client that the response came from gRPC.

@@ -3,6 +3,8 @@
 //!
 //! The first response decides the HTTP status, so the HTTP response begins only when there is one (grpc-gateway,
 //! `runtime/handler.go`).
+//!
+//! The gateway (the parent module) calls it for each method that is not unary.
 
 use std::fmt::Display;
 use std::pin::Pin;
@@ -23,7 +25,8 @@ use crate::body::ApiBody;
 use crate::grpc::frame;
 use crate::response::{self, JSON};
 
-/// The reason if a request body is not valid JSON. Clients get it instead of the error that the call makes of it.
+/// Holds the error if a request body is not valid JSON. The client gets it instead of the error with which the gRPC
+/// call then ends.
 pub type RequestFailure = Arc<OnceLock<Status>>;
 
 /// A body of gRPC messages.
@@ -136,8 +139,8 @@ impl ObjectScanner {
     }
 }
 
-/// The HTTP response of a streaming call, one line for each gRPC response. The call keeps its `place` until the last
-/// line.
+/// The HTTP response of a streaming call, one line for each gRPC response. The call counts against the limit for calls
+/// in flight (`place`) until the last line.
 pub async fn answer(
     response: Response<ApiBody>,
     types: MessageTypes,

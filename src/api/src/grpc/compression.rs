@@ -4,6 +4,8 @@
 //! A few kilobytes can decompress to gigabytes. So decompression stops at the size limit for messages and takes memory
 //! only as the message grows, and a large message needs a reservation from the `MemoryBudget`. The work is done in
 //! pieces, so that other tasks of the reactor can run between them.
+//!
+//! `receive` decompresses requests with it, and `respond` compresses responses.
 
 use std::convert::Infallible;
 use std::io::{Read as _, Write as _};
@@ -93,7 +95,8 @@ impl Encoding {
     }
 }
 
-/// A message that is being decompressed. Its futures can be dropped and called again without loss.
+/// A message that is being decompressed. Its methods are cancel safe: after a future is dropped, the next call
+/// continues the work.
 pub struct Decompression {
     decoder: MultiGzDecoder<Reader<Bytes>>,
     message: Vec<u8>,
@@ -133,7 +136,7 @@ impl Decompression {
 /// Compresses each message of another body.
 pub struct CompressedBody<B> {
     messages: B,
-    /// The message that is being compressed: how many bytes remain, and the compressed part.
+    /// How many bytes of the current message are not compressed yet. `packing` has the compressed part.
     remaining_bytes: usize,
     packing: Option<GzEncoder<Vec<u8>>>,
     /// Data that was received and not compressed yet.

@@ -4,6 +4,9 @@
 //! This crate does not use tonic's server for that. tonic copies each message, takes two 8 KiB buffers and four
 //! allocations for each call, and refuses large messages with another text than etcd. Errors here have the texts of
 //! grpc-go, because etcd's clients may compare them.
+//!
+//! `call`, the streaming handlers, the JSON gateway and the gRPC proxy (`quorate_proxy`) encode and decode messages
+//! with it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;

@@ -1,7 +1,9 @@
-//! gRPC over HTTP, without the methods that are called.
+//! gRPC's wire protocol over HTTP. It knows no particular service or method.
 //!
 //! `receive` reads messages from request bodies, and `frame` encodes and decodes them. `compression` handles gzip.
 //! `respond` makes HTTP responses, whose bodies are in `body`.
+//!
+//! `dispatch` and `call` serve calls with it, and so does the gRPC proxy (`quorate_proxy`).
 
 pub mod compression;
 pub mod frame;

@@ -1,7 +1,10 @@
 //! Receives gRPC messages from the bodies of HTTP requests.
 //!
 //! The prefix of a message tells its length. If that exceeds the limit, the message is refused before it takes memory.
-//! Most messages arrive in one HTTP/2 frame and are decoded in place. Others are joined once.
+//! Most messages arrive in one HTTP/2 frame and are decoded in place. The frames of other messages are joined in one
+//! buffer.
+//!
+//! `call` and the gRPC proxy (`quorate_proxy`) read requests with it.
 
 use std::fmt::Display;
 use std::pin::{Pin, pin};
@@ -38,8 +41,8 @@ where
         Self { body: Box::pin(body), encoding, limit_bytes, buffer: BytesMut::new(), unpacking: None }
     }
 
-    /// The next message without its prefix. `None` after the client's last one. The future can be dropped before it
-    /// completes without loss.
+    /// The next message without its prefix. `None` after the client's last one. Cancel safe: no data is lost if the
+    /// future is dropped.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(unpacking) = &mut self.unpacking {

@@ -1,6 +1,8 @@
 //! Builds the HTTP responses of gRPC calls, and of requests that are refused before they become a call.
 //!
 //! Codes and texts are those of grpc-go, because etcd's clients may compare them.
+//!
+//! `service`, `dispatch` and `call` use it, and so does the gRPC proxy (`quorate_proxy`).
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use http::{Response, StatusCode};

@@ -1,6 +1,8 @@
 //! Answers other members that ask the leader about leases: renews a lease (`/leases`), and tells its remaining time
 //! (`/leases/internal`).
 //!
+//! The service of the peer port (`peer`) calls it.
+//!
 //! Source: etcd `server/lease/leasehttp/http.go`.
 
 use std::fmt::Display;
@@ -22,9 +24,9 @@ use super::QUESTION_BYTES_MAX;
 use crate::response::{error, respond};
 use crate::{ApiBody, whole_body};
 
-/// Renews a lease.
+/// The path at which a member asks the leader to renew a lease.
 pub const RENEW: &str = "/leases";
-/// Tells the remaining time of a lease.
+/// The path at which a member asks the leader for the remaining time of a lease.
 pub const WHAT_IS_LEFT: &str = "/leases/internal";
 
 const PROTOBUF: &str = "application/protobuf";
@@ -78,7 +80,7 @@ fn not_understood() -> Response<ApiBody> {
     error(StatusCode::BAD_REQUEST, "error unmarshalling request")
 }
 
-/// The response for `failure`. `otherwise` is the status for errors that etcd gives none of their own.
+/// The response for `failure`. `otherwise` is the status for errors that have no specific status in etcd.
 fn refuse(failure: Error, otherwise: StatusCode) -> Response<ApiBody> {
     match failure {
         Error::LeaseNotFound => error(StatusCode::NOT_FOUND, LeasePeerAnswer::NOT_FOUND),

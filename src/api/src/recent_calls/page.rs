@@ -1,5 +1,7 @@
 //! The page `/debug/requests`. It shows a table of all services, and below it the calls of one column if the query
 //! names one.
+//!
+//! `router` calls it if the server records recent calls.
 
 use std::fmt::Write as _;
 use std::time::Duration;

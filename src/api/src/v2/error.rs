@@ -1,4 +1,6 @@
 //! Errors of the v2 API. Those about keys have a number, a cause and the store's index; the others only a message.
+//!
+//! All handlers of the v2 API make their error responses with it.
 
 use bytes::Bytes;
 use http::header::HeaderName;
@@ -12,10 +14,10 @@ use super::path::KEYS;
 use crate::body::ApiBody;
 use crate::response::{JSON, respond};
 
-/// The index of the store.
+/// The header with the index of the store.
 pub const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 
-/// An error about a request for keys. Its cause has no prefix.
+/// An error about a request for keys. A key in its cause lacks the store's prefix `/1`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct KeyError(v2::Error);
 
@@ -84,17 +86,17 @@ pub enum ApiError {
 }
 
 impl ApiError {
-    /// A refusal about users and roles, with etcd's beginning.
+    /// A refusal about users and roles. As in etcd, its text begins with `auth: `.
     pub fn about_users(status: StatusCode, text: impl std::fmt::Display) -> Self {
         Self::Refused(status, format!("auth: {text}"))
     }
 
-    /// The client has not shown that it may do this.
+    /// The error for a client whose credentials do not allow the request.
     pub fn unauthorized() -> Self {
         Self::Refused(StatusCode::UNAUTHORIZED, "Insufficient credentials".to_owned())
     }
 
-    /// The cluster could not do the request. As in etcd, only the log has the reason.
+    /// The error for a request that the cluster could not execute. As in etcd, only the log has the reason.
     pub fn internal(error: impl std::fmt::Display) -> Self {
         tracing::warn!(internal_server_error = %error, "v2 response error");
         Self::Refused(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())

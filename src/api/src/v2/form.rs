@@ -2,6 +2,8 @@
 //!
 //! The rules and the texts of errors are those of Go's `Request.ParseForm`. If a parameter is in both, that of the body
 //! comes first.
+//!
+//! `keys` reads the parameters with it, and `key_request` checks them.
 
 use std::fmt::Display;
 
@@ -34,7 +36,7 @@ impl Form {
     /// Reads the parameters of a request.
     ///
     /// # Errors
-    /// Go's text.
+    /// If the query, the body or its content type is invalid. The text is Go's.
     pub async fn read<B>(parts: &Parts, body: B) -> Result<Form, String>
     where
         B: Body<Data = Bytes, Error: Display>,
@@ -73,7 +75,7 @@ impl Form {
     }
 }
 
-/// Decodes a name or a value. Bytes that are no UTF-8 are replaced: in JSON, etcd replaces them, too.
+/// Decodes a name or a value. Bytes that are not UTF-8 are replaced: in JSON, etcd replaces them, too.
 fn decoded(text: &[u8]) -> Result<String, String> {
     match decode(text, true) {
         Some(decoded) => {

@@ -1,4 +1,6 @@
 //! Writes JSON as Go 1.19 does, byte for byte: the order of the fields, the fields that are left out, and the escapes.
+//!
+//! The handlers of the v2 API write their responses with it, so that clients get the same bytes as from etcd.
 
 use std::fmt::Write as _;
 
@@ -7,7 +9,7 @@ use quorate_store::v2::{Event, Node};
 /// The bytes of a string that are examined together.
 const BLOCK_BYTES: usize = 16;
 
-/// About what a node takes besides its key and its value.
+/// The approximate length of a node's JSON without its key and its value.
 const NODE_OVERHEAD_BYTES: usize = 128;
 
 /// A JSON text that is being written.
@@ -20,7 +22,7 @@ impl Json {
         self.0
     }
 
-    /// Writes a part as it is.
+    /// Appends `text` without quotes or escapes.
     pub fn raw(&mut self, text: &str) -> &mut Self {
         self.0.push_str(text);
         self
@@ -35,7 +37,7 @@ impl Json {
 
     /// Writes a string with its quotes.
     ///
-    /// Go writes `\ufffd` for bytes that are no UTF-8. Such bytes were replaced when the request was read, so the
+    /// Go writes `\ufffd` for bytes that are not UTF-8. Such bytes were replaced when the request was read, so the
     /// replacement character is escaped here.
     pub fn string(&mut self, text: &str) -> &mut Self {
         self.0.push('"');
@@ -63,7 +65,7 @@ impl Json {
         self
     }
 
-    /// Writes a list of strings. Go writes `null` for a list that was never made.
+    /// Writes a list of strings. Go writes `null` for a nil list, which is `None` here.
     pub fn strings(&mut self, list: Option<&[String]>) -> &mut Self {
         match list {
             Some(list) => self.list(list, |json, text| {
@@ -102,7 +104,7 @@ fn first_special(text: &[u8]) -> Option<usize> {
     Some(plain_bytes + text[plain_bytes..].iter().position(|byte| may_need_escape(*byte))?)
 }
 
-/// The form of an event. `prefix` is removed from the keys.
+/// An event as JSON. `prefix` is removed from the keys.
 pub fn event(event: &Event, prefix: &str) -> String {
     let bytes = |node: &Node| NODE_OVERHEAD_BYTES + node.key.len() + node.value.as_ref().map_or(0, String::len);
     let mut json = Json(String::with_capacity(bytes(&event.node) + event.prev_node.as_ref().map_or(0, bytes)));
@@ -116,7 +118,7 @@ pub fn event(event: &Event, prefix: &str) -> String {
     json.into_text()
 }
 
-/// The form of an event for a client that needs no nodes (`noValueOnSuccess`).
+/// An event as JSON with only its action, for a client that needs no nodes (`noValueOnSuccess`).
 pub fn action_only(event: &Event) -> String {
     let mut json = Json::default();
     json.raw("{\"action\":").string(event.action.name()).raw("}\n");

@@ -1,4 +1,6 @@
 //! Checks the syntax of JSON, with the texts of Go's errors.
+//!
+//! `members` checks request bodies with it, because etcd shows these texts to the client.
 
 use quorate_types::Quoted;
 
@@ -70,7 +72,7 @@ impl Scanner<'_> {
         self.next().unwrap_or(b' ')
     }
 
-    /// The next byte that is no space, which is not consumed.
+    /// Skips white space, and returns the next byte without consuming it.
     fn peek_visible(&mut self) -> Option<u8> {
         let spaces = self.text[self.at..].iter().take_while(|byte| b" \t\r\n".contains(byte)).count();
         self.at += spaces;

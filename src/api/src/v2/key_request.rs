@@ -1,6 +1,6 @@
 //! Turns an HTTP request for keys into etcd's v2 request, as it is in the log.
 //!
-//! The order of the checks and their texts are etcd's.
+//! The order of the checks and their texts are etcd's. `keys` calls it for each request.
 
 use http::Method;
 use quorate_proto::etcdserverpb::Request;
@@ -17,7 +17,7 @@ const NANOS_PER_SEC: i64 = 1_000_000_000;
 #[derive(Debug, PartialEq)]
 pub struct KeyRequest {
     pub request: Request,
-    /// The response to a write has no nodes.
+    /// True if the client wants the response to a write without nodes (`noValueOnSuccess`).
     pub no_value_on_success: bool,
 }
 
@@ -100,14 +100,14 @@ fn flag(form: &Form, name: &str) -> Result<bool, KeyError> {
     parse_flag(text).ok_or_else(|| invalid(ErrorCode::InvalidField, format!("invalid value for \"{name}\"")))
 }
 
-/// A flag that may be missing. Its error has no quotes.
+/// Reads a flag that may be missing. Unlike the error of `flag`, its error has no quotes around the name.
 fn optional_flag(form: &Form, name: &str) -> Result<Option<bool>, KeyError> {
     let Some(text) = form.get(name) else { return Ok(None) };
     let wrong = || invalid(ErrorCode::InvalidField, format!("invalid value for {name}"));
     parse_flag(text).map(Some).ok_or_else(wrong)
 }
 
-/// The words that Go's `strconv.ParseBool` accepts.
+/// Parses the words that Go's `strconv.ParseBool` accepts.
 fn parse_flag(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),

@@ -1,4 +1,7 @@
 //! Answers requests for keys: `/v2/keys`.
+//!
+//! Writes and reads with `quorum` go through the log. Other reads and watches use this member's state, which may be
+//! outdated. The v2 API's router (the parent module) calls it.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -69,7 +72,7 @@ where
         let event = Box::pin(api.member.v2_do(through_the_log(request))).await?;
         return Ok(show(api, &event, no_value_on_success));
     }
-    // The state can only become newer until it is read.
+    // The age is taken before the read. The state can only become newer meanwhile, so the age is an upper bound.
     let age = api.member.read_age();
     let mut index = 0;
     let read = || -> Result<Bytes, KeyError> {
@@ -92,7 +95,7 @@ fn in_seconds(age: Duration) -> HeaderValue {
     }
 }
 
-/// A quorum read has a method of its own in the log.
+/// Prepares a request for the log, where a quorum read has the method `QGET`.
 fn through_the_log(mut request: Request) -> Request {
     if request.method == Method::GET.as_str() {
         request.method = "QGET".to_owned();

@@ -1,4 +1,6 @@
 //! Lists the client URLs of all members: `/v2/machines`. Old clients find the cluster this way.
+//!
+//! The v2 API's router (the parent module) calls it.
 
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
@@ -10,12 +12,12 @@ use crate::body::ApiBody;
 use crate::response::{TEXT, respond};
 use crate::state::Api;
 
-/// Answers the request.
+/// Answers `/v2/machines`.
 pub async fn answer(api: &Api, head: &RequestHead) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET, Method::HEAD]) {
         return refused;
     }
-    // These are URLs of members, too.
+    // The page shows URLs of members, so it needs the same right as `/v2/members`.
     if !access::may_use_members(api, head).await {
         return ApiError::unauthorized().response();
     }

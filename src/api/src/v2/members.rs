@@ -1,4 +1,6 @@
 //! Lists, adds, changes and removes the members of the cluster: `/v2/members`.
+//!
+//! The v2 API's router (the parent module) calls it.
 
 use std::fmt::Display;
 

@@ -1,8 +1,8 @@
-//! etcd's v2 API over HTTP, as etcd 3.4 serves it with `--enable-v2`.
+//! etcd's v2 API over HTTP, as etcd 3.4 serves it with `--enable-v2`. `router` passes requests below `/v2` here.
 //!
 //! 1. `path` finds out whether a request is for this API, and redirects paths such as `/v2//keys`.
-//! 2. `keys` answers `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` knows whether the
-//!    client may do this, and the member does it. `watch` sends changes to clients that wait for them.
+//! 2. `keys` answers `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` checks the client's
+//!    rights, and the member executes the request. `watch` sends changes to clients that wait for them.
 //! 3. `members`, `machines`, `stats` and `auth` answer the other pages.
 //!
 //! `request_head`, `json` and `error` write responses, `json_syntax` finds mistakes in JSON. Texts, headers and the
@@ -39,7 +39,7 @@ use crate::body::ApiBody;
 use crate::response::{self, respond};
 use crate::state::Api;
 
-/// Answers a request for `path`. Rare pages are in boxes, so that the future of a read stays small.
+/// Answers a request for `path`. The futures of rare pages are boxed, so that the future of a read stays small.
 pub async fn answer<B>(
     api: &Api,
     certificate: &ClientCertificate,

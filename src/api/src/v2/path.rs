@@ -1,4 +1,4 @@
-//! Finds the paths of the v2 API.
+//! Decides whether a path belongs to the v2 API, and decodes it. `router` asks it before it tries other pages.
 //!
 //! etcd 3.4 decodes a path before it looks at it, and redirects paths that are not in their shortest form with the
 //! status 301. Newer versions, and so all other paths of this server, use 307 ([`clean_path`](crate::clean_path)).
@@ -21,11 +21,11 @@ const PREFIX: &str = "/v2";
 pub enum V2Path {
     /// A decoded path in its shortest form.
     Clean(String),
-    /// The client has to use this decoded path.
+    /// The path is not in its shortest form. The client is redirected to this decoded path.
     Elsewhere(String),
-    /// A percent sign without two hex digits follows somewhere.
+    /// The path has a percent sign that is not followed by two hex digits.
     Malformed,
-    /// The decoded path is no UTF-8.
+    /// The decoded path is not UTF-8.
     NoText,
 }
 

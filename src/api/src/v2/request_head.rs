@@ -1,4 +1,7 @@
-//! A request to the v2 API, and what all responses have in common.
+//! The head of a request to the v2 API, and two helpers for responses: the refusal of a method, and the header with the
+//! cluster's id.
+//!
+//! The v2 API's router (the parent module) makes the head, and passes it to the handlers.
 
 use http::header::{ALLOW, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -8,7 +11,7 @@ use crate::body::ApiBody;
 use crate::response;
 use crate::state::Api;
 
-/// The id of the cluster.
+/// The header with the id of the cluster.
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// A request without its body.
@@ -29,7 +32,7 @@ pub fn refuse_method(method: &Method, allowed: &[Method]) -> Option<Response<Api
     Some(refused)
 }
 
-/// Adds the id of the cluster.
+/// Adds the header with the id of the cluster to a response.
 pub fn with_cluster_id(api: &Api, mut response: Response<ApiBody>) -> Response<ApiBody> {
     response.headers_mut().insert(CLUSTER_ID, api.cluster_id_header.clone());
     response

@@ -1,4 +1,6 @@
 //! Statistics of this member, of the leader's connections, and of the store: `/v2/stats`.
+//!
+//! The v2 API's router (the parent module) calls it. The pages need no login.
 
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
@@ -30,7 +32,7 @@ pub fn answer(api: &Api, method: &Method, page: &str) -> Option<Response<ApiBody
     Some(respond(StatusCode::OK, JSON, Bytes::from(text)))
 }
 
-/// This member, its leader, and the appends between them.
+/// The page `/v2/stats/self`: this member, its leader, and the appends between them.
 fn own(api: &Api) -> String {
     let (id, leader, statistics) = (api.member.id(), api.member.raft_status().leader, api.member.peer_statistics());
     let view = api.member.view();
@@ -55,7 +57,7 @@ fn at(moment: WallTime) -> String {
     time(moment.unix_nanos().cast_signed())
 }
 
-/// Rates of 0 are left out.
+/// Writes the count and the rates of appends in one direction. Rates of 0 are left out.
 fn write_rate(json: &mut Json, direction: &str, rate: AppendRate) {
     json.raw(",\"").raw(direction).raw("AppendRequestCnt\":").number(rate.count);
     if rate.per_sec > 0.0 {
@@ -64,7 +66,8 @@ fn write_rate(json: &mut Json, direction: &str, rate: AppendRate) {
     }
 }
 
-/// The leader's connections to its followers. The latencies are the round-trip times of probes, in milliseconds.
+/// The page `/v2/stats/leader`: the leader's connections to its followers. The latencies are the round-trip times of
+/// probes, in milliseconds.
 fn followers(api: &Api) -> String {
     let followers: Vec<_> = api.member.peer_statistics().followers.into_iter().collect();
     let mut json = Json::default();
@@ -85,7 +88,7 @@ fn followers(api: &Api) -> String {
     json.into_text()
 }
 
-/// The requests to the store.
+/// The page `/v2/stats/store`: the counts of requests to the store.
 fn store(api: &Api) -> String {
     let all = api.member.v2_statistics();
     let counts = [

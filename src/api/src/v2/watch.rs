@@ -1,4 +1,6 @@
 //! The response to a request that waits for changes: one event per line.
+//!
+//! `keys` uses it as the body for a GET with `wait=true`.
 
 use std::sync::Arc;
 

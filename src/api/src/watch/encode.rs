@@ -7,6 +7,8 @@
 //!
 //! If a client accepts fragments, a large message is divided as in etcd: each fragment is smaller than the largest
 //! request, or has a single event.
+//!
+//! Each Watch call (the parent module) has one encoder.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -38,7 +40,7 @@ const TYPE_DELETE: u8 = 1;
 const KV_TAG: u8 = 2 << 3 | 2;
 const PREV_KV_TAG: u8 = 3 << 3 | 2;
 
-/// The header fields that are the same for all answers of one moment.
+/// The header fields that are the same for all answers that are encoded together.
 #[derive(Clone, Copy, Debug)]
 pub struct HeaderIds {
     pub cluster_id: u64,

@@ -2,7 +2,7 @@
 //!
 //! The response body is the only task of a call. It runs when the connection can send more data. It then reads a few
 //! requests, passes them to the watch hub of its reactor ([`quorate_member::WatchStream`]), and sends the hub's
-//! answers. While the connection cannot send, the call reads no requests either. The hub then stops to queue events for
+//! answers. While the connection cannot send, the call reads no requests either. The hub then stops queueing events for
 //! it, and its watches catch up later. So a client that does not read costs a limited amount of memory, and does not
 //! delay others.
 //!
@@ -13,7 +13,7 @@
 //! If clients must log in, a watch is refused unless the user may read all its keys. If the user loses a right later,
 //! watches that would show other keys are cancelled (`rights`).
 //!
-//! `encode` makes the messages.
+//! `dispatch` calls the handler, and `encode` makes the messages.
 
 mod encode;
 mod rights;
@@ -90,7 +90,7 @@ struct WatchCall<B> {
     taken: Vec<WatchAnswer>,
 }
 
-/// Tells when watches that ask for progress get it.
+/// The timer for the progress notifications of a stream.
 struct ProgressTimer {
     interval: Duration,
     at: MonoTime,

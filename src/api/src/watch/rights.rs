@@ -1,4 +1,6 @@
-//! The rights of the user who watches.
+//! Ensures that a watch shows only keys that its user may read, even if the user's rights change later.
+//!
+//! The Watch call (the parent module) asks it before it creates a watch, and before it sends events.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +15,7 @@ use crate::state::Api;
 /// The first key. A watch without a key begins with it.
 const FIRST_KEY: &[u8] = &[0];
 
-/// What a call of Watch knows about the rights of its user.
+/// The user of a Watch call, and the state of the checks of that user's rights.
 #[derive(Default)]
 pub struct WatchRights {
     /// The user who has logged in for this stream. Empty if clients never had to log in when a watch was created.
@@ -42,7 +44,7 @@ impl WatchRights {
         Ok(())
     }
 
-    /// Removes answers with keys that the user may not read any more, and has `cancel` end their watches.
+    /// Removes answers with keys that the user may not read any more, and calls `cancel` for their watches.
     pub fn review(&mut self, auth: &Auth, answers: &mut Vec<WatchAnswer>, cancel: impl Fn(i64)) {
         if !auth.is_enabled() || bug!("watch-outlives-its-right") || self.allowed_at == Some((true, auth.revision())) {
             return;

@@ -1,10 +1,11 @@
-//! Decides who may make a request.
+//! Decides whether a client may make a request to the v2 API. The handlers for keys, members and `/v2/auth` ask it
+//! before they act.
 //!
 //! The v2 API has users of its own, and the rules for them are etcd's: a client logs in with each request, by name and
 //! password (HTTP Basic) or by its certificate. A client without a login has the role `guest`.
 //!
-//! The members belong to both APIs. So while the v3 API's users have to log in, requests for members, and other v2
-//! writes beyond keys, also need a login of a v3 user with the role `root`.
+//! The cluster's members are managed through both APIs. So while the v3 API's users have to log in, requests for
+//! members, and other v2 writes beyond keys, also need a login of a v3 user with the role `root`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +20,7 @@ use crate::login::TOKEN;
 use crate::state::Api;
 use crate::v2::request_head::RequestHead;
 
-/// True if the client may do this with a key. `key` is the path after `/v2/keys`.
+/// True if the client may read or write a key, as the request's method demands. `key` is the path after `/v2/keys`.
 pub async fn may_use_key(api: &Api, head: &RequestHead, key: &str, is_recursive: bool) -> bool {
     // The box keeps the future of a request without a login small.
     !Directory(api).is_enabled() || Box::pin(has_role_for_key(api, head, key, is_recursive)).await
@@ -60,7 +61,7 @@ pub async fn may_use_members(api: &Api, head: &RequestHead) -> bool {
     (is_read(&head.parts.method) || is_root(api, head).await) && is_v3_root(api, head).await
 }
 
-/// True if the client may see users and roles, and change them if the method does.
+/// True if the client may see users and roles, and change them if the request is a write.
 pub async fn may_use_accounts(api: &Api, head: &RequestHead) -> bool {
     is_root(api, head).await && (is_read(&head.parts.method) || is_v3_root(api, head).await)
 }
@@ -91,8 +92,8 @@ async fn is_root(api: &Api, head: &RequestHead) -> bool {
     is_root
 }
 
-/// True if the client is a v3 user with the role `root`, or if no logins are needed there. It shows that by a token (in
-/// the header `token`), by name and password, or by a certificate.
+/// True if the client is a v3 user with the role `root`, or if no logins are needed there. The client proves that by a
+/// token (in the header `token`), by name and password, or by a certificate.
 async fn is_v3_root(api: &Api, head: &RequestHead) -> bool {
     let auth = api.member.auth();
     if !auth.is_enabled() {

@@ -1,6 +1,8 @@
 //! Keeps users and roles in the store, below `/2`, as etcd does: one JSON text each, and whether clients must log in.
 //!
 //! Reads before a change go through the log, so that they see all earlier changes. Other reads use this member's state.
+//!
+//! The handlers of `/v2/auth` change users and roles through it, and `access` reads them.
 
 use std::sync::atomic::Ordering;
 
@@ -28,9 +30,9 @@ const ROLES: &str = "roles";
 /// Which state a read shows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// That of this member.
+    /// The state that this member has applied. It may be outdated.
     Local,
-    /// That after all earlier changes.
+    /// The state after all earlier changes. The read goes through the log.
     Quorum,
 }
 
@@ -43,8 +45,8 @@ impl Directory<'_> {
         self.0.member.v2_needs_login()
     }
 
-    /// Has clients log in from now on. There must be a user `root`. Clients without a login have the role `guest`,
-    /// which gets all rights if it does not exist.
+    /// Requires clients to log in from now on. There must be a user `root`. Clients without a login have the role
+    /// `guest`, which gets all rights if it does not exist.
     pub async fn enable(&self) -> Result<(), ApiError> {
         if self.is_enabled() {
             return Err(ApiError::about_users(StatusCode::CONFLICT, "already enabled"));
@@ -222,7 +224,7 @@ impl Directory<'_> {
         }
     }
 
-    /// Writes a value. `is_there` tells whether there must be an old one, or must not.
+    /// Writes a value. If `is_there`, the key must exist already; otherwise it must not exist.
     async fn write(&self, path: &str, value: String, is_there: bool) -> Result<(), V2Error> {
         self.make_directories().await?;
         self.put(join(DIRECTORY, path), Some(value), is_there).await
@@ -252,7 +254,8 @@ impl Directory<'_> {
         self.0.member.v2_do(request).await.map(drop)
     }
 
-    /// Creates what every other write needs. Once is enough, because no client can delete it.
+    /// Creates the directories and the key `enabled`, which every other write needs. Once is enough, because no client
+    /// can delete them.
     async fn make_directories(&self) -> Result<(), V2Error> {
         let is_done = &self.0.v2_directories_made;
         if is_done.load(Ordering::Acquire) {

@@ -1,13 +1,15 @@
-//! Reads users and roles from JSON as Go does: names of fields in any case, unknown fields ignored, `null` like a
-//! missing field, and anything after the first value ignored.
+//! Reads the fields of a JSON object as Go does. Names may have any case, and `null` counts as a missing field. Unknown
+//! fields and anything after the first value are ignored.
+//!
+//! `user` and `role` read their JSON with it.
 
 use serde_json::{Deserializer, Map, Value};
 
-/// The JSON has another form than the one that is read.
+/// The error for invalid JSON, or for a value of an unexpected type.
 #[derive(Debug, PartialEq, Eq)]
 pub struct WrongForm;
 
-/// An object of JSON.
+/// The fields of a JSON object that have not been taken yet.
 pub struct Fields(Map<String, Value>);
 
 impl Fields {
@@ -34,12 +36,12 @@ impl Fields {
         self.0.remove(&key).filter(|value| !value.is_null())
     }
 
-    /// Takes a text. A missing one is empty.
+    /// Takes a string field. A missing one is empty.
     pub fn text(&mut self, name: &str) -> Result<String, WrongForm> {
         self.take(name).map_or(Ok(String::new()), text)
     }
 
-    /// Takes a list of texts.
+    /// Takes a field with a list of strings.
     pub fn texts(&mut self, name: &str) -> Result<Option<Vec<String>>, WrongForm> {
         match self.take(name) {
             None => Ok(None),
@@ -48,7 +50,7 @@ impl Fields {
         }
     }
 
-    /// Takes an object.
+    /// Takes a field with an object.
     pub fn fields(&mut self, name: &str) -> Result<Option<Fields>, WrongForm> {
         self.take(name).map(Self::of).transpose()
     }

@@ -1,8 +1,10 @@
 //! The users and roles of the v2 API: `/v2/auth`.
 //!
 //! - `directory` keeps them in the store.
-//! - `user` and `role` are their forms, `fields` reads those.
+//! - `user` and `role` define their JSON, and `fields` helps to read it.
 //! - `access` decides who may make which request.
+//!
+//! The v2 API's router (the parent module) calls it.
 
 pub mod access;
 mod directory;
@@ -28,7 +30,7 @@ use crate::response::{JSON, respond};
 use crate::state::Api;
 use crate::whole_body;
 
-/// The largest form of a user or a role.
+/// The largest request body with a user or a role.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request for `path`, which is the part after `/v2/auth`. `None` if there is no such page.

@@ -1,4 +1,6 @@
-//! Roles: which keys their users may read and write.
+//! A role of the v2 API: the keys that its users may read and write, and its JSON.
+//!
+//! `directory` stores roles, and `access` asks them whether they allow a request.
 
 use http::StatusCode;
 
@@ -16,21 +18,21 @@ pub const GUEST: &str = "guest";
 pub struct Role {
     pub name: String,
     pub permissions: Permissions,
-    /// What a change adds.
+    /// The permissions that a change adds.
     pub grant: Option<Permissions>,
-    /// What a change takes away.
+    /// The permissions that a change takes away.
     pub revoke: Option<Permissions>,
 }
 
-/// Patterns of keys: a key, or the beginning of keys with `*` at its end. A list that was never made is not equal to an
-/// empty one.
+/// The patterns of the keys that a role may read and write. A pattern is a key, or a prefix followed by `*`. As in Go,
+/// a missing list (`null`) is not equal to an empty one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permissions {
     pub read: Option<Vec<String>>,
     pub write: Option<Vec<String>>,
 }
 
-/// What a request does with a key.
+/// The access to a key that a request needs.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyUse<'a> {
     pub key: &'a str,
@@ -39,7 +41,7 @@ pub struct KeyUse<'a> {
 }
 
 impl Role {
-    /// A role with all keys. `root` and, until an operator changes it, `guest` have them.
+    /// A role that may read and write all keys. `root` is such a role, and so is `guest` until an operator changes it.
     pub fn with_all_keys(name: &str) -> Self {
         let all = || Some(vec!["/*".to_owned()]);
         Self { name: name.to_owned(), permissions: Permissions { read: all(), write: all() }, ..Self::default() }
@@ -69,7 +71,7 @@ impl Role {
         json.raw("}");
     }
 
-    /// True if the role allows this.
+    /// True if the role allows the access `wanted`.
     pub fn allows(&self, wanted: KeyUse<'_>) -> bool {
         let patterns = if wanted.is_write { &self.permissions.write } else { &self.permissions.read };
         let fits = |pattern: &String| match pattern.strip_suffix('*') {
@@ -134,7 +136,7 @@ fn revoked(old: Option<Vec<String>>, gone: Option<&[String]>) -> Vec<String> {
     sorted(old.unwrap_or_default().into_iter().filter(|pattern| !gone.contains(pattern)).collect())
 }
 
-/// A sorted list without duplicates, as etcd makes it of its sets.
+/// A sorted list without duplicates, as etcd makes it from a set.
 pub fn sorted(mut texts: Vec<String>) -> Vec<String> {
     texts.sort_unstable();
     texts.dedup();

@@ -1,4 +1,6 @@
-//! Users: their password hashes and their roles.
+//! A user of the v2 API: the password hash, the roles, and the user's JSON.
+//!
+//! `directory` stores users, and `access` checks logins against them.
 
 use std::fmt;
 
@@ -57,7 +59,7 @@ impl User {
         json.raw("}");
     }
 
-    /// The user `root` always has the role of that name.
+    /// Adds the role `root` if this is the user `root`, who always has it.
     pub fn with_own_role(mut self) -> Self {
         if self.name == ROOT && !self.roles.iter().flatten().any(|role| role == ROOT) {
             self.roles.get_or_insert_default().push(ROOT.to_owned());
