@@ -1,9 +1,11 @@
-//! Connections to the members of the cluster.
+//! Keeps the gRPC proxy's connections to the members of the cluster.
 //!
 //! - Each endpoint has a task that connects to it, and connects again when the connection ends.
-//! - Calls take turns on the connections that work. If there is none, a call waits a moment for one. So a short loss of
-//!   all members, such as an election of their service manager, stays unnoticed.
+//! - Calls take turns on the connections that work. If there is none, a call waits a moment for one. So clients do not
+//!   notice if all members are gone for a short time, for example while their service manager restarts them.
 //! - The list of endpoints can be replaced at any time.
+//!
+//! The program (`quorate`) creates it from the operator's endpoints. `grpc::call` takes a connection for each call.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +22,7 @@ use quorate_tls::TlsDialer;
 use quorate_types::io_error_text;
 use tonic::Status;
 
-/// How long a connection may take, as in etcd's proxy.
+/// How long it may take to connect to a member, as in etcd's proxy.
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
 
 /// The pause after the first failed connection. It doubles up to [`PAUSE_MAX`].
@@ -32,9 +34,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// How to connect to members.
 pub struct Dialer {
-    /// For gRPC; `None` if no endpoint uses TLS.
+    /// The TLS settings for gRPC; `None` if no endpoint uses TLS.
     pub tls: Option<TlsDialer>,
-    /// For pages over HTTP/1; `None` if no endpoint uses TLS.
+    /// The TLS settings for pages over HTTP/1; `None` if no endpoint uses TLS.
     pub page_tls: Option<TlsDialer>,
     /// Whether endpoints without a scheme use TLS.
     pub prefers_tls: bool,
@@ -98,7 +100,7 @@ pub struct Members {
     dialer: Dialer,
     links: Mutex<Vec<Arc<MemberConnection>>>,
     turn: AtomicUsize,
-    /// Told of each new connection, and of each failed attempt.
+    /// Notified of each new connection, and of each failed attempt.
     news: Notify,
 }
 
@@ -207,7 +209,7 @@ impl Members {
             loop {
                 let news = self.news.notified();
                 pin!(news);
-                // From here on no news is missed.
+                // From here on no notification is missed.
                 news.as_mut().enable();
                 match self.next() {
                     Some(connection) => return connection,

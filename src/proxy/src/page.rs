@@ -1,4 +1,6 @@
-//! Responses of plain HTTP, with the headers of Go's server.
+//! Builds responses of plain HTTP, with the headers of Go's server.
+//!
+//! The pages of the gRPC proxy (`grpc::pages`) and the proxy for plain HTTP (`v2`) use it.
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
@@ -9,7 +11,7 @@ use tonic::body::Body;
 /// The content type of text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// A page.
+/// A response with this status, content type and body.
 pub fn page(status: StatusCode, content_type: &'static str, content: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::new(content.into())));
     *response.status_mut() = status;

@@ -1,3 +1,5 @@
+//! Tests that clients of the gRPC proxy share the renewals of a lease.
+
 use futures_util::future::join_all;
 use quorate_client::KeepAliveStream;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;

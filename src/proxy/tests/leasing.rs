@@ -1,3 +1,5 @@
+//! Tests gRPC proxies that own keys: when they answer reads by themselves, and when they give a key up.
+
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_client::Connection;

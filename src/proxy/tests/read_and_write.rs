@@ -1,3 +1,5 @@
+//! Tests the gRPC proxy's cache, namespace, list of members, and size limits.
+
 use prost::Message as _;
 use quorate_client::Connection;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;

@@ -1,4 +1,6 @@
 //! Starts a member and a proxy in front of it, and connects to the proxy.
+//!
+//! The tests of the gRPC proxy in this directory use it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,7 +33,7 @@ pub struct Port {
 pub struct Served {
     pub rt: Rt,
     pub member: Member,
-    /// To the proxy.
+    /// A connection to the proxy.
     pub connection: Connection,
 }
 

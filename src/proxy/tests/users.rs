@@ -1,3 +1,5 @@
+//! Tests that the gRPC proxy's cache and shared watches respect the rights of each user.
+
 use quorate_client::{Connection, WatchStream};
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;

@@ -1,4 +1,4 @@
-//! The proxy for plain HTTP, with servers that only tell what they have received.
+//! Tests the proxy for plain HTTP, with fake members that echo each request.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -21,7 +21,7 @@ use quorate_types::Url;
 
 use super::served::{PATIENCE, open_port};
 
-/// A member of a cluster whose only answer beside the list of members is the request.
+/// A fake member. It lists the members, and echoes every other request.
 #[derive(Clone)]
 struct Echo {
     /// The list of members.

@@ -1,3 +1,5 @@
+//! Tests that watches through the gRPC proxy share a member's watch, and get each event exactly once.
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -130,7 +132,7 @@ fn a_client_that_does_not_read_stops_no_others() {
         }
         let value = Bytes::from(vec![0; 500_000]);
         let mut expected = Vec::new();
-        // More than the windows of the streams and the feed have room for.
+        // This is more data than the windows of the streams and the feed can hold.
         for _ in 0..100 {
             expected.push(served.put("a", value.clone()).await);
             assert_eq!(served.revisions(&mut fast, 1).await, expected[expected.len() - 1..]);

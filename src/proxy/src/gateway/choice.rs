@@ -1,11 +1,13 @@
 //! Chooses endpoints by the rules for service records (RFC 2782).
 //!
-//! Among the endpoints that work, those with the lowest priority are used. Weights are their shares. Without weights
-//! the endpoints take turns.
+//! Among the endpoints that work, those with the lowest priority are used. Each gets a share of the connections in
+//! proportion to its weight. Without weights the endpoints take turns.
+//!
+//! The gateway (the parent module) asks it for each new connection.
 
 use quorate_runtime::net::SrvRecord;
 
-/// An endpoint without a weight is used this rarely beside others that have one.
+/// If some endpoints have a weight, those without one get one in this many connections.
 const UNWEIGHTED_ONCE_IN: u64 = 100;
 
 /// The endpoints of a gateway.
@@ -19,7 +21,7 @@ struct Endpoint {
     is_aside: bool,
 }
 
-/// `host:port`.
+/// The address of an endpoint as `host:port`, for the log.
 pub fn name(record: &SrvRecord) -> String {
     let SrvRecord { target, port, .. } = record;
     if target.contains(':') { format!("[{target}]:{port}") } else { format!("{target}:{port}") }
@@ -57,7 +59,7 @@ impl Endpoints {
         Some((number, self.all[number].record.clone()))
     }
 
-    /// Does not use an endpoint until it is taken back.
+    /// Stops using an endpoint until `take_back` is called for it.
     pub fn set_aside(&mut self, number: usize) {
         self.all[number].is_aside = true;
     }
@@ -105,7 +107,7 @@ mod tests {
     #[test]
     fn the_lowest_priority_wins_and_weights_are_shares() {
         let mut all = endpoints(&[(2, 9), (1, 1), (1, 3), (1, 0)]);
-        // The first question is whether an endpoint without a weight gets its rare turn.
+        // The first random number decides whether an endpoint without a weight gets its rare turn.
         let mut with = |answer: u64| {
             all.pick(|below| if below == UNWEIGHTED_ONCE_IN { 1 } else { answer.min(below - 1) }).unwrap().0
         };

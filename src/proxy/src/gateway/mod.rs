@@ -6,6 +6,8 @@
 //! 3. Bytes flow until both sides have closed. A side may close its half of the connection earlier.
 //!
 //! Endpoints that were set aside are tried again after a while. Log lines are those of etcd.
+//!
+//! The program runs it for `quorate gateway start`.
 
 mod choice;
 
@@ -23,7 +25,7 @@ use choice::Endpoints;
 /// Time between two attempts to reach endpoints that were set aside, if the operator has set 0.
 const RETRY_DELAY_DEFAULT: Duration = Duration::from_secs(5 * 60);
 
-/// How long a connection to an endpoint may take. Without a limit, an endpoint that has lost its network would hold up
+/// How long it may take to connect to an endpoint. Without a limit, an endpoint that has lost its network would hold up
 /// clients for minutes.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
@@ -57,7 +59,8 @@ impl Gateway {
     async fn accept(self: &Arc<Self>, listener: &mut dyn Listener) {
         let mut reactors = (0..self.rt.reactor_count()).cycle();
         loop {
-            // If files are lacking, the runtime waits before it returns the error. So this loop does not spin.
+            // If no file descriptors are left, the runtime waits before it returns the error. So this loop does not
+            // spin.
             let incoming = match listener.accept().await {
                 Ok(incoming) => incoming,
                 Err(error) => {

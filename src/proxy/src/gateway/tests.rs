@@ -1,3 +1,5 @@
+//! Tests the gateway over real sockets, with endpoints that echo what they receive.
+
 use std::net::SocketAddr;
 
 use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};

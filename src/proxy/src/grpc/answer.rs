@@ -1,4 +1,4 @@
-//! Responses to clients.
+//! Builds the HTTP responses of gRPC calls. `service` calls it with the results of the handlers.
 
 use std::convert::Infallible;
 
@@ -12,7 +12,7 @@ use quorate_api::grpc::respond;
 use tonic::Status;
 use tonic::body::Body;
 
-/// Gives a response of the API the type of this crate's responses.
+/// Converts a response of `quorate_api` to the body type that this crate uses.
 pub fn boxed(response: Response<ApiBody>) -> Response<Body> {
     response.map(|body| Body::new(body.map_err(|never: Infallible| -> Status { match never {} })))
 }

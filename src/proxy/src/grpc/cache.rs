@@ -1,8 +1,10 @@
 //! Remembers the answers to reads, for later serializable reads.
 //!
 //! A serializable read may return an outdated state, so an answer can be used again. It is forgotten as soon as a write
-//! through this proxy has changed one of its keys. Writes that take another way are not seen here; so an answer is used
+//! through this proxy has changed one of its keys. The proxy does not see writes that bypass it, so an answer is used
 //! for at most [`AGE_MAX`].
+//!
+//! The handlers of `kv` read, fill and invalidate it. Compactions, revoked leases and Auth.AuthEnable clear it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,10 +15,10 @@ use quorate_runtime::clock::MonoTime;
 /// How long an answer is used.
 const AGE_MAX: Duration = Duration::from_secs(5);
 
-/// The most answers, as in etcd.
+/// The most answers in the cache, as in etcd.
 const ANSWERS_MAX: usize = 2048;
 
-/// The most bytes of all answers, and of one.
+/// The most bytes of all answers together, and of a single answer.
 const BYTES_MAX: usize = 64 << 20;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
@@ -57,7 +59,7 @@ impl KeyRange {
     }
 }
 
-/// A moment in the order of writes.
+/// The number of writes that the cache had seen at some moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteCount(u64);
 
@@ -97,7 +99,7 @@ impl Cache {
         Some(answer.message.clone())
     }
 
-    /// How many writes there were. To be read before a request is sent to a member.
+    /// The number of writes so far. Call it before a read is sent to a member, and pass the result to `add`.
     pub fn write_count(&self) -> WriteCount {
         WriteCount(self.write_count)
     }
@@ -105,7 +107,7 @@ impl Cache {
     /// Remembers the answer to `request`, which reads `range`.
     ///
     /// A write may have changed the range after the member has read it. So the answer is not used if there was a write
-    /// to the range since `asked_at`, or if that is not known any more.
+    /// to the range since `asked_at`, or if the cache does not remember all writes since then.
     pub fn add(&mut self, request: Bytes, message: Bytes, range: KeyRange, asked_at: WriteCount, now: MonoTime) {
         let writes = usize::try_from(self.write_count - asked_at.0).unwrap_or(usize::MAX);
         if message.len() > ANSWER_BYTES_MAX
@@ -125,7 +127,7 @@ impl Cache {
         }
     }
 
-    /// Forgets all answers with keys of `range`. To be called when a write has been answered.
+    /// Forgets all answers with keys of `range`. Call it when a write has been answered.
     pub fn invalidate(&mut self, range: KeyRange) {
         let outdated: Vec<Bytes> = self
             .answers

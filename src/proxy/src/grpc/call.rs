@@ -1,7 +1,8 @@
-//! Calls of members in the name of a client.
+//! Calls members in the name of a client. Each call carries the client's token, so the members check its rights.
 //!
-//! Most calls pass through the proxy as they are ([`forward`]): their messages are not decoded, and the answer has the
-//! member's status. For the others a handler makes calls with one request and one answer ([`Upstream::ask`]).
+//! `service` passes most calls through the proxy as they are ([`forward`]): their messages are not decoded, and the
+//! answer has the member's status. For the others a handler makes calls with one request and one answer
+//! ([`Upstream::ask`]).
 
 use std::fmt::Display;
 use std::pin::pin;
@@ -44,7 +45,8 @@ const ABOUT_MESSAGES: [HeaderName; 2] =
 const REPEAT_PAUSE: Duration = Duration::from_millis(25);
 const REPEATS_MAX: usize = 20;
 
-/// In whose name a call is made, and what the client demands of it.
+/// The headers of a client's call that members need: its token, its time limit, its API version, and whether it
+/// requires a leader.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Caller(HeaderMap);
 
@@ -64,7 +66,7 @@ impl Caller {
         self.0.get("hasleader").is_some_and(|value| value == "true")
     }
 
-    /// The caller without the time limit of its call. For calls that others may share.
+    /// The caller without the time limit of its call. Use it for calls that other clients may share.
     pub fn without_deadline(mut self) -> Self {
         self.0.remove("grpc-timeout");
         self
@@ -78,13 +80,13 @@ fn chosen(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
 /// Whether a call may be sent twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeats {
-    /// It changes nothing, or the same thing again. If a member is not available, another one is asked.
+    /// The call is idempotent. If a member is not available, another one is asked.
     Yes,
-    /// It may have been executed although its answer was lost.
+    /// The call must not be repeated: a member may have executed it although its answer was lost.
     No,
 }
 
-/// The members, as handlers call them.
+/// The connections to the members and the size limits. Handlers make their calls through it.
 #[derive(Clone)]
 pub struct Upstream {
     pub rt: Rt,

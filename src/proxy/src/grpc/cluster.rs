@@ -1,4 +1,7 @@
-//! The list of members. Clients that read it shall go on to use the proxies, not the members.
+//! Answers Cluster.MemberList with the proxies in place of the members. So clients that take their endpoints from this
+//! list keep using the proxies.
+//!
+//! `service` calls the handler.
 
 use std::sync::Arc;
 
@@ -11,8 +14,8 @@ use super::registration;
 use super::state::Proxy;
 
 impl Proxy {
-    /// Cluster.MemberList: all registered proxies, or else this one. `None` if clients shall get the members
-    /// themselves.
+    /// Cluster.MemberList: all registered proxies, or else this one. `None` if this proxy advertises no address; then
+    /// clients get the real members.
     pub async fn member_list(self: Arc<Self>) -> Option<Result<Bytes, Status>> {
         if self.options.advertised.is_empty() {
             return None;

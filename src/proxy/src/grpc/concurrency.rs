@@ -1,5 +1,7 @@
 //! Locks and elections for a proxy with a namespace. Their names and keys are keys like all others, so they get the
 //! prefix, too. Without a namespace these calls pass as they are.
+//!
+//! `service` calls these handlers.
 
 use std::sync::Arc;
 
@@ -64,7 +66,8 @@ impl Proxy {
         })
     }
 
-    /// Makes a call with other keys than the client's.
+    /// Passes a call on. `wrap` adds the prefix to the keys of the request, and `unwrap` removes it from those of the
+    /// answer.
     async fn relay<Q: Message + Default, A: Message + Default>(
         &self,
         method: Method,

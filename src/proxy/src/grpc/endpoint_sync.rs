@@ -1,4 +1,7 @@
-//! Reads the endpoints of the cluster from its members again and again (`--endpoints-auto-sync-interval`).
+//! Periodically replaces the proxy's endpoints with the client URLs of the members (`--endpoints-auto-sync-interval`).
+//! An empty list never replaces them.
+//!
+//! `start` in the parent module begins the task.
 
 use std::sync::Arc;
 
@@ -9,7 +12,7 @@ use quorate_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
 use super::call::{Caller, Repeats};
 use super::state::Proxy;
 
-/// Begins to do so if the operator wants that.
+/// Starts the task that updates the endpoints, if the operator has set an interval.
 pub fn begin(proxy: &Arc<Proxy>) {
     let Some(interval) = proxy.options.sync_interval else { return };
     let (proxy, rt) = (Arc::clone(proxy), proxy.upstream.rt.clone());

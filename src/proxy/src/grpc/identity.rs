@@ -1,7 +1,9 @@
 //! Tells whether two calls are made by the same user.
 //!
-//! Each login of a user gets another token. So the proxy remembers whose tokens passed through it. Only users of the
-//! same name share watches and renewals. A token that the proxy does not know is a user of its own.
+//! Each login of a user gets another token. So the proxy remembers the user of each token that passed through it. Only
+//! users of the same name share watches and renewals. A token that the proxy does not know counts as a separate user.
+//!
+//! `service` records each login. `watch` and `renewals` ask for the user of a call.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -49,7 +51,7 @@ impl Identities {
         }
     }
 
-    /// Who makes a call.
+    /// The user who makes the call of `caller`.
     pub fn of(&self, caller: &Caller) -> Identity {
         let Some(token) = caller.token().map(HeaderValue::as_bytes) else { return Identity::Anonymous };
         match self.tokens().users.get(token) {

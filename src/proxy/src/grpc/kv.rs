@@ -2,6 +2,8 @@
 //!
 //! The cache is for clients without a login. Rights can change at any time, so the members must see each read of a
 //! user.
+//!
+//! `service` calls these handlers. If the proxy may own keys, they pass writes and linearizable reads to `leasing`.
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 
@@ -22,7 +24,7 @@ use super::call::{Caller, Repeats};
 use super::revision::Seen;
 use super::state::{Proxy, status};
 
-/// An answer of which only the header is read.
+/// Decodes only the header of any answer.
 #[derive(Clone, PartialEq, prost::Message)]
 struct OnlyHeader {
     #[prost(message, optional, tag = "1")]
@@ -63,7 +65,8 @@ impl Proxy {
         self.namespace.wrap_end(&mut range.range_end);
         let mut answer = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
         if range.serializable && self.keeps_order && self.note_revision(&answer) == Seen::Older {
-            // This member is behind another one that has answered before. A linearizable read cannot be.
+            // This member is behind another one that has answered before. A linearizable read is never behind, so the
+            // read is repeated as one.
             range.serializable = false;
             answer = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
         }
@@ -170,18 +173,19 @@ impl Proxy {
         self.revision.see(decoded.header.unwrap_or_default().revision, self.upstream.rt.mono_now())
     }
 
-    /// The cache, for one access.
+    /// Locks the cache.
     pub fn cache(&self) -> MutexGuard<'_, Cache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cache forgets these keys when the returned value is dropped: after the answer, or when the client gives up.
+    /// Returns a guard for a write of `keys`. The cache forgets these keys when the guard is dropped: after the answer,
+    /// or when the client gives up.
     fn writes(self: &Arc<Self>, keys: Vec<KeyRange>) -> Written {
         Written { proxy: Arc::clone(self), keys }
     }
 }
 
-/// A write that is on its way.
+/// A write in flight. Dropping it removes its keys from the cache.
 struct Written {
     proxy: Arc<Proxy>,
     keys: Vec<KeyRange>,

@@ -1,4 +1,7 @@
-//! The calls of the Lease service that do not pass as they are.
+//! The handlers for the Lease calls that the proxy cannot pass on unchanged. A revocation clears the cache, keys lose
+//! the prefix of the namespace, and clients share renewals (`renewals`).
+//!
+//! `service` calls these handlers.
 
 use std::fmt::Display;
 use std::sync::Arc;

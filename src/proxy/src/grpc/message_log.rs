@@ -1,4 +1,6 @@
 //! Logs all messages between clients and the proxy (`--experimental-enable-grpc-logging`).
+//!
+//! The log shows no values, passwords or tokens. `service` wraps each request and response with it.
 
 use std::fmt::Display;
 

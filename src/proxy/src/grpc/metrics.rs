@@ -1,4 +1,4 @@
-//! The metrics of the proxy, with etcd's names.
+//! The metrics of the gRPC proxy, with etcd's names. `kv` and the watch hub update them, and `pages` shows them.
 
 use prometheus::{IntCounter, IntGauge, Registry};
 
@@ -7,7 +7,7 @@ use prometheus::{IntCounter, IntGauge, Registry};
 pub struct Metrics {
     /// Watches of clients that share a member's watch with an earlier one.
     pub watchers_coalescing: IntGauge,
-    /// Responses with events that clients got without a further one from a member.
+    /// Responses with events that were shared: for each response of a member, all readers but the first.
     pub events_coalescing: IntCounter,
     pub cache_keys: IntGauge,
     pub cache_hits: IntGauge,

@@ -6,7 +6,7 @@
 //! - `kv` reads and writes keys, with a `cache` for serializable reads.
 //! - `watch` lets the watches of many clients share one watch at a member.
 //! - `leasing` lets the proxy own keys, so that it can answer linearizable reads by itself.
-//! - `lease` lets the renewals of many clients share one renewal.
+//! - `lease` has the Lease service, and `renewals` lets many clients share one renewal.
 //! - `cluster` shows the proxies in place of the members, and `registration` makes this one known to the others.
 //! - `concurrency` has locks and elections, for a proxy with a `namespace`.
 //! - `pages` has the pages for health and metrics.
@@ -14,8 +14,8 @@
 //!
 //! `endpoint_sync` reads the endpoints from the cluster.
 //!
-//! Each call has the token of its client, so the members know whose call it is, and check all rights. What clients
-//! share is shared only among calls of the same user (`identity`).
+//! Each call has the token of its client, so the members know whose call it is, and check all rights. Only calls of the
+//! same user share a watch or a renewal (`identity`).
 
 mod answer;
 mod cache;

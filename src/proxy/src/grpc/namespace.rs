@@ -1,6 +1,8 @@
 //! Puts the keys of clients below a prefix, and takes it off the keys in answers (`--namespace`).
 //!
 //! Clients of the proxy then see only the keys with this prefix, and cannot reach others.
+//!
+//! Each handler whose messages contain keys calls it. `leasing` also uses it for the prefix of its lease keys.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -38,7 +40,7 @@ impl Namespace {
         }
     }
 
-    /// Puts a key that a request must have below the prefix.
+    /// Puts a required key below the prefix. An empty key is an error.
     pub fn wrap_key(&self, key: &mut Bytes) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
@@ -76,7 +78,8 @@ impl Namespace {
         key.starts_with(&self.0).then(|| key.slice(self.0.len()..))
     }
 
-    /// Takes the prefix off the key of an encoded [`KeyValue`]. An absent one is empty, and stays so.
+    /// Takes the prefix off the key of an encoded [`KeyValue`]. An empty `row` means that there is no key-value, and
+    /// stays empty.
     pub fn unwrap_row(&self, row: &mut Bytes) {
         if self.is_empty() || row.is_empty() {
             return;

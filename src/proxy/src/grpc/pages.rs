@@ -1,4 +1,6 @@
 //! The pages of the proxy: health and metrics, of a member and of the proxy itself.
+//!
+//! `service` calls it for requests that are not gRPC.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +68,8 @@ async fn check_members(proxy: &Proxy) -> Result<(), String> {
     let range = RangeRequest { key: Bytes::from_static(CHECKED_KEY), ..Default::default() };
     match timeout(&*proxy.upstream.rt, READ_LIMIT, proxy.read(&Caller::default(), range)).await {
         Ok(Ok(_)) => Ok(()),
-        // The members check rights only after they have read.
+        // A member checks rights only after it has agreed with the cluster on the read. So this refusal shows that
+        // reads work.
         Ok(Err(status))
             if [Error::PermissionDenied, Error::UserEmpty].map(Error::message).contains(&status.message()) =>
         {

@@ -1,7 +1,9 @@
-//! Makes the proxy known to others with the same `--resolver-prefix`.
+//! Makes the proxy known to other proxies with the same `--resolver-prefix`.
 //!
 //! Each proxy has a key below the prefix, with a lease that it keeps alive. The values are those of etcd's library for
 //! endpoints (`client/v3/naming/endpoints`), so etcd's proxies and clients can read them.
+//!
+//! `start` in the parent module begins the registration, and `cluster` reads the list of registered proxies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +100,7 @@ async fn keep_alive(proxy: &Arc<Proxy>, id: i64, ttl_secs: i64) {
 /// The names and addresses of all registered proxies.
 pub async fn registered(proxy: &Proxy) -> Vec<(String, String)> {
     let Some((prefix, _)) = &proxy.options.registry else { return Vec::new() };
-    // `0` follows `/`.
+    // `0` is the byte after `/`, so this range has all keys below the prefix.
     let (key, range_end) = (Bytes::from(format!("{prefix}/")), Bytes::from(format!("{prefix}0")));
     let request = RangeRequest { key, range_end, serializable: true, ..Default::default() };
     let read = proxy.read(&Caller::default(), request).await;

@@ -1,10 +1,12 @@
 //! Lets clients share the renewals of a lease.
 //!
-//! Many clients may keep the same lease alive. A renewal that is on its way, or was answered within the last second,
-//! also serves the clients that ask meanwhile. So a lease is renewed about once a second, however many clients it has.
+//! Many clients may keep the same lease alive. A renewal also serves the clients of the same user that ask within a
+//! second after it began. So a lease is renewed about once a second, however many clients it has.
 //!
-//! A client takes the TTL as counted from the answer. So a client that gets an earlier answer is told a TTL that is a
-//! second shorter. Answers with short TTLs are not used again.
+//! A client counts the TTL from the moment when it gets the answer. So a client that gets a reused answer is told a TTL
+//! that is a second shorter. Answers with short TTLs are not used again.
+//!
+//! The handler of LeaseKeepAlive (`lease`) calls it for each request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,7 +32,7 @@ const SHARED_FOR: Duration = Duration::from_secs(1);
 /// Answers with a shorter TTL are not used again.
 const TTL_SHARED_MIN: i64 = 10;
 
-/// The known renewals are searched for old ones when there are this many.
+/// Old renewals are removed only when at least this many are stored.
 const SWEEP_MIN: usize = 64;
 
 type Renewal = Shared<BoxFuture<'static, Result<LeaseKeepAliveResponse, Status>>>;
@@ -46,7 +48,7 @@ struct Known {
 }
 
 impl Renewals {
-    /// Does not use earlier renewals of a lease any more, because it was revoked.
+    /// Forgets the renewals of a lease that was revoked.
     pub fn forget(&self, id: i64) {
         self.known().renewals.retain(|(lease, _), _| *lease != id);
     }
@@ -73,7 +75,7 @@ impl Proxy {
         Ok(answer)
     }
 
-    /// A renewal, and whether it was answered before.
+    /// Returns a recent renewal of the lease or a new one, and whether it has its answer already.
     fn renewal(self: &Arc<Self>, caller: Caller, id: i64) -> (Renewal, bool) {
         let (key, now) = ((id, self.identities.of(&caller)), self.upstream.rt.mono_now());
         let mut known = self.renewals.known();

@@ -3,15 +3,17 @@
 //! Members can be behind each other. So a new watch must not begin with the revision of the member that happens to
 //! answer, or it could show writes that its client knows already.
 //!
-//! A revision counts for a minute or two. If the cluster is restored from a backup, its revisions are lower than
+//! A revision is remembered for a minute or two. If the cluster is restored from a backup, its revisions are lower than
 //! before, and then new watches must not wait for the old ones.
+//!
+//! `kv` and the watch hub record the revisions of answers here. `watch` reads the newest one for each new watch.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 
-/// How long a revision counts at least.
+/// The minimum time for which a revision is remembered.
 const WINDOW: Duration = Duration::from_secs(60);
 
 /// How a revision compares with those seen before.

@@ -1,4 +1,7 @@
 //! The HTTP service of the proxy's listeners. It finds the handler of each call.
+//!
+//! Calls without a handler go to a member unchanged (`call`), and requests that are not gRPC go to `pages`. The program
+//! (`quorate`) serves it with the HTTP server of `quorate_api`.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -32,8 +35,8 @@ use super::{kv, pages, watch};
 /// The largest request that a client may send: the limit of gRPC's Go server, which etcd's proxy does not change.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// Some clients end their request after the message, in a frame of its own. How long the proxy waits for it once it has
-/// answered, and how much more it reads.
+/// How long the proxy waits for the end of a request that it has answered, and how much more it reads. Some clients
+/// send the end after the message, in a frame of its own.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 const REST_BYTES_MAX: usize = 1 << 20;
 
@@ -219,6 +222,6 @@ where
     B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,
 {
     let rest = Limited::new(body.map_err(|error| error.to_string()), REST_BYTES_MAX).collect();
-    // Whatever comes, the call has its answer.
+    // The call is answered already, so the result does not matter.
     let _ = timeout(&*rt, END_WAIT_MAX, rest).await;
 }

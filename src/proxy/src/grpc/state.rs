@@ -1,4 +1,6 @@
-//! What the handlers of the proxy share.
+//! The state that the handlers of the gRPC proxy share, and the operator's options.
+//!
+//! `start` in the parent module creates it. The handlers are its methods, and `service` calls them.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -29,7 +31,8 @@ pub struct ProxyOptions {
     pub advertised: String,
     /// The name of this machine, for the list of members.
     pub host_name: String,
-    /// Where proxies register, and for how long in seconds (`--resolver-prefix`, `--resolver-ttl`).
+    /// The key prefix below which proxies register, and the TTL of a registration in seconds (`--resolver-prefix`,
+    /// `--resolver-ttl`).
     pub registry: Option<(String, i64)>,
     /// The largest request that is sent to a member (`--max-send-bytes`).
     pub request_bytes_max: usize,
@@ -42,7 +45,7 @@ pub struct ProxyOptions {
     pub sync_interval: Option<Duration>,
 }
 
-/// What the handlers share.
+/// A gRPC proxy: the state that its handlers share.
 pub struct Proxy {
     pub(super) upstream: Upstream,
     pub(super) namespace: Namespace,

@@ -1,4 +1,8 @@
-//! Finds the members of the cluster by their peer URLs, and keeps these in a file.
+//! Finds the members of the cluster by their peer URLs, and keeps these URLs in a file. The file is replaced
+//! atomically.
+//!
+//! The program (`quorate`) opens it at the start. The proxy (the parent module) then asks it periodically for the
+//! members' client URLs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +34,7 @@ struct Stored {
     peer_urls: Vec<String>,
 }
 
-/// A member, as others list it.
+/// A member in the response of `/members`.
 #[derive(Deserialize)]
 struct ListedMember {
     #[serde(default, rename = "peerURLs")]
@@ -43,7 +47,7 @@ struct ListedMember {
 pub struct Cluster {
     /// The directory of the proxy.
     dir: PathBuf,
-    /// For the peer ports of members.
+    /// Sends requests to the peer ports of members.
     transport: Arc<Transport>,
     /// Writes the file.
     worker: Arc<dyn Worker>,

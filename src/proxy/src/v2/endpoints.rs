@@ -1,4 +1,6 @@
-//! The members' URLs for clients. One that fails is not used for a while.
+//! The members' URLs for clients. A URL that fails is not used for a while.
+//!
+//! The proxy (the parent module) tries the available URLs in order for each request.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,7 +8,7 @@ use std::time::Duration;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::Url;
 
-/// The endpoints.
+/// The client URLs of all members, in a random order.
 pub struct Endpoints {
     failure_wait: Duration,
     all: Mutex<Vec<Endpoint>>,
@@ -14,12 +16,12 @@ pub struct Endpoints {
 
 struct Endpoint {
     url: Url,
-    /// Set when the endpoint has failed.
+    /// Until when the endpoint is not used. Set when it has failed.
     aside_until: Option<MonoTime>,
 }
 
 impl Endpoints {
-    /// No endpoints. Those that fail are not used for `failure_wait`.
+    /// An empty list. Endpoints that fail are not used for `failure_wait`.
     pub fn new(failure_wait: Duration) -> Self {
         Self { failure_wait, all: Mutex::default() }
     }

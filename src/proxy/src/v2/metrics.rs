@@ -1,4 +1,5 @@
-//! The metrics of the proxy, with etcd's names.
+//! The metrics of the proxy for plain HTTP, with etcd's names. The proxy (the parent module) counts each request that
+//! it forwards.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ pub enum Dropped {
     FailedGettingResponse,
 }
 
-/// The metrics.
+/// The counts and durations of forwarded requests, by HTTP method.
 pub struct Metrics {
     received: IntCounterVec,
     handled: IntCounterVec,

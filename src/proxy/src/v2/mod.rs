@@ -1,11 +1,13 @@
 //! The proxy for plain HTTP that etcd had until version 3.5 (`--proxy on`). It passes each request on to a member.
 //!
 //! - [`cluster`] finds the members, first by the peer URLs of the operator. It keeps the newest ones in a file, so that
-//!   the proxy finds the cluster again after all first members were replaced.
+//!   the proxy finds the cluster again after all original members were replaced.
 //! - `endpoints` has the members' URLs for clients, and sets aside those that fail.
 //! - [`transport`] keeps connections to them.
 //!
 //! A request goes to one endpoint after the other until one answers. Errors, headers and metrics are etcd's.
+//!
+//! The program (`quorate`) serves it with the HTTP server of `quorate_api`.
 
 pub mod cluster;
 mod endpoints;
@@ -40,7 +42,8 @@ use transport::Transport;
 /// The largest body of a request. It is kept in memory until an endpoint has answered.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// While no endpoint is known, the members are asked this often, unless the operator wants less than [`LONG_INTERVAL`].
+/// How often the members are asked while no endpoint is known. It applies only if the operator's refresh interval is at
+/// least [`LONG_INTERVAL`].
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 const LONG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -67,11 +70,11 @@ pub struct V2Options {
     pub failure_wait: Duration,
     /// How often the members are read (`--proxy-refresh-interval`).
     pub refresh_interval: Duration,
-    /// Whose pages may read responses (`--cors`).
+    /// The origins whose web pages may read responses (`--cors`).
     pub access: Access,
 }
 
-/// The proxy.
+/// The proxy for plain HTTP. `V2Service` serves it to clients.
 pub struct V2Proxy {
     rt: Rt,
     transport: Arc<Transport>,
@@ -175,7 +178,7 @@ impl V2Proxy {
             headers.insert(HOST, host);
         }
         OF_CONNECTION.iter().for_each(|name| drop(headers.remove(name)));
-        // hyper sets it from the body.
+        // hyper sets the content length from the body.
         headers.remove(http::header::CONTENT_LENGTH);
         if let Address::Tcp(client) = client {
             add_forwarded_for(headers, client);

@@ -1,4 +1,7 @@
-//! Sends requests over HTTP/1, and keeps the connections for later ones.
+//! Sends requests over HTTP/1, and keeps the connections for later requests.
+//!
+//! The proxy (the parent module) forwards requests with it, and `cluster` lists the members. A request is sent again on
+//! another connection only if it was not sent, or if its method is safe to repeat.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,11 +30,11 @@ const IDLE_MAX: usize = 128;
 /// How long the parts of a request may take.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeLimits {
-    /// To connect (`--proxy-dial-timeout`).
+    /// The time to connect (`--proxy-dial-timeout`).
     pub dial: Duration,
-    /// Until the server takes written data (`--proxy-write-timeout`). `None` for ever.
+    /// The time until the server takes written data (`--proxy-write-timeout`). `None` means no limit.
     pub write: Option<Duration>,
-    /// Until the server sends more (`--proxy-read-timeout`). `None` for ever, so that clients can watch.
+    /// The time until the server sends more (`--proxy-read-timeout`). `None` means no limit, so that clients can watch.
     pub read: Option<Duration>,
 }
 

@@ -1,4 +1,4 @@
-//! Keys that the proxy owns, so that it can answer linearizable reads by itself (`--experimental-leasing-prefix`).
+//! Lets the proxy own keys, so that it can answer linearizable reads by itself (`--experimental-leasing-prefix`).
 //!
 //! It is the protocol of etcd's package `clientv3/leasing`, so both kinds of proxies can be used together:
 //!
@@ -10,6 +10,9 @@
 //!
 //! This is only correct if all writers use the same prefix. Reads of clients with a login always go to the members,
 //! because rights can change at any time. A proxy gives up its keys when the members begin to ask for a login.
+//!
+//! The program switches it on with `begin_leasing`. The handlers of `kv` then call it for writes and linearizable
+//! reads.
 
 mod owned;
 mod session;
@@ -42,13 +45,14 @@ use owned::OwnedKeys;
 /// The value of a lease key whose owner shall release the key.
 const REVOKE: &str = "REVOKE";
 
-/// How often a writer looks whether a key was released, if it hears nothing.
+/// How often a writer checks whether a key was released, if the watch reports no change.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A write with more ranges compares all keys between them at once, because members limit the number of comparisons.
+/// The most ranges that a write compares one by one. A write with more compares one range that covers them all, because
+/// members limit the number of comparisons.
 const COMPARES_MAX: usize = 64;
 
-/// How long the end of the proxy may wait for the members.
+/// How long a proxy that stops waits for the members to revoke its lease.
 const END_LIMIT: Duration = Duration::from_secs(1);
 
 /// The keys that this proxy owns, and the names of their lease keys.
@@ -57,7 +61,7 @@ pub struct Leasing {
     owned: Mutex<OwnedKeys>,
     /// The header of the last answer to a transaction.
     header: Mutex<ResponseHeader>,
-    /// Told when lease keys have changed.
+    /// Notified when lease keys have changed.
     news: Notify,
 }
 
@@ -85,7 +89,7 @@ impl Leasing {
     }
 }
 
-/// Lets `proxy` own keys. The lease keys begin with `prefix`. Does nothing if they have a prefix already.
+/// Lets `proxy` own keys. The lease keys begin with `prefix`. Does nothing if leasing has begun already.
 pub fn begin(proxy: &Arc<Proxy>, prefix: &str) {
     let leasing = Arc::new(Leasing {
         names: Namespace::new(prefix),
@@ -136,11 +140,10 @@ fn unexpected() -> Status {
 }
 
 impl Proxy {
-    /// Gives up all keys, so that other proxies need not wait for the end of the lease. To be called when the proxy
-    /// ends.
+    /// Gives up all keys, so that other proxies need not wait for the end of the lease. Call it when the proxy stops.
     pub async fn release_all(&self) {
         if let Some(leasing) = self.leasing.get() {
-            // Otherwise the lease expires by itself.
+            // If the time runs out, the lease expires by itself.
             let _ = quorate_runtime::clock::timeout(&*self.upstream.rt, END_LIMIT, session::end(self, leasing)).await;
         }
     }
@@ -212,7 +215,7 @@ impl Proxy {
         frame::encode(&found)
     }
 
-    /// Deletes the lease key that was created at `since`. Goes on without the caller.
+    /// Gives up `key`. A background task deletes its lease key, if that has the create revision `since`.
     fn release(self: &Arc<Self>, leasing: &Arc<Leasing>, key: Bytes, since: i64) {
         leasing.owned().forget(&key, since);
         let (proxy, name) = (Arc::clone(self), leasing.name(&key));
@@ -274,7 +277,7 @@ impl Proxy {
         Ok(TxnResponse { header, ..answer })
     }
 
-    /// Writes `keys`. If this proxy owns the only key, and `may_keep` it, it stays the owner.
+    /// Writes `keys`. If they are a single key that this proxy owns, and `may_keep` is true, the proxy stays the owner.
     async fn write(
         self: &Arc<Self>,
         leasing: &Arc<Leasing>,
@@ -320,12 +323,12 @@ impl Proxy {
         }
     }
 
-    /// Returns once none of these lease keys exists.
+    /// Asks the owners of the lease keys `names` to release them. Returns once none of them exists.
     async fn revoke(self: &Arc<Self>, leasing: &Arc<Leasing>, caller: &Caller, names: &KeyRange) -> Result<(), Status> {
         loop {
             let news = leasing.news.notified();
             quorate_runtime::pin!(news);
-            // From here on no news is missed.
+            // From here on no notification is missed.
             news.as_mut().enable();
             let (key, range_end) = (names.key.clone(), names.end.clone());
             let range = RangeRequest { key, range_end, ..RangeRequest::default() };

@@ -1,7 +1,10 @@
 //! The keys that this proxy owns, with their rows.
 //!
 //! Ownership counts only as long as the proxy's lease certainly lives, and while none of its own writes of the key is
-//! on its way.
+//! in flight.
+//!
+//! The handlers in the parent module read and update it. `session` tells it about the lease, and about keys that other
+//! proxies want.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,7 +46,7 @@ pub struct OwnedKeys {
     bytes: usize,
     /// Keys that are being acquired. A key that is released meanwhile is no longer among them.
     acquiring: BTreeSet<Bytes>,
-    /// When others wanted to write a key.
+    /// For each key, when another proxy last wanted to write it.
     revoked_at: BTreeMap<Bytes, MonoTime>,
 }
 
@@ -53,7 +56,7 @@ impl OwnedKeys {
         *self = Self { session: Some(Session { lease, lives_until }), ..Self::default() };
     }
 
-    /// The lease was renewed.
+    /// Records that the lease was renewed and lives at least until `lives_until`.
     pub fn renewed(&mut self, lives_until: MonoTime) {
         if let Some(session) = &mut self.session {
             session.lives_until = lives_until;
@@ -83,13 +86,13 @@ impl OwnedKeys {
         (has_room && is_free && self.acquiring.insert(key.clone())).then_some(lease)
     }
 
-    /// The proxy has not become the owner.
+    /// Records that the proxy has not become the owner of `key`.
     pub fn not_acquired(&mut self, key: &Bytes) {
         self.acquiring.remove(key);
     }
 
-    /// A lease key was created at the revision `since`, with `lease`. False if the key was released meanwhile. Then the
-    /// row may be outdated, and the lease key must be deleted.
+    /// Records that the lease key of `key` was created at the revision `since`, with `lease`. Returns false if the key
+    /// was released meanwhile. Then the row may be outdated, and the lease key must be deleted.
     pub fn acquired(&mut self, lease: i64, key: Bytes, since: i64, row: Bytes) -> bool {
         if !self.acquiring.remove(&key) || self.session.is_none_or(|session| session.lease != lease) {
             return false;
@@ -114,7 +117,7 @@ impl OwnedKeys {
         Some(owned.since)
     }
 
-    /// A write has created this row, at the revision `row_at`.
+    /// Ends a write of an owned key. The write has created `row` at the revision `row_at`.
     pub fn wrote(&mut self, key: &Bytes, since: i64, row: Bytes, row_at: i64) {
         let Some(owned) = self.keys.get_mut(key).filter(|owned| owned.since == since) else { return };
         owned.writes -= 1;
@@ -132,7 +135,8 @@ impl OwnedKeys {
         }
     }
 
-    /// Another proxy wants to write a key. It has said so at `revision`.
+    /// Forgets `key`, because another proxy has asked at `revision` to write it. The key is not acquired again for a
+    /// while.
     pub fn revoked(&mut self, key: Bytes, revision: i64, now: MonoTime) {
         self.forget(&key, revision);
         self.revoked_at.retain(|_, at| now.since(*at) < PAUSE_AFTER_REVOCATION);

@@ -1,6 +1,9 @@
-//! The lease of a proxy's lease keys, and the watch by which it hears that others want to write them.
+//! Keeps the lease of this proxy's lease keys alive, and watches for other proxies that want to write its keys.
 //!
-//! Both live and end together. Without the watch, others would have to wait until the lease expires.
+//! The lease and the watch begin and end together. Without the watch, other proxies would have to wait until the lease
+//! expires.
+//!
+//! `begin` in the parent module starts it as a task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +29,7 @@ use crate::grpc::state::Proxy;
 /// keys.
 const TTL_SECS: i64 = 60;
 
-/// How often the proxy looks whether users were switched on or off.
+/// How often the proxy checks whether authentication was switched on or off.
 const USERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause before a failed step is repeated.
@@ -37,7 +40,7 @@ fn certain(ttl_secs: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl_secs).unwrap_or(0)) * 9 / 10
 }
 
-/// Has a lease for as long as the proxy runs and the members have no users.
+/// Holds a lease for as long as the proxy runs and authentication is off.
 pub async fn keep(proxy: Arc<Proxy>, leasing: Arc<Leasing>) {
     loop {
         if refuses_strangers(&proxy).await {
@@ -55,7 +58,8 @@ pub async fn keep(proxy: Arc<Proxy>, leasing: Arc<Leasing>) {
     }
 }
 
-/// True if the members answer only clients with a login. Then the proxy must not answer others by itself.
+/// True if the members answer only clients with a login. Then the proxy must not answer clients without a login by
+/// itself.
 async fn refuses_strangers(proxy: &Proxy) -> bool {
     let range = RangeRequest { key: Bytes::from_static(&[0]), serializable: true, ..RangeRequest::default() };
     let asked = proxy.upstream.ask_for(Method::Range, &Caller::default(), &range, Repeats::Yes).await;
@@ -73,7 +77,7 @@ pub async fn end(proxy: &Proxy, leasing: &Leasing) {
     }
 }
 
-/// Runs until the lease has ended, the watch cannot go on, or the members have users.
+/// Runs until the lease has ended, the watch cannot go on, or authentication is switched on.
 async fn run(proxy: &Arc<Proxy>, leasing: &Arc<Leasing>) -> Result<(), Status> {
     let (rt, nobody) = (&proxy.upstream.rt, Caller::default());
     let sent_at = rt.mono_now();
@@ -89,7 +93,7 @@ async fn run(proxy: &Arc<Proxy>, leasing: &Arc<Leasing>) -> Result<(), Status> {
     }
 }
 
-/// Runs until the members have users.
+/// Returns once authentication is switched on.
 async fn users(proxy: &Proxy) {
     while !refuses_strangers(proxy).await {
         proxy.upstream.rt.sleep(USERS_INTERVAL).await;

@@ -1,5 +1,7 @@
-//! News of a feed: events, or how far the feed has come. Many watches share a batch, so its events are encoded once for
-//! all that want the same.
+//! A batch is one response of a member to a feed: events, or a progress notification. Many watches share a batch, so
+//! its events are encoded once for all watches with the same filters.
+//!
+//! `hub` makes the batches, `feed` keeps them, and the Watch call (the parent module) encodes them.
 
 use std::sync::OnceLock;
 
@@ -16,7 +18,7 @@ use super::super::namespace::Namespace;
 /// The number of the field `events` in a watch response.
 const EVENTS: u32 = 11;
 
-/// What a feed has received at once.
+/// One response that a feed has received from a member.
 pub struct Batch {
     pub header: ResponseHeader,
     pub news: News,
@@ -26,7 +28,7 @@ pub enum News {
     Events(Box<Events>),
     /// All events up to the header's revision were received.
     Progress {
-        /// Whether the proxy has asked for it. Otherwise the member tells it from time to time.
+        /// True if the proxy has requested this notification. False for a member's periodic one.
         is_asked: bool,
     },
 }
@@ -40,7 +42,7 @@ impl Batch {
         }
     }
 
-    /// Roughly the memory that it takes.
+    /// The approximate memory that the batch takes.
     pub fn bytes(&self) -> usize {
         match &self.news {
             News::Events(events) => {
@@ -60,7 +62,7 @@ pub struct Wants {
 }
 
 impl Wants {
-    /// The wishes of a client's request.
+    /// The filters and the `prev_kv` flag of a client's request.
     pub fn of(create: &WatchCreateRequest) -> Self {
         let leaves_out = |kind: FilterType| create.filters.contains(&(kind as i32));
         Self {

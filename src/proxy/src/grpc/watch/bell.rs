@@ -1,4 +1,6 @@
 //! Tells a call which of its watches have news.
+//!
+//! A `feed` rings the bell, and the Watch call (the parent module) waits for it. A watch is in the queue at most once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,7 +16,7 @@ pub struct Bell {
 
 #[derive(Default)]
 struct Waiting {
-    /// In the order in which they got news, so that all get their turn.
+    /// The ids of the watches in the order in which they got news, so that all get their turn.
     order: VecDeque<i64>,
     known: BTreeSet<i64>,
 }
@@ -38,7 +40,7 @@ impl Bell {
         Some(next)
     }
 
-    /// Completes when a watch has got news since the last call. There may be none any more.
+    /// Completes when a watch has got news since the last call. The news may have been taken already.
     pub async fn rung(&self) {
         self.rung.notified().await;
     }

@@ -1,12 +1,15 @@
-//! A watch at a member, and the watches of clients that read it.
+//! A feed is one watch at a member. Its readers are the watches of clients that share it.
 //!
 //! A feed keeps each batch until all of its readers have taken it. If the readers are slower than the member:
 //!
 //! - A feed that is full waits until the fastest of its readers goes on. Then the member notices that the proxy is
 //!   slow, and keeps the events itself.
-//! - The feed does not wait for the others. It drops what they have not taken, and they go on with another feed.
+//! - The feed does not wait for slower readers. It drops the batches that they have not taken, and they go on with
+//!   another feed.
 //!
 //! So a slow client neither stops other clients, nor costs the proxy memory.
+//!
+//! `hub` creates the feeds and fills them. The Watch call (the parent module) takes their batches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +27,7 @@ use super::bell::Bell;
 const BYTES_MAX: usize = 4 << 20;
 const BATCHES_MAX: usize = 1024;
 
-/// What a feed watches, and for whom. Clients share a feed only if all of this is equal.
+/// The keys that a feed watches, and its user. Clients share a feed only if all of this is equal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
     pub user: Identity,
@@ -41,7 +44,7 @@ pub enum FeedEnd {
     Refused { header: ResponseHeader, reason: String, caller: Caller },
 }
 
-/// What a reader gets from its feed.
+/// The result when a reader asks its feed for the next batch.
 pub enum Taken {
     Batch(Arc<Batch>),
     /// There is nothing new.
@@ -57,16 +60,16 @@ pub enum Taken {
 pub struct Feed {
     pub subject: Subject,
     state: Mutex<State>,
-    /// Told when a reader has taken a batch or left.
+    /// Notified when a reader has taken a batch or left.
     room: Notify,
-    /// Told when the last reader has left.
+    /// Notified when the last reader has left.
     left_alone: Notify,
-    /// Told when a reader wants to know how far the feed has come.
+    /// Notified when a reader wants a progress notification.
     pub progress_wanted: Notify,
 }
 
 struct State {
-    /// In whose name the member is asked.
+    /// The client in whose name the feed watches at a member.
     caller: Caller,
     batches: VecDeque<Kept>,
     bytes: usize,
@@ -136,7 +139,7 @@ impl Feed {
         self.state().is_main
     }
 
-    /// Replaces a main feed that has ended.
+    /// Makes this the main feed of its subject, after the previous one has ended.
     pub fn become_main(&self) {
         self.state().is_main = true;
     }
@@ -219,7 +222,7 @@ impl Feed {
         state.ring();
     }
 
-    /// Says whether the cluster has a leader.
+    /// Records whether the cluster has lost its leader. The readers are notified of a new loss.
     pub fn set_leader_lost(&self, is_lost: bool) {
         let mut state = self.state();
         if std::mem::replace(&mut state.has_no_leader, is_lost) != is_lost && is_lost {
@@ -227,7 +230,7 @@ impl Feed {
         }
     }
 
-    /// In whose name, and from which revision on, a member must be asked. `None` if there are no readers any more.
+    /// The caller and the start revision for the next watch at a member. `None` if there are no readers any more.
     pub fn position(&self) -> Option<(Caller, i64)> {
         let state = self.state();
         (!state.readers.is_empty()).then(|| (state.caller.clone(), state.next_revision))

@@ -4,8 +4,10 @@
 //! the main feed still has gets a feed of its own. As soon as that one has caught up, its watches change to the main
 //! feed.
 //!
-//! If a member ends or loses its leader, the feed goes on at another one, with the first revision that it has not
+//! If a member stops or loses its leader, the feed goes on at another one, with the first revision that it has not
 //! received.
+//!
+//! The proxy has one hub. The Watch call (the parent module) joins it for each new watch.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +31,7 @@ use super::feed::{Feed, FeedEnd, Subject, Taken};
 /// The pause before a feed goes on at another member.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often a feed that is not the main one asks how far it has come.
+/// How often a feed that is not the main one requests a progress notification, to learn whether it has caught up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The watch id of a member's answer about all watches of a stream.
@@ -55,12 +57,12 @@ pub struct FeedReader {
 }
 
 impl FeedReader {
-    /// What is next for the watch.
+    /// Takes the watch's next batch, or tells why there is none.
     pub fn take(&self) -> Taken {
         self.feed.take(self.number)
     }
 
-    /// Asks how far the feed has come. The answer is a batch.
+    /// Requests a progress notification from the member. It arrives as a batch.
     pub fn ask_for_progress(&self) {
         self.feed.progress_wanted.notify_one();
     }
@@ -239,7 +241,7 @@ impl Hub {
             News::Events(Box::new(Events::new(response.events, &self.namespace)))
         };
         let batch = Batch { header, news };
-        // Watches that begin later must not get these events. So this comes before the feed has them.
+        // Watches that begin later must not get these events. So their revision is recorded before the feed has them.
         self.revision.see(batch.next_revision() - 1, self.upstream.rt.mono_now());
         let has_events = matches!(batch.news, News::Events(_));
         let readers = feed.push(batch).await;

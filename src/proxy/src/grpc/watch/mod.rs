@@ -6,7 +6,7 @@
 //! 3. When the feed has received a [`batch`], it rings the [`bell`] of each call, and the call encodes a response for
 //!    each of its watches.
 //!
-//! The response body is the only task of a call. It runs when the client can receive more.
+//! `service` calls the handler. The response body is the only task of a call. It runs when the client can receive more.
 
 mod batch;
 mod bell;
@@ -96,7 +96,7 @@ struct WatchCall<B> {
     bell: Arc<Bell>,
     progress: Option<ProgressRequest>,
     responses: Responses,
-    /// Ends the call after the responses.
+    /// The error that ends the call after the waiting responses.
     failure: Option<Status>,
 }
 
@@ -109,13 +109,14 @@ struct CheckedWatch {
 struct Watch {
     subject: Subject,
     reader: FeedReader,
-    /// The first revision that the client has not got.
+    /// The first revision that the client has not received.
     revision: i64,
     wants: Wants,
     wants_progress: bool,
 }
 
-/// A client's question up to which revision all of its watches have received events.
+/// A client's progress request. Its answer is the revision up to which all of the client's watches have received
+/// events.
 struct ProgressRequest {
     /// Watches whose feeds have not answered.
     waiting: BTreeSet<i64>,
@@ -330,8 +331,8 @@ where
         }
     }
 
-    /// Notes that a watch has received all events up to `revision`. The client's question is answered with the lowest
-    /// revision of all watches.
+    /// Notes that a watch has received all events up to `revision`. The client's progress request is answered with the
+    /// lowest revision of all watches.
     fn has_come_to(&mut self, watch_id: i64, revision: i64) {
         if let Some(progress) = &mut self.progress
             && progress.waiting.remove(&watch_id)
@@ -345,7 +346,7 @@ where
 
     fn tell_progress(&mut self) {
         if let Some(ProgressRequest { revision, .. }) = self.progress.take() {
-            // Without watches nothing is missing.
+            // A call without watches misses no events, so it gets the newest revision.
             let revision = if revision == i64::MAX { self.proxy.newest_revision() } else { revision };
             let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
             self.responses.push(&WatchResponse { header, watch_id: NO_WATCH, ..Default::default() }, &Bytes::new());
@@ -355,8 +356,8 @@ where
 
 /// Asks a member whether the client may read the keys of a new watch, and for the newest revision.
 ///
-/// A read of the keys would do, but the member would have to count them. So they are in a branch of a transaction that
-/// is never executed. Members check the rights to all branches.
+/// A read of the keys would check the right, but the member would have to count them. So they are in a branch of a
+/// transaction that is never executed. Members check the rights to all branches.
 async fn check(proxy: Arc<Proxy>, caller: Caller, create: WatchCreateRequest) -> CheckedWatch {
     let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
     let range = RangeRequest {

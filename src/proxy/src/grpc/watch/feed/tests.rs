@@ -1,3 +1,5 @@
+//! Tests how a feed gives batches to its readers, and when it drops them.
+
 use futures_util::FutureExt as _;
 use prost::Message as _;
 use quorate_proto::mvccpb::{Event, KeyValue};
