@@ -1,5 +1,7 @@
 //! An allocator that records the largest allocation. A length in a damaged file must not decide how much memory is
 //! allocated.
+//!
+//! Each fuzz target runs the tested code through `largest_during`, and checks the result against a limit.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};

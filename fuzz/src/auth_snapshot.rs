@@ -1,8 +1,10 @@
-//! Fuzz target `auth-snapshot`: snapshots of a store with users and roles, with changes.
+//! Fuzz target `auth-snapshot`: imports changed snapshots of a store with users and roles.
 //!
-//! Half of the changes are bits of the file. The others are pairs of its buckets: the values and names of users and
-//! roles, and whether authentication is on. An import must be refused, or the new store has exactly the users and roles
-//! of the changed file. A snapshot of that store must lead to an equal one.
+//! Half of the inputs flip bits of the file. The others change key-value pairs in its buckets: the values and names of
+//! users and roles, and whether authentication is on. An import must be refused, or the new store has exactly the users
+//! and roles of the changed file. A snapshot of that store must lead to an equal one.
+//!
+//! `main` runs it through its table of targets.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +25,7 @@ use crate::input::FuzzInput;
 const SNAPSHOT: &str = "/member/snap/received";
 const DATABASE: &str = "/member/snap/db";
 
-/// More than the caches and buffers of a new store take.
+/// The largest allowed allocation. It is more than the caches and buffers of a new store take.
 const BYTES_MAX: usize = 8 << 20;
 
 /// The pairs of each bucket.
@@ -63,7 +65,7 @@ fn check(file: &[u8]) {
     assert!(first.auth.roles().values().cloned().eq(roles));
     let enabled = of("auth").find(|(key, _)| *key == b"authEnabled").map(|(_, value)| value[..] == [1]);
     assert_eq!(first.auth.is_enabled(), enabled.unwrap_or(false));
-    // Whatever rights there are, members must be able to judge by them.
+    // Checking a right must not panic, whatever permissions were imported.
     for username in first.auth.users().keys() {
         let info = AuthInfo { username: username.clone(), revision: first.auth.revision() };
         let _ = first.auth.check_range(&info, b"a", b"b");
@@ -116,7 +118,7 @@ fn file_of(buckets: &Buckets) -> Vec<u8> {
     std::iter::from_fn(|| writer.pop_chunk()).flatten().collect()
 }
 
-/// Flips some bits that are not zero bytes, because most of a file is padding.
+/// Flips a few bits, only in bytes that are not zero, because most of a file is padding.
 fn flipped(mut file: Vec<u8>, source: &mut FuzzInput<'_>) -> Vec<u8> {
     let used: Vec<usize> = (0..file.len()).filter(|at| file[*at] != 0).collect();
     for _ in 0..1 + source.byte() % 4 {

@@ -4,6 +4,8 @@
 //! The others are valid files with changes: flipped bits, zeroed ranges, truncation, copied pages, and redirected
 //! elements. Reading must end with pairs in ascending order of their keys, or with an error. Its memory must be
 //! proportional to the file.
+//!
+//! `main` runs it through its table of targets.
 
 use std::path::Path;
 

@@ -1,8 +1,11 @@
-//! Fuzz target `certificates`: certificates of peers, and the files by which they are judged, with changes.
+//! Fuzz target `certificates`: verifies a peer's certificate after changes to it, to the trusted authority, or to the
+//! list of revoked certificates.
 //!
 //! A server that sends a valid certificate is trusted, unless the list of revoked certificates names it. If a bit of
-//! the signed part differs, it must be refused. If the operator's files differ, any judgement is right, but its memory
-//! must be proportional to the files.
+//! the signed part differs, it must be refused. If the operator's files were changed, any result is acceptable, but the
+//! check's memory must be proportional to the files.
+//!
+//! `main` runs it through its table of targets.
 
 use std::sync::OnceLock;
 
@@ -15,7 +18,7 @@ use rcgen::{
 use crate::allocation::largest_during;
 use crate::input::FuzzInput;
 
-/// Allowance for what does not depend on the files.
+/// Allowance for memory that does not depend on the files.
 const FIXED_BYTES: usize = 1 << 20;
 
 /// A time at which all certificates are valid.
@@ -27,13 +30,15 @@ const HOST: &str = "a.example";
 const SERVER: &[u8] = &[0x12, 0x34];
 const OTHER: &[u8] = &[7];
 
-/// An authority, and what it has issued.
+/// An authority with the certificate and the revocation lists that it has issued.
 struct Valid {
     authority_pem: String,
     server: Vec<u8>,
-    /// The beginning of the server's certificate: its length, and what the authority has signed.
+    /// How many bytes at the beginning of the server's certificate are its DER header and the part that the authority
+    /// has signed.
     signed_bytes: usize,
-    /// Lists of revoked certificates: the other one in both formats, and the server's in DER.
+    /// Three revocation lists. The first two revoke another certificate, in PEM and in DER. The third revokes the
+    /// server's, in DER.
     revoked: [Vec<u8>; 3],
 }
 
@@ -136,7 +141,7 @@ fn list(issuer: &Issuer<'_, &KeyPair>, serial: &[u8]) -> CertificateRevocationLi
 
 /// An Ed25519 key. Its signatures are always the same, so an iteration can be repeated.
 pub fn key(number: u8) -> KeyPair {
-    // A private key of RFC 8410: what it is, and 32 bytes.
+    // A private key of RFC 8410: a header that names the algorithm, and 32 bytes.
     let mut der = vec![0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
     der.extend([number; 32]);
     KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ED25519).expect("a valid key")

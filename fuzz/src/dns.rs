@@ -1,14 +1,16 @@
 //! Fuzz target `dns`: answers of DNS servers, which an attacker can forge.
 //!
-//! The inputs are arbitrary bytes behind a header and a question that fit. Reading must not panic, its memory must be
-//! bounded, and every target must be a possible host name.
+//! The inputs are arbitrary bytes after a header and a question that match the query. Reading must not panic, its
+//! memory must be bounded, and the target of every record must be a possible host name.
+//!
+//! `main` runs it through its table of targets.
 
 use quorate_runtime_tokio::dns::message::{DnsAnswer, read_answer, write_query};
 
 use crate::allocation::largest_during;
 use crate::input::FuzzInput;
 
-/// A message has at most 64 KiB, and a record is larger in memory than in the message.
+/// The largest allowed allocation. A message has at most 64 KiB, and a record is larger in memory than in the message.
 const BYTES_MAX: usize = 256 << 10;
 
 /// Runs the target on one input.

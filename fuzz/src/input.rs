@@ -1,4 +1,5 @@
-//! Turns the bytes of an input into decisions.
+//! Turns the bytes of an input into decisions: sizes, choices and contents. Each fuzz target reads its input through
+//! it.
 
 /// The rest of an input. Methods take numbers and bytes from its front; after its end all numbers are 0.
 pub struct FuzzInput<'a> {

@@ -1,7 +1,10 @@
-//! Fuzz target `jwt`: signed tokens with changes, tokens with strange contents, and such that were signed otherwise.
+//! Fuzz target `jwt`: verifies signed tokens that were changed, that have unusual claims, or that have a wrong
+//! signature.
 //!
 //! A changed token must be refused, and so must one that another key or another method has signed. If the right key has
 //! signed a token, it is valid exactly as long as its content says.
+//!
+//! `main` runs it through its table of targets.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -17,13 +20,13 @@ use crate::allocation::largest_during;
 use crate::certificates::key;
 use crate::input::FuzzInput;
 
-/// Allowance for what does not depend on the token.
+/// Allowance for memory that does not depend on the token.
 const FIXED_BYTES: usize = 64 << 10;
 
 const NOW_SECS: u64 = 1_800_000_000;
 const SECRET: &[u8] = b"secret";
 
-/// What a member knows that verifies tokens.
+/// The signers with which members verify tokens, and a valid token of each method.
 struct Members {
     /// The method HS256, with [`SECRET`].
     shared: Arc<dyn TokenSigner>,
@@ -128,7 +131,7 @@ fn forged(members: &Members, source: &mut FuzzInput<'_>) -> (String, Option<Toke
 
 /// A token with a valid signature, whose content a member would not write.
 fn strange(source: &mut FuzzInput<'_>) -> (String, Option<TokenClaims>) {
-    // Each time, and whether a token is valid that ends then, and one that begins then.
+    // Each entry has a time as JSON, whether a token with this `exp` is valid, and whether one with this `nbf` is.
     const TIMES: [(&str, bool, bool); 11] = [
         ("", true, true),
         ("0", true, true),

@@ -1,4 +1,5 @@
-//! Fuzz targets, run without coverage guidance. The gate runs each of them some thousand times with a fixed seed.
+//! Fuzz targets, run without coverage guidance. `make fuzz-smoke`, a part of `make test`, runs each of them briefly
+//! with a fixed seed.
 //!
 //! ```text
 //! quorate-fuzz smoke                                       every target, a few thousand iterations, a fixed seed

@@ -1,4 +1,6 @@
 //! A store on a disk in memory, driven as the apply loop does it.
+//!
+//! The targets `auth` and `auth-snapshot` apply their entries with it.
 
 use std::path::Path;
 

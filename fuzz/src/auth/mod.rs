@@ -3,6 +3,8 @@
 //! A slow model (`model`) says which entries must be refused, and which users and roles there are afterwards. Now and
 //! then the store is closed and opened again: its whole state must be the same. The simple tokens that a member
 //! remembers must be those of logins that no later entry has ended.
+//!
+//! `main` runs it through its table of targets.
 
 pub mod bench;
 mod model;
@@ -21,10 +23,10 @@ use self::model::Model;
 use crate::allocation::largest_during;
 use crate::input::FuzzInput;
 
-/// More than the store's caches and buffers take.
+/// The largest allowed allocation. It is more than the store's caches and buffers take.
 const BYTES_MAX: usize = 8 << 20;
 
-/// By these errors a member refuses a request that is about keys or leases, because of its user.
+/// The errors with which a member refuses a request about keys or leases because of its user.
 const REFUSALS: [Error; 3] = [Error::UserEmpty, Error::AuthOldRevision, Error::PermissionDenied];
 
 /// Runs the target on one input.
@@ -51,7 +53,7 @@ struct Run {
     store: StoreBench,
     model: Model,
     tokens: SimpleTokens,
-    /// Each token that a login has got, with its user. `None` if an entry has ended it.
+    /// Each token that was granted, with its user. The user is `None` once an entry has ended the token.
     granted: Vec<(String, Option<String>)>,
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Keys begin with one of a few letters. So a set of keys is a set of *points*, one bit for each: every letter itself,
 //! the keys that begin with it and are longer, and the keys behind all letters.
+//!
+//! The target `auth` applies each entry to the model and to the store, and compares them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +21,7 @@ const ROOT: &str = "root";
 
 type Points = u32;
 
-/// The points of a range, as requests and permissions have it.
+/// The points of the range from `key` to `range_end`, in the notation of requests and permissions.
 fn points(key: &[u8], range_end: &[u8]) -> Points {
     let place = |key: &[u8]| 2 * LETTERS.iter().position(|letter| key == [*letter]).expect("a letter");
     let first = place(key);
@@ -34,7 +36,7 @@ fn points(key: &[u8], range_end: &[u8]) -> Points {
 enum Need {
     Read(Points),
     Write(Points),
-    /// To write all keys of a lease.
+    /// The right to write all keys of a lease.
     Leased(LeaseId),
 }
 
@@ -137,7 +139,7 @@ impl Model {
         self.change(request)?;
         self.changes += u64::from(*self != before || is_always_counted(request));
         if self.is_enabled != before.is_enabled {
-            // Only switching it off counts.
+            // Switching authentication off raises the auth revision. Switching it on does not.
             self.changes = before.changes + u64::from(before.is_enabled);
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Draws requests of users.
+//! Generates requests about users, roles, keys and leases from a fuzz input, for the target `auth`. `auth-snapshot`
+//! uses the requests that create the first users.
 
 use bytes::Bytes;
 use quorate_proto::authpb::{Permission, UserAddOptions};
@@ -11,7 +12,7 @@ use crate::input::FuzzInput;
 /// The names of users and of roles.
 const NAMES: [&str; 8] = ["root", "a", "b", "a", "b", "a", "b", ""];
 
-/// The base64 form of something that takes the place of a password hash.
+/// A placeholder for a password hash, in base64.
 const HASH: &str = "eA==";
 
 /// Nested transactions have at most this depth.
@@ -65,7 +66,7 @@ pub fn draw(source: &mut FuzzInput<'_>, model: &Model) -> InternalRaftRequest {
         8 => request.auth_user_revoke_role = Some(AuthUserRevokeRoleRequest { name: user, role }),
         9..14 => {
             let (key, range_end) = range(source);
-            // Some of these end before they begin.
+            // Some of these ranges end before they begin.
             let key = if source.byte() < 20 { letter(source) } else { key };
             let perm = Permission { perm_type: i32::from(source.byte() % 3), key, range_end };
             let perm = (source.byte() > 5).then_some(perm);
