@@ -31,7 +31,7 @@ const SERVER: &[u8] = &[0x12, 0x34];
 const OTHER: &[u8] = &[7];
 
 /// An authority with the certificate and the revocation lists that it has issued.
-struct Valid {
+struct IssuedCertificates {
     authority_pem: String,
     server: Vec<u8>,
     /// How many bytes at the beginning of the server's certificate are its DER header and the part that the authority
@@ -44,7 +44,7 @@ struct Valid {
 
 /// Runs the target on one input.
 pub fn run(input: &[u8]) {
-    static VALID: OnceLock<Valid> = OnceLock::new();
+    static VALID: OnceLock<IssuedCertificates> = OnceLock::new();
     let valid = VALID.get_or_init(issue);
     let mut source = FuzzInput::new(input);
     let list = usize::from(source.byte()) % valid.revoked.len();
@@ -93,7 +93,7 @@ fn change(bytes: &mut Vec<u8>, source: &mut FuzzInput<'_>) {
     }
 }
 
-fn issue() -> Valid {
+fn issue() -> IssuedCertificates {
     let authority_key = key(1);
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -106,7 +106,7 @@ fn issue() -> Valid {
     let (other, revoked) = (list(&issuer, OTHER), list(&issuer, SERVER));
     let other_pem = other.pem().expect("it can be encoded").into_bytes();
     let revoked = [other_pem, other.der().to_vec(), revoked.der().to_vec()];
-    Valid { authority_pem, server, signed_bytes, revoked }
+    IssuedCertificates { authority_pem, server, signed_bytes, revoked }
 }
 
 /// The bytes before the content of a DER element: its type and its length.

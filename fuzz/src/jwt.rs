@@ -27,7 +27,7 @@ const NOW_SECS: u64 = 1_800_000_000;
 const SECRET: &[u8] = b"secret";
 
 /// The signers with which members verify tokens, and a valid token of each method.
-struct Members {
+struct MemberSigners {
     /// The method HS256, with [`SECRET`].
     shared: Arc<dyn TokenSigner>,
     /// The method EdDSA, with both keys, and with the public one only.
@@ -46,8 +46,8 @@ fn now() -> WallTime {
     WallTime::from_unix_nanos(NOW_SECS * 1_000_000_000)
 }
 
-fn members() -> &'static Members {
-    static MEMBERS: OnceLock<Members> = OnceLock::new();
+fn members() -> &'static MemberSigners {
+    static MEMBERS: OnceLock<MemberSigners> = OnceLock::new();
     MEMBERS.get_or_init(|| {
         let public_pem = key(3).public_key_pem();
         let files = BTreeMap::from([
@@ -63,7 +63,7 @@ fn members() -> &'static Members {
         let shared = signer("sign-method=HS256,priv-key=secret");
         let pair = signer("sign-method=EdDSA,priv-key=private,pub-key=public");
         let valid = [&shared, &pair].map(|signer| signer.sign(&claims(), now()).expect("it has the key"));
-        Members { shared, pair, verifier: signer("sign-method=EdDSA,pub-key=public"), public_pem, valid }
+        MemberSigners { shared, pair, verifier: signer("sign-method=EdDSA,pub-key=public"), public_pem, valid }
     })
 }
 
@@ -118,7 +118,7 @@ fn signed(header: &str, content: &str, secret: &[u8]) -> String {
 }
 
 /// A token that names a user, but was not signed as it says.
-fn forged(members: &Members, source: &mut FuzzInput<'_>) -> (String, Option<TokenClaims>) {
+fn forged(members: &MemberSigners, source: &mut FuzzInput<'_>) -> (String, Option<TokenClaims>) {
     let method = ["none", "HS256", "EdDSA", "None", "HS384", ""][usize::from(source.byte() % 6)];
     let header = format!(r#"{{"alg":"{method}","typ":"JWT"}}"#);
     let content = format!(r#"{{"exp":{},"revision":7,"username":"root"}}"#, NOW_SECS + 60);

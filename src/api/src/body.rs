@@ -34,7 +34,7 @@ pub enum ApiBody {
     /// The message was sent, and the trailer for success remains.
     WentWell,
     /// The messages of a streaming call as they become ready. A trailer with the status follows.
-    Stream(StreamBody),
+    Stream(StreamingResponses),
     /// A plain HTTP response that is sent line by line.
     Lines(Lines),
     /// The messages of another body, compressed.
@@ -42,7 +42,7 @@ pub enum ApiBody {
 }
 
 /// The responses of a streaming call, and the call's metrics.
-pub struct StreamBody {
+pub struct StreamingResponses {
     messages: Messages,
     call: MeteredCall,
 }
@@ -50,11 +50,11 @@ pub struct StreamBody {
 impl ApiBody {
     /// A body with the responses of a streaming call. `call` counts them.
     pub fn stream(messages: Messages, call: MeteredCall) -> Self {
-        Self::Stream(StreamBody { messages, call })
+        Self::Stream(StreamingResponses { messages, call })
     }
 }
 
-impl StreamBody {
+impl StreamingResponses {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, HeaderMap>> {
         Poll::Ready(match ready!(self.messages.as_mut().poll_next(context)) {
             Some(Ok(Chunk { data, messages })) => {

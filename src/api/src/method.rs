@@ -3,7 +3,7 @@
 
 /// How many messages a call has in each direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum CallKind {
     /// One request and one response.
     Unary,
     /// One request and many responses.
@@ -12,13 +12,13 @@ pub enum Kind {
     BidiStream,
 }
 
-impl Kind {
+impl CallKind {
     /// The name of this kind in the metrics.
     pub const fn label(self) -> &'static str {
         match self {
-            Kind::Unary => "unary",
-            Kind::ServerStream => "server_stream",
-            Kind::BidiStream => "bidi_stream",
+            CallKind::Unary => "unary",
+            CallKind::ServerStream => "server_stream",
+            CallKind::BidiStream => "bidi_stream",
         }
     }
 }
@@ -65,9 +65,9 @@ macro_rules! methods {
             }
 
             /// How many messages a call of the method has in each direction.
-            pub const fn kind(self) -> Kind {
+            pub const fn kind(self) -> CallKind {
                 match self {
-                    $(Method::$variant => Kind::$kind,)*
+                    $(Method::$variant => CallKind::$kind,)*
                 }
             }
         }

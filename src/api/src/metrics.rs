@@ -17,7 +17,7 @@ use tonic::Code;
 
 use crate::call_counters::{BY_METHOD, CallCounters};
 use crate::deadline::Deadline;
-use crate::method::{Kind, Method};
+use crate::method::{CallKind, Method};
 use crate::recent_calls::{ActiveCall, RecentCalls};
 
 /// All metrics of the API.
@@ -173,12 +173,12 @@ impl ClientVersions {
         Ok(Self { requests, known: [const { OnceLock::new() }; Self::MOST], unknown: OnceLock::new() })
     }
 
-    fn count(&self, kind: Kind, headers: &HeaderMap) {
+    fn count(&self, kind: CallKind, headers: &HeaderMap) {
         let named = headers.get(Self::HEADER).and_then(|version| version.to_str().ok());
         let named = named.filter(|version| version.len() <= Self::LONGEST_BYTES && *version != Self::UNKNOWN);
         let counters = named.and_then(|version| self.of(version));
         let counters = counters.unwrap_or_else(|| self.unknown.get_or_init(|| self.counters(Self::UNKNOWN)));
-        counters[usize::from(kind != Kind::Unary)].inc();
+        counters[usize::from(kind != CallKind::Unary)].inc();
     }
 
     /// The counters of `version`. `None` if the list is full.

@@ -146,26 +146,27 @@ pub async fn serve_clients<S, B>(
 {
     let builder = connection_builder(&rt, &options);
     let (clock, grace) = (rt.clone(), options.grace);
-    let serve_one = move |client: Client, phase: watch::Receiver<ShutdownPhase>| -> BoxFuture<'static, ()> {
-        let Client { stream, address: peer, certificate } = client;
-        let after = AfterHttp::default();
-        let (builder, service) = (builder.clone(), make(&peer, certificate));
-        let (clock, pings_clock) = (clock.clone(), clock.clone());
-        let stream = PingLimit::new(stream, options.keepalive_min_time, move || pings_clock.mono_now());
-        Box::pin(async move {
-            let turn = ReadTurn::default();
-            let stream = AuthorityFilter::new(stream);
-            let service = HyperService { service, after: Some(after.clone()), sent: stream.sent() };
-            let stream = HyperStream::in_turns(stream, turn.clone());
-            let stream = HalfClose::new(clock, stream);
-            let connection = builder.serve_connection_with_upgrades(stream, service);
-            let close = auto::UpgradeableConnection::graceful_shutdown;
-            turn.give_to(drive(pin!(connection), close, phase.clone(), &peer)).await;
-            if let Some(work) = after.take() {
-                turn.give_to(until_cut_off(work, phase)).await;
-            }
-        })
-    };
+    let serve_one =
+        move |client: AcceptedConnection, phase: watch::Receiver<ShutdownPhase>| -> BoxFuture<'static, ()> {
+            let AcceptedConnection { stream, address: peer, certificate } = client;
+            let after = AfterHttp::default();
+            let (builder, service) = (builder.clone(), make(&peer, certificate));
+            let (clock, pings_clock) = (clock.clone(), clock.clone());
+            let stream = PingLimit::new(stream, options.keepalive_min_time, move || pings_clock.mono_now());
+            Box::pin(async move {
+                let turn = ReadTurn::default();
+                let stream = AuthorityFilter::new(stream);
+                let service = HyperService { service, after: Some(after.clone()), sent: stream.sent() };
+                let stream = HyperStream::in_turns(stream, turn.clone());
+                let stream = HalfClose::new(clock, stream);
+                let connection = builder.serve_connection_with_upgrades(stream, service);
+                let close = auto::UpgradeableConnection::graceful_shutdown;
+                turn.give_to(drive(pin!(connection), close, phase.clone(), &peer)).await;
+                if let Some(work) = after.take() {
+                    turn.give_to(until_cut_off(work, phase)).await;
+                }
+            })
+        };
     accept(rt, listener, shutdown, grace, serve_one).await;
 }
 
@@ -188,8 +189,8 @@ pub async fn serve_peers<S, B>(
     let mut builder = http1::Builder::new();
     builder.timer(Timer::new(rt.clone())).header_read_timeout(limits.read).half_close(true).auto_date_header(false);
     let clock = rt.clone();
-    let serve_one = move |client: Client, phase| -> BoxFuture<'static, ()> {
-        let Client { stream, address: peer, .. } = client;
+    let serve_one = move |client: AcceptedConnection, phase| -> BoxFuture<'static, ()> {
+        let AcceptedConnection { stream, address: peer, .. } = client;
         let (builder, service) =
             (builder.clone(), HyperService { service: service.clone(), after: None, sent: SentAuthorities::default() });
         let turn = ReadTurn::default();
@@ -212,7 +213,7 @@ async fn accept<F>(
     grace: Duration,
     serve_one: F,
 ) where
-    F: Fn(Client, watch::Receiver<ShutdownPhase>) -> BoxFuture<'static, ()> + Clone + Send + 'static,
+    F: Fn(AcceptedConnection, watch::Receiver<ShutdownPhase>) -> BoxFuture<'static, ()> + Clone + Send + 'static,
 {
     let address = listener.local_address();
     let (phase_sender, phase) = watch::channel(ShutdownPhase::Serving);
@@ -257,7 +258,7 @@ async fn accept<F>(
 }
 
 /// An accepted connection with what is known about its client.
-struct Client {
+struct AcceptedConnection {
     stream: net::BoxStream,
     address: net::Address,
     certificate: net::ClientCertificate,
@@ -328,13 +329,13 @@ fn connection_start<F>(
     alive: mpsc::Sender<()>,
 ) -> Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>
 where
-    F: Fn(Client, watch::Receiver<ShutdownPhase>) -> BoxFuture<'static, ()> + Send + 'static,
+    F: Fn(AcceptedConnection, watch::Receiver<ShutdownPhase>) -> BoxFuture<'static, ()> + Send + 'static,
 {
     Box::new(move || {
         Box::pin(async move {
             let (address, certificate) = (incoming.peer_address(), incoming.client_certificate());
             match incoming.into_stream() {
-                Ok(stream) => serve_one(Client { stream, address, certificate }, phase).await,
+                Ok(stream) => serve_one(AcceptedConnection { stream, address, certificate }, phase).await,
                 Err(error) => tracing::debug!(peer = %address, %error, "the connection failed before it was served"),
             }
             drop(alive);

@@ -88,21 +88,21 @@ impl Default for ApiOptions {
 ///
 /// Clones for further callers share everything else. See [`Api::with_credentials`].
 pub struct Api {
-    server: Arc<Server>,
+    server: Arc<ApiState>,
     /// The caller's token, and the name in its certificate.
     pub(crate) credentials: Credentials,
 }
 
 impl Deref for Api {
-    type Target = Server;
+    type Target = ApiState;
 
-    fn deref(&self) -> &Server {
+    fn deref(&self) -> &ApiState {
         &self.server
     }
 }
 
 /// The state that the handlers of all callers share.
-pub struct Server {
+pub struct ApiState {
     pub(crate) rt: Rt,
     pub(crate) member: Member,
     pub(crate) metrics: Arc<Metrics>,
@@ -153,7 +153,7 @@ impl Api {
         let budget =
             || MemoryBudget::new(Rt::clone(&rt), member.config().inflight_bytes_max, member.config().request_timeout());
         let (requests, answers) = (budget(), budget());
-        let server = Server {
+        let server = ApiState {
             started: rt.wall_now(),
             cluster_id_header: member.cluster_id().to_string().try_into().expect("hex digits are valid"),
             rt,

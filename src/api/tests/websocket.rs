@@ -20,7 +20,7 @@ const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const ACCEPTED: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
 
 /// The client's end of a WebSocket.
-struct Client<'a> {
+struct WebSocketClient<'a> {
     served: &'a ServedMember,
     /// The head of the server's response to the handshake.
     head: String,
@@ -44,16 +44,16 @@ impl ServedMember {
         (stream, String::from_utf8(head).unwrap())
     }
 
-    async fn websocket(&self, path: &str) -> Client<'_> {
+    async fn websocket(&self, path: &str) -> WebSocketClient<'_> {
         self.websocket_with(path, "").await
     }
 
-    async fn websocket_with(&self, path: &str, headers: &str) -> Client<'_> {
+    async fn websocket_with(&self, path: &str, headers: &str) -> WebSocketClient<'_> {
         let (stream, head) = self.shake_hands(&handshake(path, headers)).await;
         assert!(head.starts_with("HTTP/1.1 101 Switching Protocols\r\n"), "{head}");
         let config = WebSocketConfig::default().max_message_size(None).max_frame_size(None);
         let socket = WebSocketStream::from_raw_socket(stream, Role::Client, Some(config)).await;
-        Client { served: self, head, socket }
+        WebSocketClient { served: self, head, socket }
     }
 }
 
@@ -64,7 +64,7 @@ fn handshake(path: &str, further: &str) -> String {
     )
 }
 
-impl Client<'_> {
+impl WebSocketClient<'_> {
     async fn send(&mut self, text: impl Into<String>) {
         self.socket.send(Message::text(text.into())).await.unwrap();
     }

@@ -14,10 +14,10 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proxy::grpc::{self, ProxyService, Traffic};
 
-use super::served::{Port, Served, members, open_port, options, with_proxy};
+use super::served::{Port, ServedProxy, members, open_port, options, with_proxy};
 
 /// A further proxy for the same member. Proxies own keys below `own/`.
-async fn proxy(served: &Served, ports: &[Port]) -> (Port, KvClient<Connection>) {
+async fn proxy(served: &ServedProxy, ports: &[Port]) -> (Port, KvClient<Connection>) {
     let proxy = grpc::start(&served.rt, members(&served.rt, ports), options(), Vec::new()).unwrap();
     grpc::begin_leasing(&proxy, "own/");
     let port = open_port(&served.rt, ProxyService::new(&proxy, Traffic::Both)).await;
@@ -40,7 +40,7 @@ fn some(value: &str) -> Option<String> {
 }
 
 /// Reads a key until the proxy owns it.
-async fn own(served: &Served, kv: &mut KvClient<Connection>, key: &'static str) {
+async fn own(served: &ServedProxy, kv: &mut KvClient<Connection>, key: &'static str) {
     let lease_key = Bytes::from(format!("own/{key}"));
     served
         .until("an owner", async || {

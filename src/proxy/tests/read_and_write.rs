@@ -17,7 +17,7 @@ use quorate_proxy::grpc::ProxyOptions;
 use quorate_types::Error;
 use tonic::Code;
 
-use super::served::{Served, options, with_proxy};
+use super::served::{ServedProxy, options, with_proxy};
 
 fn all() -> RangeRequest {
     RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() }
@@ -39,7 +39,7 @@ fn rows<const N: usize>(rows: [(&str, &str); N]) -> Vec<(String, String)> {
     rows.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
-async fn direct(served: &Served, ports: &[super::served::Port]) -> Connection {
+async fn direct(served: &ServedProxy, ports: &[super::served::Port]) -> Connection {
     Connection::connect(&served.rt, ports[0].address.clone()).await.unwrap()
 }
 

@@ -30,7 +30,7 @@ pub struct Port {
 }
 
 /// A member, with a proxy that knows all of its ports.
-pub struct Served {
+pub struct ServedProxy {
     pub rt: Rt,
     pub member: Member,
     /// A connection to the proxy.
@@ -51,7 +51,7 @@ pub fn options() -> ProxyOptions {
 }
 
 /// Starts a member with `port_count` ports and a proxy, and runs `test`.
-pub fn with_proxy(options: ProxyOptions, port_count: usize, test: impl AsyncFnOnce(&Served, Vec<Port>)) {
+pub fn with_proxy(options: ProxyOptions, port_count: usize, test: impl AsyncFnOnce(&ServedProxy, Vec<Port>)) {
     let dir = tempfile::tempdir().unwrap();
     TokioRuntime::run(2, async |rt| {
         let data = dir.path().join("m1.etcd");
@@ -66,7 +66,7 @@ pub fn with_proxy(options: ProxyOptions, port_count: usize, test: impl AsyncFnOn
         let proxy = quorate_proxy::grpc::start(&rt, members(&rt, &ports), options, Vec::new()).unwrap();
         let proxy = open_port(&rt, ProxyService::new(&proxy, Traffic::Both)).await;
         let connection = Connection::connect(&rt, proxy.address.clone()).await.unwrap();
-        let served = Served { rt, member, connection };
+        let served = ServedProxy { rt, member, connection };
         test(&served, ports).await;
         served.member.stop();
         served.member.stopped().await;
@@ -102,7 +102,7 @@ where
     Port { address, _stop: stop }
 }
 
-impl Served {
+impl ServedProxy {
     pub fn kv(&self) -> KvClient<Connection> {
         KvClient::with_origin(self.connection.clone(), self.connection.origin()).max_decoding_message_size(64 << 20)
     }

@@ -10,10 +10,10 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_types::Error;
 
-use super::served::{Served, options, with_proxy};
+use super::served::{ServedProxy, options, with_proxy};
 
 /// Creates the users `root`, `ann`, who may read keys that begin with `a`, and `bob`, who may read nothing.
-async fn with_users(served: &Served) -> [Connection; 3] {
+async fn with_users(served: &ServedProxy) -> [Connection; 3] {
     let mut auth = AuthClient::with_origin(served.connection.clone(), served.connection.origin());
     let names = ["root", "ann", "bob"];
     for name in names {

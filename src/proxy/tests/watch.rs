@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{CompactionRequest, WatchCreateRequest, WatchRe
 use quorate_proto::mvccpb::KeyValue;
 use quorate_types::Error;
 
-use super::served::{Served, options, with_proxy};
+use super::served::{ServedProxy, options, with_proxy};
 
 /// The member's metric that counts watches.
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
@@ -18,7 +18,7 @@ fn below(prefix: &'static str, end: &'static str) -> WatchCreateRequest {
     WatchCreateRequest { key: prefix.into(), range_end: end.into(), ..Default::default() }
 }
 
-impl Served {
+impl ServedProxy {
     async fn open(&self) -> WatchStream {
         WatchStream::open(&self.connection, false).await.unwrap()
     }

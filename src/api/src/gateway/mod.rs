@@ -38,7 +38,7 @@ use crate::call::GrpcCall;
 use crate::dispatch::dispatch;
 use crate::grpc::CONTENT_TYPE_GRPC;
 use crate::grpc::frame::PREFIX_BYTES;
-use crate::method::Kind;
+use crate::method::CallKind;
 use crate::response::{self, JSON};
 use crate::state::{Api, ClientAddress};
 use crate::{deadline, whole_body};
@@ -106,7 +106,7 @@ where
     let mut request = Request::new(());
     *request.method_mut() = http::Method::POST;
     *request.headers_mut() = metadata(&parts.headers);
-    if method.kind() == Kind::BidiStream {
+    if method.kind() == CallKind::BidiStream {
         let (frames, failure) = streams::frames(body, types.clone(), limit_bytes);
         let request = request.map(|()| frames);
         let response = dispatch(GrpcCall { api, method, remote, deadline, request }).await;
@@ -119,7 +119,7 @@ where
     let request = request.map(|()| Full::new(framed));
     let response = dispatch(GrpcCall { api, method, remote, deadline, request }).await;
     match method.kind() {
-        Kind::Unary => unary_response(response, &types),
+        CallKind::Unary => unary_response(response, &types),
         _ => streams::answer(response, types, streams::RequestFailure::default(), place).await,
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::routes;
 use crate::descriptors;
-use crate::method::{Kind, Method};
+use crate::method::{CallKind, Method};
 
 /// The description as JSON text.
 pub static DOCUMENT: LazyLock<String> = LazyLock::new(|| document().to_string());
@@ -53,7 +53,7 @@ fn operation(path: &str, method: Method, schemas: &mut Map<String, Value>) -> Va
     let (request, response) = (reference(&types.input(), schemas), reference(&types.output(), schemas));
     let error = json!({"$ref": format!("#/components/schemas/{ERROR}")});
     let (told, schema) = match method.kind() {
-        Kind::Unary => ("The answer.", response),
+        CallKind::Unary => ("The answer.", response),
         _ => (
             "A line of JSON for each answer.",
             json!({"type": "object", "properties": {"result": response, "error": error}}),

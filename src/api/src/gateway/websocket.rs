@@ -45,7 +45,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSoc
 use super::{JSON_LENGTH_FACTOR, routes};
 use crate::after_http::AfterHttp;
 use crate::body::ApiBody;
-use crate::method::Kind;
+use crate::method::CallKind;
 use crate::response;
 use crate::state::{Api, ClientAddress};
 
@@ -194,7 +194,7 @@ async fn serve(
 ) -> Option<CloseCode> {
     // The queue holds one message: the next one is read while the call takes the previous one.
     let (sender, messages) = mpsc::channel(1);
-    let is_one_message = routes::find(parts.uri.path()).is_some_and(|method| method.kind() != Kind::BidiStream);
+    let is_one_message = routes::find(parts.uri.path()).is_some_and(|method| method.kind() != CallKind::BidiStream);
     let sender = if is_one_message {
         let first = select! {
             biased;

@@ -25,9 +25,9 @@ const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The parameters of a request, in their order.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Form(Vec<(String, String)>);
+pub struct RequestParameters(Vec<(String, String)>);
 
-impl Form {
+impl RequestParameters {
     /// The first value of a parameter.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
@@ -37,11 +37,11 @@ impl Form {
     ///
     /// # Errors
     /// If the query, the body or its content type is invalid. The text is Go's.
-    pub async fn read<B>(parts: &Parts, body: B) -> Result<Form, String>
+    pub async fn read<B>(parts: &Parts, body: B) -> Result<RequestParameters, String>
     where
         B: Body<Data = Bytes, Error: Display>,
     {
-        let mut form = Form::default();
+        let mut form = RequestParameters::default();
         let has_body = parts.method == Method::POST || parts.method == Method::PUT;
         if has_body && is_form(&parts.headers)? {
             let body = whole_body::read(body, BODY_BYTES_MAX).await.map_err(|error| {
@@ -194,12 +194,12 @@ mod tests {
 
     use super::*;
 
-    fn read(method: Method, query: &str, content_type: &str, body: &'static str) -> Result<Form, String> {
+    fn read(method: Method, query: &str, content_type: &str, body: &'static str) -> Result<RequestParameters, String> {
         let mut request = Request::builder().method(method).uri(format!("/v2/keys/a?{query}")).body(()).unwrap();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_str(content_type).unwrap());
         let (parts, ()) = request.into_parts();
         // A whole body is always ready.
-        Form::read(&parts, Full::new(Bytes::from_static(body.as_bytes()))).now_or_never().unwrap()
+        RequestParameters::read(&parts, Full::new(Bytes::from_static(body.as_bytes()))).now_or_never().unwrap()
     }
 
     #[test]

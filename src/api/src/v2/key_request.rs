@@ -8,7 +8,7 @@ use quorate_runtime::clock::WallTime;
 use quorate_store::v2::ErrorCode;
 
 use super::error::{KeyError, invalid};
-use super::form::Form;
+use super::form::RequestParameters;
 use super::path::{KEYS, join};
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;
@@ -25,7 +25,7 @@ pub struct KeyRequest {
 ///
 /// # Errors
 /// The first parameter that is invalid.
-pub fn parse(method: &Method, path: &str, form: &Form, now: WallTime) -> Result<KeyRequest, KeyError> {
+pub fn parse(method: &Method, path: &str, form: &RequestParameters, now: WallTime) -> Result<KeyRequest, KeyError> {
     let path = join(KEYS, path);
     let prev_index = number(form, "prevIndex")?;
     let since = number(form, "waitIndex")?;
@@ -85,7 +85,7 @@ fn expiration(now: WallTime, ttl_secs: u64) -> i64 {
     now.unix_nanos().cast_signed().wrapping_add(ttl)
 }
 
-fn number(form: &Form, name: &str) -> Result<u64, KeyError> {
+fn number(form: &RequestParameters, name: &str) -> Result<u64, KeyError> {
     let Some(text) = form.get(name) else { return Ok(0) };
     parse_number(text).ok_or_else(|| invalid(ErrorCode::IndexNaN, format!("invalid value for \"{name}\"")))
 }
@@ -95,13 +95,13 @@ fn parse_number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| !text.starts_with('+'))
 }
 
-fn flag(form: &Form, name: &str) -> Result<bool, KeyError> {
+fn flag(form: &RequestParameters, name: &str) -> Result<bool, KeyError> {
     let Some(text) = form.get(name) else { return Ok(false) };
     parse_flag(text).ok_or_else(|| invalid(ErrorCode::InvalidField, format!("invalid value for \"{name}\"")))
 }
 
 /// Reads a flag that may be missing. Unlike the error of `flag`, its error has no quotes around the name.
-fn optional_flag(form: &Form, name: &str) -> Result<Option<bool>, KeyError> {
+fn optional_flag(form: &RequestParameters, name: &str) -> Result<Option<bool>, KeyError> {
     let Some(text) = form.get(name) else { return Ok(None) };
     let wrong = || invalid(ErrorCode::InvalidField, format!("invalid value for {name}"));
     parse_flag(text).map(Some).ok_or_else(wrong)
@@ -130,7 +130,7 @@ mod tests {
         let request = HttpRequest::builder().method(method.clone()).uri(format!("/?{query}")).body(()).unwrap();
         let (parts, ()) = request.into_parts();
         // An empty body is always ready.
-        let form = Form::read(&parts, Empty::new()).now_or_never().unwrap().unwrap();
+        let form = RequestParameters::read(&parts, Empty::new()).now_or_never().unwrap().unwrap();
         parse(&method, path, &form, NOW)
     }
 

@@ -16,7 +16,7 @@ use quorate_types::Error;
 
 use super::auth::access;
 use super::error::{INDEX, KeyError, invalid};
-use super::form::{BODY_BYTES_MAX, Form};
+use super::form::{BODY_BYTES_MAX, RequestParameters};
 use super::key_request::{self, KeyRequest};
 use super::path::KEYS;
 use super::request_head::RequestHead;
@@ -52,7 +52,8 @@ where
     // The memory is reserved until the request is answered.
     let reservation = api.requests.reserve(size_bytes.min(BODY_BYTES_MAX)).await;
     let _reservation = reservation.map_err(|_| Error::TooManyRequests)?;
-    let form = Form::read(&head.parts, body).await.map_err(|error| invalid(ErrorCode::InvalidForm, error))?;
+    let form =
+        RequestParameters::read(&head.parts, body).await.map_err(|error| invalid(ErrorCode::InvalidForm, error))?;
     let method = &head.parts.method;
     let KeyRequest { request, no_value_on_success } = key_request::parse(method, path, &form, api.rt.wall_now())?;
     drop(form);

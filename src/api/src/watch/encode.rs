@@ -49,7 +49,7 @@ pub struct HeaderIds {
 }
 
 /// Encodes answers and gives out the bytes in chunks.
-pub struct Encoder {
+pub struct WatchEncoder {
     /// Fragments are smaller than this.
     fragment_bytes_max: usize,
     ready: VecDeque<Chunk>,
@@ -58,7 +58,7 @@ pub struct Encoder {
     open_messages: u64,
 }
 
-impl Encoder {
+impl WatchEncoder {
     pub fn new(fragment_bytes_max: usize) -> Self {
         Self { fragment_bytes_max, ready: VecDeque::new(), open: BytesMut::new(), open_messages: 0 }
     }
@@ -264,7 +264,7 @@ mod tests {
             (Refusal::EmptyRange, "mvcc: watcher range is empty"),
             (Refusal::DuplicateId, "mvcc: duplicate watch ID provided on the WatchStream"),
         ] {
-            let mut encoder = Encoder::new(100);
+            let mut encoder = WatchEncoder::new(100);
             encoder.push(&WatchAnswer::Refused { reason, revision: 7 }, identity);
             encoder.flush();
             let chunk = encoder.next().unwrap();
@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn small_messages_share_a_chunk() {
         let identity = HeaderIds { cluster_id: 1, member_id: 2, raft_term: 3 };
-        let mut encoder = Encoder::new(100);
+        let mut encoder = WatchEncoder::new(100);
         for revision in 1..=3000 {
             encoder.push(&WatchAnswer::Progress { watch_id: None, revision }, identity);
         }

@@ -36,7 +36,7 @@ use quorate_store::watch::{NewWatch, WatchAnswer};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
-use self::encode::{Encoder, HeaderIds};
+use self::encode::{HeaderIds, WatchEncoder};
 use self::rights::WatchRights;
 use crate::errors::status;
 use crate::leader_watch::LeaderLost;
@@ -62,7 +62,7 @@ impl Api {
             progress: ProgressTimer::begin(&self),
             end: self.end_of_stream(leader_lost),
             rights: WatchRights::default(),
-            encoder: Encoder::new(tunable!("watch-fragment-bytes", self.message_bytes_max)),
+            encoder: WatchEncoder::new(tunable!("watch-fragment-bytes", self.message_bytes_max)),
             taken: Vec::new(),
             is_asking: true,
             incoming,
@@ -86,7 +86,7 @@ struct WatchCall<B> {
     /// Completes when the server ends the call.
     end: BoxFuture<'static, Error>,
     rights: WatchRights,
-    encoder: Encoder,
+    encoder: WatchEncoder,
     taken: Vec<WatchAnswer>,
 }
 

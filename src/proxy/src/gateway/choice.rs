@@ -11,12 +11,12 @@ use quorate_runtime::net::SrvRecord;
 const UNWEIGHTED_ONCE_IN: u64 = 100;
 
 /// The endpoints of a gateway.
-pub struct Endpoints {
-    all: Vec<Endpoint>,
+pub struct GatewayEndpoints {
+    all: Vec<GatewayEndpoint>,
     turn: usize,
 }
 
-struct Endpoint {
+struct GatewayEndpoint {
     record: SrvRecord,
     is_aside: bool,
 }
@@ -27,9 +27,9 @@ pub fn name(record: &SrvRecord) -> String {
     if target.contains(':') { format!("[{target}]:{port}") } else { format!("{target}:{port}") }
 }
 
-impl Endpoints {
+impl GatewayEndpoints {
     pub fn new(records: Vec<SrvRecord>) -> Self {
-        Self { all: records.into_iter().map(|record| Endpoint { record, is_aside: false }).collect(), turn: 0 }
+        Self { all: records.into_iter().map(|record| GatewayEndpoint { record, is_aside: false }).collect(), turn: 0 }
     }
 
     pub fn names(&self) -> Vec<String> {
@@ -79,20 +79,20 @@ impl Endpoints {
 mod tests {
     use super::*;
 
-    fn endpoints(records: &[(u16, u16)]) -> Endpoints {
+    fn endpoints(records: &[(u16, u16)]) -> GatewayEndpoints {
         let record = |(at, (priority, weight)): (usize, &(u16, u16))| SrvRecord {
             target: "h".into(),
             port: at as u16,
             priority: *priority,
             weight: *weight,
         };
-        Endpoints::new(records.iter().enumerate().map(record).collect())
+        GatewayEndpoints::new(records.iter().enumerate().map(record).collect())
     }
 
     #[test]
     fn endpoints_without_weights_take_turns_and_skip_those_set_aside() {
         let mut all = endpoints(&[(0, 0), (0, 0), (0, 0)]);
-        let picked = |all: &mut Endpoints| all.pick(|_| unreachable!()).map(|(number, _)| number);
+        let picked = |all: &mut GatewayEndpoints| all.pick(|_| unreachable!()).map(|(number, _)| number);
         assert_eq!([(); 4].map(|()| picked(&mut all)), [Some(0), Some(1), Some(2), Some(0)]);
         all.set_aside(1);
         let two = [(); 4].map(|()| picked(&mut all).unwrap());

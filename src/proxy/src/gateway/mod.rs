@@ -20,7 +20,7 @@ use quorate_runtime::net::{Address, BoxStream, Listener, SrvRecord};
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_types::{GoDuration, io_error_text};
 
-use choice::Endpoints;
+use choice::GatewayEndpoints;
 
 /// Time between two attempts to reach endpoints that were set aside, if the operator has set 0.
 const RETRY_DELAY_DEFAULT: Duration = Duration::from_secs(5 * 60);
@@ -35,7 +35,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 /// A gateway to some endpoints.
 pub struct Gateway {
     rt: Rt,
-    endpoints: Mutex<Endpoints>,
+    endpoints: Mutex<GatewayEndpoints>,
     retry_delay: Duration,
 }
 
@@ -43,7 +43,7 @@ impl Gateway {
     /// A gateway to `endpoints`. Those that fail are tried again every `retry_delay`.
     pub fn new(rt: &Rt, endpoints: Vec<SrvRecord>, retry_delay: Duration) -> Arc<Self> {
         let retry_delay = if retry_delay.is_zero() { RETRY_DELAY_DEFAULT } else { retry_delay };
-        Arc::new(Self { rt: rt.clone(), endpoints: Mutex::new(Endpoints::new(endpoints)), retry_delay })
+        Arc::new(Self { rt: rt.clone(), endpoints: Mutex::new(GatewayEndpoints::new(endpoints)), retry_delay })
     }
 
     /// Serves the connections that `listener` accepts. Never returns; connections end with the runtime.
@@ -149,7 +149,7 @@ impl Gateway {
         }
     }
 
-    fn endpoints(&self) -> MutexGuard<'_, Endpoints> {
+    fn endpoints(&self) -> MutexGuard<'_, GatewayEndpoints> {
         self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -63,7 +63,7 @@ impl KeyRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteCount(u64);
 
-struct Answer {
+struct CachedAnswer {
     message: Bytes,
     range: KeyRange,
     added_at: MonoTime,
@@ -74,7 +74,7 @@ struct Answer {
 /// The answers, by their requests.
 #[derive(Default)]
 pub struct Cache {
-    answers: BTreeMap<Bytes, Answer>,
+    answers: BTreeMap<Bytes, CachedAnswer>,
     /// The requests, from the least to the most recently used.
     order: BTreeMap<u64, Bytes>,
     turn: u64,
@@ -120,7 +120,7 @@ impl Cache {
         self.turn += 1;
         self.bytes += message.len();
         self.order.insert(self.turn, request.clone());
-        self.answers.insert(request, Answer { message, range, added_at: now, turn: self.turn });
+        self.answers.insert(request, CachedAnswer { message, range, added_at: now, turn: self.turn });
         while self.answers.len() > ANSWERS_MAX || self.bytes > BYTES_MAX {
             let Some((_, oldest)) = self.order.first_key_value() else { break };
             self.remove(&oldest.clone());

@@ -17,7 +17,7 @@ const TOKENS_MAX: usize = 10_000;
 
 /// The user who makes a call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Identity {
+pub enum CallerIdentity {
     /// A client that has not logged in.
     Anonymous,
     /// A user who has logged in through this proxy.
@@ -52,11 +52,11 @@ impl Identities {
     }
 
     /// The user who makes the call of `caller`.
-    pub fn of(&self, caller: &Caller) -> Identity {
-        let Some(token) = caller.token().map(HeaderValue::as_bytes) else { return Identity::Anonymous };
+    pub fn of(&self, caller: &Caller) -> CallerIdentity {
+        let Some(token) = caller.token().map(HeaderValue::as_bytes) else { return CallerIdentity::Anonymous };
         match self.tokens().users.get(token) {
-            Some(user) => Identity::User(user.clone()),
-            None => Identity::Token(token.to_vec()),
+            Some(user) => CallerIdentity::User(user.clone()),
+            None => CallerIdentity::Token(token.to_vec()),
         }
     }
 
@@ -80,10 +80,10 @@ mod tests {
             let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, HeaderValue::from_static(token))]);
             identities.of(&Caller::of(&headers))
         };
-        assert_eq!((of("a.1"), of("b.2")), (Identity::User("ann".into()), Identity::User("ann".into())));
+        assert_eq!((of("a.1"), of("b.2")), (CallerIdentity::User("ann".into()), CallerIdentity::User("ann".into())));
         assert_ne!(of("c.3"), of("d.4"));
-        assert_eq!(identities.of(&Caller::default()), Identity::Anonymous);
+        assert_eq!(identities.of(&Caller::default()), CallerIdentity::Anonymous);
         (0..TOKENS_MAX).for_each(|number| identities.learn(&number.to_string(), "bob".into()));
-        assert_eq!(of("a.1"), Identity::Token(b"a.1".into()));
+        assert_eq!(of("a.1"), CallerIdentity::Token(b"a.1".into()));
     }
 }

@@ -21,7 +21,7 @@ use tonic::Status;
 
 use super::cache::{Cache, KeyRange};
 use super::call::{Caller, Repeats};
-use super::revision::Seen;
+use super::revision::RevisionOrder;
 use super::state::{Proxy, status};
 
 /// Decodes only the header of any answer.
@@ -64,7 +64,7 @@ impl Proxy {
         self.namespace.wrap_key(&mut range.key).map_err(status)?;
         self.namespace.wrap_end(&mut range.range_end);
         let mut answer = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
-        if range.serializable && self.keeps_order && self.note_revision(&answer) == Seen::Older {
+        if range.serializable && self.keeps_order && self.note_revision(&answer) == RevisionOrder::Older {
             // This member is behind another one that has answered before. A linearizable read is never behind, so the
             // read is repeated as one.
             range.serializable = false;
@@ -168,7 +168,7 @@ impl Proxy {
     }
 
     /// Remembers the revision in the header of an answer.
-    fn note_revision(&self, answer: &Bytes) -> Seen {
+    fn note_revision(&self, answer: &Bytes) -> RevisionOrder {
         let decoded = OnlyHeader::decode(answer.slice(PREFIX_BYTES..)).unwrap_or_default();
         self.revision.see(decoded.header.unwrap_or_default().revision, self.upstream.rt.mono_now())
     }
@@ -180,18 +180,18 @@ impl Proxy {
 
     /// Returns a guard for a write of `keys`. The cache forgets these keys when the guard is dropped: after the answer,
     /// or when the client gives up.
-    fn writes(self: &Arc<Self>, keys: Vec<KeyRange>) -> Written {
-        Written { proxy: Arc::clone(self), keys }
+    fn writes(self: &Arc<Self>, keys: Vec<KeyRange>) -> WriteInFlight {
+        WriteInFlight { proxy: Arc::clone(self), keys }
     }
 }
 
 /// A write in flight. Dropping it removes its keys from the cache.
-struct Written {
+struct WriteInFlight {
     proxy: Arc<Proxy>,
     keys: Vec<KeyRange>,
 }
 
-impl Drop for Written {
+impl Drop for WriteInFlight {
     fn drop(&mut self) {
         let mut cache = self.proxy.cache();
         std::mem::take(&mut self.keys).into_iter().for_each(|keys| cache.invalidate(keys));

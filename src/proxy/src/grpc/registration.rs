@@ -29,7 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The value of a proxy's key.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Endpoint {
+struct ProxyRegistration {
     /// 0 for an endpoint that exists.
     op: u8,
     addr: String,
@@ -74,7 +74,7 @@ async fn register(proxy: &Arc<Proxy>, prefix: &str, ttl: i64) -> Result<i64, Sta
     let json = |error: serde_json::Error| Status::internal(error.to_string());
     let metadata = serde_json::to_string(&Metadata { name }).map_err(json)?;
     let key = format!("{prefix}/{addr}");
-    let value = serde_json::to_string(&Endpoint { op: 0, addr, metadata }).map_err(json)?;
+    let value = serde_json::to_string(&ProxyRegistration { op: 0, addr, metadata }).map_err(json)?;
     let put = PutRequest { key: key.into(), value: value.into(), lease: granted.id, ..Default::default() };
     Arc::clone(proxy).put(nobody, put.encode_to_vec().into()).await?;
     Ok(granted.id)
@@ -117,7 +117,7 @@ pub async fn registered(proxy: &Proxy) -> Vec<(String, String)> {
 /// The name and address in a row. `None` if another program has written it.
 fn address(row: &Bytes) -> Option<(String, String)> {
     let row = KeyValue::decode(row.clone()).ok()?;
-    let endpoint: Endpoint = serde_json::from_slice(&row.value).ok()?;
+    let endpoint: ProxyRegistration = serde_json::from_slice(&row.value).ok()?;
     let Metadata { name } = serde_json::from_str(&endpoint.metadata).ok()?;
     Some((name, endpoint.addr))
 }
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_registration_has_the_form_of_etcds_library() {
-        let endpoint = Endpoint { op: 0, addr: "h:1".into(), metadata: r#"{"name":"n"}"#.into() };
+        let endpoint = ProxyRegistration { op: 0, addr: "h:1".into(), metadata: r#"{"name":"n"}"#.into() };
         let text = serde_json::to_string(&endpoint).unwrap();
         assert_eq!(text, r#"{"Op":0,"Addr":"h:1","Metadata":"{\"name\":\"n\"}"}"#);
         let row = KeyValue { key: "p/h:1".into(), value: text.into(), ..Default::default() };

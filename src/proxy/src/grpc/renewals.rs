@@ -23,7 +23,7 @@ use quorate_runtime::clock::MonoTime;
 use tonic::Status;
 
 use super::call::{Caller, Repeats};
-use super::identity::Identity;
+use super::identity::CallerIdentity;
 use super::state::Proxy;
 
 /// How long after its beginning a renewal is shared.
@@ -39,11 +39,11 @@ type Renewal = Shared<BoxFuture<'static, Result<LeaseKeepAliveResponse, Status>>
 
 /// The renewals of the last second.
 #[derive(Default)]
-pub struct Renewals(Mutex<Known>);
+pub struct Renewals(Mutex<RecentRenewals>);
 
 #[derive(Default)]
-struct Known {
-    renewals: BTreeMap<(i64, Identity), (MonoTime, Renewal)>,
+struct RecentRenewals {
+    renewals: BTreeMap<(i64, CallerIdentity), (MonoTime, Renewal)>,
     sweep_at: usize,
 }
 
@@ -53,7 +53,7 @@ impl Renewals {
         self.known().renewals.retain(|(lease, _), _| *lease != id);
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, RecentRenewals> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,7 +18,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// How a revision compares with those seen before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum RevisionOrder {
     /// A later revision was seen before.
     Older,
     /// No later one was seen.
@@ -50,11 +50,11 @@ impl Windows {
 
 impl NewestRevision {
     /// Remembers `revision`.
-    pub fn see(&self, revision: i64, now: MonoTime) -> Seen {
+    pub fn see(&self, revision: i64, now: MonoTime) -> RevisionOrder {
         let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = windows.newest(now);
         windows.current = windows.current.max(revision);
-        if revision < newest { Seen::Older } else { Seen::Newest }
+        if revision < newest { RevisionOrder::Older } else { RevisionOrder::Newest }
     }
 
     /// The highest revision; 0 if none was seen.
@@ -70,10 +70,10 @@ mod tests {
     #[test]
     fn a_revision_counts_for_a_while() {
         let (revision, start) = (NewestRevision::default(), MonoTime::from_nanos(0));
-        assert_eq!(revision.see(9, start), Seen::Newest);
-        assert_eq!((revision.see(8, start), revision.see(9, start)), (Seen::Older, Seen::Newest));
+        assert_eq!(revision.see(9, start), RevisionOrder::Newest);
+        assert_eq!((revision.see(8, start), revision.see(9, start)), (RevisionOrder::Older, RevisionOrder::Newest));
         assert_eq!(revision.get(start + WINDOW), 9);
-        assert_eq!(revision.see(7, start + WINDOW), Seen::Older);
+        assert_eq!(revision.see(7, start + WINDOW), RevisionOrder::Older);
         assert_eq!(revision.get(start + 2 * WINDOW), 7);
         assert_eq!(revision.get(start + 5 * WINDOW), 0);
     }

@@ -18,7 +18,7 @@ use super::metrics::Metrics;
 use super::namespace::Namespace;
 use super::renewals::Renewals;
 use super::revision::NewestRevision;
-use super::watch::Hub;
+use super::watch::FeedHub;
 use crate::members::Members;
 
 /// The operator's options.
@@ -54,7 +54,7 @@ pub struct Proxy {
     pub(super) keeps_order: bool,
     pub(super) identities: Identities,
     pub(super) renewals: Renewals,
-    pub(super) watches: Arc<Hub>,
+    pub(super) watches: Arc<FeedHub>,
     /// Set if the proxy may own keys.
     pub(super) leasing: OnceLock<Arc<Leasing>>,
     pub(super) options: ProxyOptions,
@@ -80,7 +80,7 @@ impl Proxy {
         let (request_bytes_max, answer_bytes_max) = (options.request_bytes_max, options.answer_bytes_max);
         let upstream = Upstream { rt: rt.clone(), members, request_bytes_max, answer_bytes_max };
         let revision = Arc::<NewestRevision>::default();
-        let watches = Hub::new(upstream.clone(), namespace.clone(), Arc::clone(&revision), metrics.clone());
+        let watches = FeedHub::new(upstream.clone(), namespace.clone(), Arc::clone(&revision), metrics.clone());
         Ok(Arc::new(Self {
             upstream,
             namespace,

@@ -9,18 +9,18 @@ use quorate_runtime::clock::MonoTime;
 use quorate_types::Url;
 
 /// The client URLs of all members, in a random order.
-pub struct Endpoints {
+pub struct V2Endpoints {
     failure_wait: Duration,
-    all: Mutex<Vec<Endpoint>>,
+    all: Mutex<Vec<V2Endpoint>>,
 }
 
-struct Endpoint {
+struct V2Endpoint {
     url: Url,
     /// Until when the endpoint is not used. Set when it has failed.
     aside_until: Option<MonoTime>,
 }
 
-impl Endpoints {
+impl V2Endpoints {
     /// An empty list. Endpoints that fail are not used for `failure_wait`.
     pub fn new(failure_wait: Duration) -> Self {
         Self { failure_wait, all: Mutex::default() }
@@ -30,9 +30,9 @@ impl Endpoints {
     pub fn replace(&self, urls: &[String], mut random: impl FnMut() -> u64) {
         let parse = |url: &String| {
             let parsed = Url::parse(url).map_err(|error| tracing::warn!(error, "upstream URL invalid"));
-            Some(Endpoint { url: parsed.ok()?, aside_until: None })
+            Some(V2Endpoint { url: parsed.ok()?, aside_until: None })
         };
-        let mut endpoints: Vec<Endpoint> = urls.iter().filter_map(parse).collect();
+        let mut endpoints: Vec<V2Endpoint> = urls.iter().filter_map(parse).collect();
         for last in (1..endpoints.len()).rev() {
             let other = usize::try_from(random() % (last as u64 + 1)).unwrap_or(last);
             endpoints.swap(last, other);
@@ -55,7 +55,7 @@ impl Endpoints {
         });
     }
 
-    fn all(&self) -> MutexGuard<'_, Vec<Endpoint>> {
+    fn all(&self) -> MutexGuard<'_, Vec<V2Endpoint>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn an_endpoint_that_has_failed_is_available_again_after_the_wait() {
-        let endpoints = Endpoints::new(Duration::from_secs(5));
+        let endpoints = V2Endpoints::new(Duration::from_secs(5));
         let urls = ["http://a:1", "http://b:1", "nonsense"].map(str::to_owned);
         endpoints.replace(&urls, || 0);
         let (start, texts) = (MonoTime::from_nanos(0), |now| {

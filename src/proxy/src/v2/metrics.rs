@@ -8,7 +8,7 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry, exp
 
 /// Why a request was not passed on.
 #[derive(Clone, Copy, Debug)]
-pub enum Dropped {
+pub enum DropReason {
     ZeroEndpoints,
     /// One endpoint did not answer. Others may.
     FailedSendingRequest,
@@ -67,11 +67,11 @@ impl Metrics {
         self.seconds.with_label_values(&[name(method)]).observe(took.as_secs_f64());
     }
 
-    pub fn dropped(&self, method: &Method, why: Dropped) {
+    pub fn dropped(&self, method: &Method, why: DropReason) {
         let why = match why {
-            Dropped::ZeroEndpoints => "zero_endpoints",
-            Dropped::FailedSendingRequest => "failed_sending_request",
-            Dropped::FailedGettingResponse => "failed_getting_response",
+            DropReason::ZeroEndpoints => "zero_endpoints",
+            DropReason::FailedSendingRequest => "failed_sending_request",
+            DropReason::FailedGettingResponse => "failed_getting_response",
         };
         self.dropped.with_label_values(&[name(method), why]).inc();
     }

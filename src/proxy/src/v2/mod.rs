@@ -35,8 +35,8 @@ use tonic::body::Body;
 
 use crate::page::{TEXT, error, page, refuse_method};
 use cluster::Cluster;
-use endpoints::Endpoints;
-use metrics::{Dropped, Metrics};
+use endpoints::V2Endpoints;
+use metrics::{DropReason, Metrics};
 use transport::Transport;
 
 /// The largest body of a request. It is kept in memory until an endpoint has answered.
@@ -78,7 +78,7 @@ pub struct V2Options {
 pub struct V2Proxy {
     rt: Rt,
     transport: Arc<Transport>,
-    endpoints: Endpoints,
+    endpoints: V2Endpoints,
     options: V2Options,
     metrics: Metrics,
     registries: Vec<Registry>,
@@ -100,7 +100,7 @@ impl V2Proxy {
         let own = Registry::new();
         let metrics = Metrics::register(&own)?;
         registries.push(own);
-        let endpoints = Endpoints::new(options.failure_wait);
+        let endpoints = V2Endpoints::new(options.failure_wait);
         let proxy = Arc::new(Self { rt: rt.clone(), transport, endpoints, options, metrics, registries });
         rt.spawn(Box::pin(Arc::clone(&proxy).refresh(cluster)));
         Ok(proxy)
@@ -186,7 +186,7 @@ impl V2Proxy {
 
         let endpoints = self.endpoints.available(self.rt.mono_now());
         if endpoints.is_empty() {
-            self.metrics.dropped(&method, Dropped::ZeroEndpoints);
+            self.metrics.dropped(&method, DropReason::ZeroEndpoints);
             return refuse(StatusCode::SERVICE_UNAVAILABLE, "zero endpoints currently available");
         }
         for endpoint in &endpoints {
@@ -197,13 +197,13 @@ impl V2Proxy {
                     return response;
                 }
                 Err(error) => {
-                    self.metrics.dropped(&method, Dropped::FailedSendingRequest);
+                    self.metrics.dropped(&method, DropReason::FailedSendingRequest);
                     tracing::warn!(%endpoint, error, "failed to direct request; endpoint is unavailable for a while");
                     self.endpoints.set_aside(endpoint, self.rt.mono_now());
                 }
             }
         }
-        self.metrics.dropped(&method, Dropped::FailedGettingResponse);
+        self.metrics.dropped(&method, DropReason::FailedGettingResponse);
         refuse(StatusCode::BAD_GATEWAY, &format!("unable to get response from {} endpoint(s)", endpoints.len()))
     }
 

@@ -285,7 +285,7 @@ impl Proxy {
         keys: &KeyRange,
         request: Request,
         may_keep: bool,
-    ) -> Result<Written, Status> {
+    ) -> Result<WriteAnswer, Status> {
         if may_keep && keys.end.is_empty() {
             let since = leasing.owned().begin_write(&keys.key, self.upstream.rt.mono_now());
             if let Some(since) = since {
@@ -305,7 +305,7 @@ impl Proxy {
         caller: &Caller,
         mut keys: Vec<KeyRange>,
         request: Request,
-    ) -> Result<Written, Status> {
+    ) -> Result<WriteAnswer, Status> {
         if keys.len() > COMPARES_MAX {
             keys = vec![KeyRange::around(&keys)];
         }
@@ -375,7 +375,7 @@ impl Proxy {
 }
 
 /// The answer to a write, and the header of its transaction.
-type Written = (Response, Option<ResponseHeader>);
+type WriteAnswer = (Response, Option<ResponseHeader>);
 
 /// A write of a key that this proxy owns. If its outcome stays unknown, the proxy gives up the key.
 struct OwnWrite<'a> {
@@ -388,7 +388,7 @@ struct OwnWrite<'a> {
 
 impl OwnWrite<'_> {
     /// Returns `None` if the proxy does not own the key any more.
-    async fn perform(mut self, caller: &Caller, request: Request) -> Result<Option<Written>, Status> {
+    async fn perform(mut self, caller: &Caller, request: Request) -> Result<Option<WriteAnswer>, Status> {
         // If the lease key is gone, no other proxy owns the key. A newer lease key means that one does.
         let is_owner = created(single(self.leasing.name(self.key)), CompareResult::Less, self.since + 1);
         let success = vec![op(request), get(self.key.clone())];

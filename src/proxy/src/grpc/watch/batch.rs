@@ -19,13 +19,13 @@ use super::super::namespace::Namespace;
 const EVENTS: u32 = 11;
 
 /// One response that a feed has received from a member.
-pub struct Batch {
+pub struct FeedBatch {
     pub header: ResponseHeader,
     pub news: News,
 }
 
 pub enum News {
-    Events(Box<Events>),
+    Events(Box<BatchEvents>),
     /// All events up to the header's revision were received.
     Progress {
         /// True if the proxy has requested this notification. False for a member's periodic one.
@@ -33,7 +33,7 @@ pub enum News {
     },
 }
 
-impl Batch {
+impl FeedBatch {
     /// The revision from which on events are still to come.
     pub fn next_revision(&self) -> i64 {
         match &self.news {
@@ -55,13 +55,13 @@ impl Batch {
 
 /// Which parts of events a watch wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wants {
+pub struct WantedEvents {
     previous: bool,
     puts: bool,
     deletes: bool,
 }
 
-impl Wants {
+impl WantedEvents {
     /// The filters and the `prev_kv` flag of a client's request.
     pub fn of(create: &WatchCreateRequest) -> Self {
         let leaves_out = |kind: FilterType| create.filters.contains(&(kind as i32));
@@ -78,13 +78,13 @@ impl Wants {
 }
 
 /// Events with their revisions, in order.
-pub struct Events {
+pub struct BatchEvents {
     list: Vec<(i64, Event)>,
-    /// The encoded events, by [`Wants::number`].
+    /// The encoded events, by [`WantedEvents::number`].
     encoded: [OnceLock<Bytes>; 8],
 }
 
-impl Events {
+impl BatchEvents {
     /// Takes events from a member. Their keys lose the prefix of the namespace.
     pub fn new(events: Vec<Event>, namespace: &Namespace) -> Self {
         let with_revision = |mut event: Event| {
@@ -101,7 +101,7 @@ impl Events {
     }
 
     /// The events from revision `from` on, as fields of a watch response. Empty if the watch wants none of them.
-    pub fn encoded(&self, wants: Wants, from: i64) -> Bytes {
+    pub fn encoded(&self, wants: WantedEvents, from: i64) -> Bytes {
         let are_all_newer = self.list.first().is_some_and(|(revision, _)| *revision >= from);
         if are_all_newer {
             self.encoded[wants.number()].get_or_init(|| self.encode(wants, from)).clone()
@@ -110,7 +110,7 @@ impl Events {
         }
     }
 
-    fn encode(&self, wants: Wants, from: i64) -> Bytes {
+    fn encode(&self, wants: WantedEvents, from: i64) -> Bytes {
         let mut fields = BytesMut::new();
         for (_, event) in self.list.iter().filter(|(revision, _)| *revision >= from) {
             let is_wanted = if event.r#type() == EventType::Delete { wants.deletes } else { wants.puts };
@@ -142,7 +142,7 @@ mod tests {
         let all = || {
             vec![event(EventType::Put, "p/a", 5), event(EventType::Delete, "p/b", 6), event(EventType::Put, "p/c", 6)]
         };
-        let events = Events::new(all(), &Namespace::new("p/"));
+        let events = BatchEvents::new(all(), &Namespace::new("p/"));
         assert_eq!(events.last_revision(), 6);
         let keys = |wants, from| {
             let answer = WatchResponse::decode(events.encoded(wants, from)).unwrap();
@@ -150,8 +150,8 @@ mod tests {
             answer.events.into_iter().map(|event| (key(event.kv), key(event.prev_kv))).collect::<Vec<_>>()
         };
         let (everything, no_previous) = (
-            Wants { previous: true, puts: true, deletes: true },
-            Wants { previous: false, puts: true, deletes: false },
+            WantedEvents { previous: true, puts: true, deletes: true },
+            WantedEvents { previous: false, puts: true, deletes: false },
         );
         let pair = |key: &str| (key.to_owned(), key.to_owned());
         assert_eq!(keys(everything, 0), [pair("a"), pair("b"), pair("c")]);

@@ -10,12 +10,12 @@ use quorate_runtime::sync::Notify;
 /// The watches of a call that have news.
 #[derive(Default)]
 pub struct Bell {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<WatchQueue>,
     rung: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct WatchQueue {
     /// The ids of the watches in the order in which they got news, so that all get their turn.
     order: VecDeque<i64>,
     known: BTreeSet<i64>,
@@ -45,7 +45,7 @@ impl Bell {
         self.rung.notified().await;
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, WatchQueue> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -19,8 +19,8 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_runtime::sync::Notify;
 
 use super::super::call::Caller;
-use super::super::identity::Identity;
-use super::batch::Batch;
+use super::super::identity::CallerIdentity;
+use super::batch::FeedBatch;
 use super::bell::Bell;
 
 /// How much a feed keeps for its readers.
@@ -29,8 +29,8 @@ const BATCHES_MAX: usize = 1024;
 
 /// The keys that a feed watches, and its user. Clients share a feed only if all of this is equal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Subject {
-    pub user: Identity,
+pub struct FeedSubject {
+    pub user: CallerIdentity,
     pub key: Bytes,
     pub range_end: Bytes,
 }
@@ -45,8 +45,8 @@ pub enum FeedEnd {
 }
 
 /// The result when a reader asks its feed for the next batch.
-pub enum Taken {
-    Batch(Arc<Batch>),
+pub enum FeedPoll {
+    Batch(Arc<FeedBatch>),
     /// There is nothing new.
     Nothing,
     /// There is nothing new, and the cluster has no leader.
@@ -58,8 +58,8 @@ pub enum Taken {
 
 /// A watch at a member.
 pub struct Feed {
-    pub subject: Subject,
-    state: Mutex<State>,
+    pub subject: FeedSubject,
+    state: Mutex<FeedState>,
     /// Notified when a reader has taken a batch or left.
     room: Notify,
     /// Notified when the last reader has left.
@@ -68,10 +68,10 @@ pub struct Feed {
     pub progress_wanted: Notify,
 }
 
-struct State {
+struct FeedState {
     /// The client in whose name the feed watches at a member.
     caller: Caller,
-    batches: VecDeque<Kept>,
+    batches: VecDeque<KeptBatch>,
     bytes: usize,
     /// The number of the first batch that is kept.
     first: u64,
@@ -79,7 +79,7 @@ struct State {
     complete_from: i64,
     /// The revision from which on a new watch would have to begin.
     next_revision: i64,
-    readers: BTreeMap<u64, Reading>,
+    readers: BTreeMap<u64, ReaderPosition>,
     reader_count: u64,
     /// The number of the batch that the fastest reader takes next.
     fastest: u64,
@@ -89,13 +89,13 @@ struct State {
     end: Option<FeedEnd>,
 }
 
-struct Kept {
-    batch: Arc<Batch>,
+struct KeptBatch {
+    batch: Arc<FeedBatch>,
     /// How many readers have not taken it.
     waiting: usize,
 }
 
-struct Reading {
+struct ReaderPosition {
     /// The number of the batch that it takes next.
     at: u64,
     watch_id: i64,
@@ -104,8 +104,8 @@ struct Reading {
 
 impl Feed {
     /// A feed with all events from `revision` on.
-    pub fn new(subject: Subject, caller: Caller, revision: i64, is_main: bool) -> Self {
-        let state = State {
+    pub fn new(subject: FeedSubject, caller: Caller, revision: i64, is_main: bool) -> Self {
+        let state = FeedState {
             caller,
             batches: VecDeque::new(),
             bytes: 0,
@@ -150,7 +150,7 @@ impl Feed {
         state.reader_count += 1;
         let (number, at) = (state.reader_count, state.first);
         state.batches.iter_mut().for_each(|kept| kept.waiting += 1);
-        state.readers.insert(number, Reading { at, watch_id, bell: Arc::clone(bell) });
+        state.readers.insert(number, ReaderPosition { at, watch_id, bell: Arc::clone(bell) });
         if !state.batches.is_empty() || state.has_no_leader {
             bell.ring(watch_id);
         }
@@ -160,7 +160,7 @@ impl Feed {
     /// Removes a reader, and returns how many remain.
     pub fn leave(&self, reader: u64) -> usize {
         let mut state = self.state();
-        if let Some(Reading { at, .. }) = state.readers.remove(&reader) {
+        if let Some(ReaderPosition { at, .. }) = state.readers.remove(&reader) {
             let taken = usize::try_from(at.saturating_sub(state.first)).unwrap_or(usize::MAX);
             state.batches.iter_mut().skip(taken).for_each(|kept| kept.waiting -= 1);
             state.drop_taken();
@@ -178,18 +178,18 @@ impl Feed {
     }
 
     /// The next batch for a reader.
-    pub fn take(&self, reader: u64) -> Taken {
+    pub fn take(&self, reader: u64) -> FeedPoll {
         let mut state = self.state();
         let first = state.first;
-        let Some(reading) = state.readers.get_mut(&reader) else { return Taken::TooSlow };
-        let Some(at) = reading.at.checked_sub(first) else { return Taken::TooSlow };
+        let Some(reading) = state.readers.get_mut(&reader) else { return FeedPoll::TooSlow };
+        let Some(at) = reading.at.checked_sub(first) else { return FeedPoll::TooSlow };
         let at = usize::try_from(at).unwrap_or(usize::MAX);
         let next = reading.at + 1;
         let Some(kept) = state.batches.get_mut(at) else {
             return match &state.end {
-                Some(end) => Taken::Ended(end.clone()),
-                None if state.has_no_leader => Taken::NoLeader,
-                None => Taken::Nothing,
+                Some(end) => FeedPoll::Ended(end.clone()),
+                None if state.has_no_leader => FeedPoll::NoLeader,
+                None => FeedPoll::Nothing,
             };
         };
         kept.waiting -= 1;
@@ -200,11 +200,11 @@ impl Feed {
         state.fastest = state.fastest.max(next);
         state.drop_taken();
         self.room.notify_one();
-        Taken::Batch(batch)
+        FeedPoll::Batch(batch)
     }
 
     /// Adds a batch for all readers, once there is room for it. Returns how many readers there are.
-    pub async fn push(&self, batch: Batch) -> usize {
+    pub async fn push(&self, batch: FeedBatch) -> usize {
         let batch = Arc::new(batch);
         loop {
             let room = self.room.notified();
@@ -236,14 +236,14 @@ impl Feed {
         (!state.readers.is_empty()).then(|| (state.caller.clone(), state.next_revision))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, FeedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl FeedState {
     /// Adds a batch and returns how many readers there are. `None` if there is no room now.
-    fn try_push(&mut self, batch: &Arc<Batch>) -> Option<usize> {
+    fn try_push(&mut self, batch: &Arc<FeedBatch>) -> Option<usize> {
         let bytes = batch.bytes();
         while !self.batches.is_empty() && (self.bytes + bytes > BYTES_MAX || self.batches.len() >= BATCHES_MAX) {
             if !self.readers.is_empty() && self.fastest <= self.first {
@@ -253,7 +253,7 @@ impl State {
         }
         self.next_revision = self.next_revision.max(batch.next_revision());
         self.bytes += bytes;
-        self.batches.push_back(Kept { batch: Arc::clone(batch), waiting: self.readers.len() });
+        self.batches.push_back(KeptBatch { batch: Arc::clone(batch), waiting: self.readers.len() });
         self.drop_taken();
         self.ring();
         Some(self.readers.len())
@@ -267,7 +267,7 @@ impl State {
     }
 
     fn drop_first(&mut self) {
-        if let Some(Kept { batch, .. }) = self.batches.pop_front() {
+        if let Some(KeptBatch { batch, .. }) = self.batches.pop_front() {
             self.bytes -= batch.bytes();
             self.first += 1;
             self.complete_from = self.complete_from.max(batch.next_revision());

@@ -24,9 +24,9 @@ use super::super::call::{Caller, Upstream};
 use super::super::metrics::Metrics;
 use super::super::namespace::Namespace;
 use super::super::revision::NewestRevision;
-use super::batch::{Batch, Events, News};
+use super::batch::{BatchEvents, FeedBatch, News};
 use super::bell::Bell;
-use super::feed::{Feed, FeedEnd, Subject, Taken};
+use super::feed::{Feed, FeedEnd, FeedPoll, FeedSubject};
 
 /// The pause before a feed goes on at another member.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -41,24 +41,24 @@ const ALL_WATCHES: i64 = -1;
 const FIRST_KEY: &[u8] = &[0];
 
 /// All feeds.
-pub struct Hub {
+pub struct FeedHub {
     upstream: Upstream,
     namespace: Namespace,
     revision: Arc<NewestRevision>,
     metrics: Metrics,
-    feeds: Mutex<BTreeMap<Subject, Vec<Arc<Feed>>>>,
+    feeds: Mutex<BTreeMap<FeedSubject, Vec<Arc<Feed>>>>,
 }
 
 /// A watch's place at a feed. Dropping it leaves the feed.
 pub struct FeedReader {
-    hub: Arc<Hub>,
+    hub: Arc<FeedHub>,
     feed: Arc<Feed>,
     number: u64,
 }
 
 impl FeedReader {
     /// Takes the watch's next batch, or tells why there is none.
-    pub fn take(&self) -> Taken {
+    pub fn take(&self) -> FeedPoll {
         self.feed.take(self.number)
     }
 
@@ -79,7 +79,7 @@ impl Drop for FeedReader {
     }
 }
 
-fn remove(feeds: &mut BTreeMap<Subject, Vec<Arc<Feed>>>, feed: &Arc<Feed>) {
+fn remove(feeds: &mut BTreeMap<FeedSubject, Vec<Arc<Feed>>>, feed: &Arc<Feed>) {
     let Some(of_subject) = feeds.get_mut(&feed.subject) else { return };
     of_subject.retain(|other| !Arc::ptr_eq(other, feed));
     match of_subject.first() {
@@ -89,7 +89,7 @@ fn remove(feeds: &mut BTreeMap<Subject, Vec<Arc<Feed>>>, feed: &Arc<Feed>) {
     }
 }
 
-impl Hub {
+impl FeedHub {
     pub fn new(upstream: Upstream, namespace: Namespace, revision: Arc<NewestRevision>, metrics: Metrics) -> Arc<Self> {
         Arc::new(Self { upstream, namespace, revision, metrics, feeds: Mutex::default() })
     }
@@ -97,7 +97,7 @@ impl Hub {
     /// A place at a feed with all events of `subject` from `revision` on. If there is none, `caller` begins one.
     pub fn join(
         self: &Arc<Self>,
-        subject: &Subject,
+        subject: &FeedSubject,
         caller: &Caller,
         revision: i64,
         watch_id: i64,
@@ -215,7 +215,7 @@ impl Hub {
 
     /// The request for a member. As in etcd's proxy it asks for previous values, because some of the watches may want
     /// them.
-    fn request(&self, subject: &Subject, start_revision: i64) -> WatchCreateRequest {
+    fn request(&self, subject: &FeedSubject, start_revision: i64) -> WatchCreateRequest {
         let (mut key, mut range_end) = (subject.key.clone(), subject.range_end.clone());
         if key.is_empty() {
             key = Bytes::from_static(FIRST_KEY);
@@ -238,9 +238,9 @@ impl Hub {
         let news = if response.events.is_empty() {
             News::Progress { is_asked: response.watch_id == ALL_WATCHES }
         } else {
-            News::Events(Box::new(Events::new(response.events, &self.namespace)))
+            News::Events(Box::new(BatchEvents::new(response.events, &self.namespace)))
         };
-        let batch = Batch { header, news };
+        let batch = FeedBatch { header, news };
         // Watches that begin later must not get these events. So their revision is recorded before the feed has them.
         self.revision.see(batch.next_revision() - 1, self.upstream.rt.mono_now());
         let has_events = matches!(batch.news, News::Events(_));
@@ -261,7 +261,7 @@ impl Hub {
         (!reason.is_empty()).then(|| FeedEnd::Refused { header, reason, caller: caller.clone() })
     }
 
-    fn feeds(&self) -> MutexGuard<'_, BTreeMap<Subject, Vec<Arc<Feed>>>> {
+    fn feeds(&self) -> MutexGuard<'_, BTreeMap<FeedSubject, Vec<Arc<Feed>>>> {
         self.feeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

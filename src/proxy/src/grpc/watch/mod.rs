@@ -36,10 +36,10 @@ use quorate_runtime::{BoxFuture, select};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
-use self::batch::{Batch, News, Wants};
+use self::batch::{FeedBatch, News, WantedEvents};
 use self::bell::Bell;
-use self::feed::{FeedEnd, Subject, Taken};
-pub use self::hub::Hub;
+use self::feed::{FeedEnd, FeedPoll, FeedSubject};
+pub use self::hub::FeedHub;
 use self::hub::{FeedReader, refusal};
 use super::call::{Caller, Repeats};
 use super::state::{Proxy, status};
@@ -107,11 +107,11 @@ struct CheckedWatch {
 }
 
 struct Watch {
-    subject: Subject,
+    subject: FeedSubject,
     reader: FeedReader,
     /// The first revision that the client has not received.
     revision: i64,
-    wants: Wants,
+    wants: WantedEvents,
     wants_progress: bool,
 }
 
@@ -209,13 +209,13 @@ where
         // The member may be behind others that have answered this client before.
         let newest = self.proxy.newest_revision().max(header.revision);
         let revision = if create.start_revision > 0 { create.start_revision } else { newest + 1 };
-        let subject = Subject {
+        let subject = FeedSubject {
             user: self.proxy.identities.of(&self.caller),
             key: create.key.clone(),
             range_end: create.range_end.clone(),
         };
         let reader = self.proxy.watches.join(&subject, &self.caller, revision, watch_id, &self.bell);
-        let (wants, wants_progress) = (Wants::of(&create), create.progress_notify);
+        let (wants, wants_progress) = (WantedEvents::of(&create), create.progress_notify);
         self.watches.insert(watch_id, Watch { subject, reader, revision, wants, wants_progress });
         let header = Some(ResponseHeader { revision: newest, ..header });
         self.responses
@@ -258,25 +258,25 @@ where
     fn advance(&mut self, watch_id: i64) {
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
         match watch.reader.take() {
-            Taken::Nothing => {}
-            Taken::NoLeader => {
+            FeedPoll::Nothing => {}
+            FeedPoll::NoLeader => {
                 if self.caller.requires_leader() {
                     self.failure = Some(status(Error::NoLeader));
                 }
             }
-            Taken::Batch(batch) => {
+            FeedPoll::Batch(batch) => {
                 // There may be more.
                 self.bell.ring(watch_id);
                 self.deliver(watch_id, &batch);
             }
-            Taken::TooSlow => self.join_again(watch_id),
-            Taken::Ended(FeedEnd::Compacted { header, revision }) if watch.revision < revision => {
+            FeedPoll::TooSlow => self.join_again(watch_id),
+            FeedPoll::Ended(FeedEnd::Compacted { header, revision }) if watch.revision < revision => {
                 let last = WatchResponse { header: Some(header), compact_revision: revision, ..Default::default() };
                 self.cancel(watch_id, last);
             }
             // This watch needs only later events.
-            Taken::Ended(FeedEnd::Compacted { .. }) => self.join_again(watch_id),
-            Taken::Ended(FeedEnd::Refused { header, reason, caller }) => {
+            FeedPoll::Ended(FeedEnd::Compacted { .. }) => self.join_again(watch_id),
+            FeedPoll::Ended(FeedEnd::Refused { header, reason, caller }) => {
                 let is_of_user = reason.ends_with(Error::PermissionDenied.message());
                 if is_of_user || caller.token() == self.caller.token() {
                     let last = WatchResponse { header: Some(header), cancel_reason: reason, ..Default::default() };
@@ -297,7 +297,7 @@ where
         }
     }
 
-    fn deliver(&mut self, watch_id: i64, batch: &Batch) {
+    fn deliver(&mut self, watch_id: i64, batch: &FeedBatch) {
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
         let response = WatchResponse { header: Some(batch.header), watch_id, ..WatchResponse::default() };
         let from = watch.revision;

@@ -6,25 +6,25 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use quorate_runtime_tokio::TokioRuntime;
 
 use super::super::super::namespace::Namespace;
-use super::super::batch::{Events, News};
+use super::super::batch::{BatchEvents, News};
 use super::*;
 
 fn feed(from: i64) -> Feed {
-    let subject = Subject { user: Identity::Anonymous, key: "a".into(), range_end: Bytes::new() };
+    let subject = FeedSubject { user: CallerIdentity::Anonymous, key: "a".into(), range_end: Bytes::new() };
     Feed::new(subject, Caller::default(), from, true)
 }
 
 /// A batch with one event.
-fn batch(mod_revision: i64, value_bytes: usize) -> Batch {
+fn batch(mod_revision: i64, value_bytes: usize) -> FeedBatch {
     let row = KeyValue { key: "a".into(), value: vec![0; value_bytes].into(), mod_revision, ..Default::default() };
     let event = Event { kv: row.encode_to_vec().into(), ..Default::default() };
-    let events = Events::new(vec![event], &Namespace::default());
-    Batch { header: ResponseHeader::default(), news: News::Events(Box::new(events)) }
+    let events = BatchEvents::new(vec![event], &Namespace::default());
+    FeedBatch { header: ResponseHeader::default(), news: News::Events(Box::new(events)) }
 }
 
 fn taken(feed: &Feed, reader: u64) -> Option<i64> {
     match feed.take(reader) {
-        Taken::Batch(batch) => Some(batch.next_revision() - 1),
+        FeedPoll::Batch(batch) => Some(batch.next_revision() - 1),
         _ => None,
     }
 }
@@ -61,7 +61,7 @@ fn a_full_feed_waits_for_its_fastest_reader_only() {
         assert_eq!([(); 4].map(|()| taken(&feed, fast)), [1, 2, 3, 4].map(Some));
         feed.push(batch(5, BYTES_MAX / 2)).await;
         assert_eq!(taken(&feed, fast), Some(5));
-        assert!(matches!(feed.take(slow), Taken::TooSlow));
+        assert!(matches!(feed.take(slow), FeedPoll::TooSlow));
         assert_eq!(feed.leave(slow), 1);
         assert!(feed.covers(6));
     });
@@ -76,7 +76,7 @@ fn the_end_comes_after_the_last_batch() {
         let end = FeedEnd::Compacted { header: ResponseHeader::default(), revision: 9 };
         feed.end(end.clone());
         assert_eq!(taken(&feed, reader), Some(1));
-        assert!(matches!(feed.take(reader), Taken::Ended(found) if found == end));
+        assert!(matches!(feed.take(reader), FeedPoll::Ended(found) if found == end));
         assert!(!feed.covers(10));
     });
 }
