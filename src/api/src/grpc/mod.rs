@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn content_types_of_grpc() {
+    fn only_grpc_content_types_are_recognized() {
         for (value, expected) in [
             ("application/grpc", true),
             ("application/grpc+proto", true),

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_decide_about_keys() {
+    fn a_role_allows_only_keys_that_match_its_patterns() {
         let role = role(r#"{"role":"r","permissions":{"kv":{"read":["/a","/b/*",""],"write":["/a/*"]}}}"#);
         let allows = |key, is_write, is_recursive| role.allows(KeyUse { key, is_write, is_recursive });
         assert!(allows("/a", false, false) && allows("/b/c", false, false) && allows("/b/c", false, true));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_grant_and_revoke() {
+    fn a_change_grants_and_revokes_permissions() {
         let old = role(r#"{"role":"r","permissions":{"kv":{"read":["/b"],"write":null}}}"#);
         let change = role(r#"{"role":"r","grant":{"kv":{"read":["/a"]}},"revoke":{"kv":{"read":["/b","/x"]}}}"#);
         assert_eq!(
