@@ -216,7 +216,12 @@ impl V2HttpClient {
         login: Option<&BasicAuth>,
     ) -> Result<PendingAnswer, FailedAttempt> {
         let host = self.options.server_name.as_deref().unwrap_or_else(|| server.host());
-        let tls = self.tls.as_ref().filter(|_| server.is_secure()).map(|tls| (tls, host.to_owned()));
+        // A list of members or a redirection can name a server with TLS, although no given endpoint has it.
+        let is_missing = server.is_secure() && self.tls.is_none();
+        let loaded = is_missing.then(|| load(&self.rt, &self.options.security)).transpose();
+        let loaded = loaded.map_err(FailedAttempt::other)?;
+        let tls = self.tls.as_ref().or(loaded.as_ref()).filter(|_| server.is_secure());
+        let tls = tls.map(|tls| (tls, host.to_owned()));
         if let Some(connection) = &mut idle
             && connection.ready().await.is_err()
         {

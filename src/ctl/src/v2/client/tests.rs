@@ -98,6 +98,18 @@ fn a_request_that_changes_something_is_not_repeated() {
 }
 
 #[test]
+fn a_server_with_https_that_is_found_later_gets_no_plain_text() {
+    let plain = FixedServer::start("200 OK", "".into(), FOUND);
+    let secure = plain.endpoint.to_string().replace("http://", "https://");
+    let first = FixedServer::start("307 x", format!("Location: {secure}/v2/keys/a\r\n"), "");
+    with_client(&[&first.endpoint], async |mut client| {
+        let failed = client.event(&request("GET", &"a".into())).await.unwrap_err();
+        assert!(failed.is_connection(), "{failed}");
+        assert_eq!((first.requests(), plain.requests()), (1, 0));
+    });
+}
+
+#[test]
 fn a_server_that_hangs_is_left_in_time() {
     let (silent, good) = (FixedServer::start("", "".into(), ""), FixedServer::start("200 OK", "".into(), FOUND));
     with_client(&[&silent.endpoint, &good.endpoint], async |mut client| {
