@@ -28,7 +28,8 @@ fn decoded(text: &str) -> Cow<'_, str> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((&byte, after)) = rest.split_first() {
-        let hex = after.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
+        let hex = after.get(..2).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+        let hex = hex.and_then(|digits| std::str::from_utf8(digits).ok());
         (bytes, rest) = match (byte, hex.and_then(|digits| u8::from_str_radix(digits, 16).ok())) {
             (b'%', Some(value)) => (pushed(bytes, value), &after[2..]),
             (b'+', _) => (pushed(bytes, b' '), after),
@@ -49,10 +50,11 @@ mod tests {
 
     #[test]
     fn query_parameters_are_decoded() {
-        let uri: Uri = "/health?exclude=NOSPACE&serializable=true&exclude=CORR%55PT&exclude=&x=%zz+%".parse().unwrap();
+        let uri: Uri =
+            "/health?exclude=NOSPACE&serializable=true&exclude=CORR%55PT&exclude=&x=%zz+%+1%".parse().unwrap();
         assert_eq!(values(&uri, "exclude").collect::<Vec<_>>(), ["NOSPACE", "CORRUPT"]);
         assert_eq!(values(&uri, "serializable").collect::<Vec<_>>(), ["true"]);
-        assert_eq!(values(&uri, "x").collect::<Vec<_>>(), ["%zz %"]);
+        assert_eq!(values(&uri, "x").collect::<Vec<_>>(), ["%zz % 1%"]);
         assert_eq!(values(&"/health".parse().unwrap(), "exclude").count(), 0);
         let given = |text: &str| has(&text.parse().unwrap(), "verbose");
         assert!(

@@ -216,6 +216,11 @@ impl Values {
         T::read(self.text(&flag.definition)).expect("values are checked when they are set, and defaults are valid")
     }
 
+    /// True if `flag` is a switch that is on.
+    pub fn is_on(&self, flag: &Definition) -> bool {
+        bool::read(self.text(flag)) == Ok(true)
+    }
+
     /// The value of a flag as text.
     pub fn text(&self, flag: &Definition) -> &str {
         self.0.get(flag.name).map_or(flag.default, String::as_str)

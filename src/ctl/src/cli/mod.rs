@@ -182,7 +182,7 @@ pub fn execute(program: &str, found: CommandMatch) -> Result<(), Failure> {
     };
     let ParsedWords { flags, arguments, before_dashes } = parsed;
     match command.body {
-        Body::Run(run) if flags.text(&HELP) == "false" => {
+        Body::Run(run) if !flags.is_on(&HELP) => {
             run(&Invocation { program: program.to_owned(), path: found.path, flags, arguments, before_dashes })
         }
         _ => {

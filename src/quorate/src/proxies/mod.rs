@@ -59,7 +59,7 @@ pub fn run(words: &[String]) -> Option<ExitReason> {
         }
     };
     let is_group = matches!(found.command().body, Body::Group(_));
-    if is_group || flags.text(&HELP) != "false" {
+    if is_group || flags.is_on(&HELP) {
         println!("{}\n\n{}", found.command().short, usage());
         return Some(ExitReason::Status(0));
     }
