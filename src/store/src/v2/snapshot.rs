@@ -103,10 +103,11 @@ pub(crate) struct V2Import {
 }
 
 impl V2Import {
-    /// Adds a pair. The error says what is wrong with it. Returns the approximate memory of the last node that waits to
-    /// be written. The caller adds up these sizes to limit a batch.
+    /// Adds a pair. The error says what is wrong with it. Returns the approximate memory that the pair takes until
+    /// it is written. The caller adds up these sizes to limit a batch.
     pub(crate) fn add(&mut self, key: &Bytes, value: Bytes) -> Result<usize, String> {
         let (kind, rest) = key.split_first().ok_or("an empty key")?;
+        let bytes = 2 * key.len() + value.len() + size_of::<NodeRecord>();
         match *kind {
             EVENT => {
                 let event = EventRecord::decode(value).ok().and_then(EventRecord::into_event).ok_or("not an event")?;
@@ -138,8 +139,7 @@ impl V2Import {
             }
             _ => return Err("unknown".to_owned()),
         }
-        let node = |(key, record): &(Vec<u8>, NodeRecord)| 2 * key.len() + record.value.as_ref().map_or(0, String::len);
-        Ok(self.nodes.last().map_or(0, node) + size_of::<NodeRecord>())
+        Ok(bytes)
     }
 
     /// Writes what was added since the last call.
