@@ -50,5 +50,5 @@ export async function haveLeaderKilled() {
   const input = createInterface({ input: process.stdin });
   const [answer] = await new Promise(resolve => input.once('line', line => resolve([line])));
   input.close();
-  check('somebody kills the leader', answer, 'killed');
+  check('the harness kills the leader', answer, 'killed');
 }

@@ -83,8 +83,8 @@ async function settings() {
       .then(shop.put('settings').value(JSON.stringify({ theme: 'dark' })))
       .else(shop.get('settings'))
       .commit();
-  check('settings are replaced by who read them last', (await replace()).succeeded, true);
-  check('and not by who read them before that', (await replace()).succeeded, false);
+  check('a client with the newest settings replaces them', (await replace()).succeeded, true);
+  check('a client with older ones does not', (await replace()).succeeded, false);
   check('they are what was put last', await shop.get('settings').json(), { theme: 'dark' });
   return seen;
 }
@@ -177,13 +177,13 @@ async function main() {
   check('its worker is still the first', [worker?.create_revision, worker?.lease], [registered.create_revision, registered.lease]);
   const now = (await persist(() => shop.get('locks/nightly').exec())).kvs[0];
   check('the lock\'s holder holds what it took', [now?.create_revision, now?.lease], [held.create_revision, held.lease]);
-  check('nobody else gets the lock', await tryLock(), null);
+  check('no other client gets the lock', await tryLock(), null);
   check('the elected is still elected', [await persist(() => election.leader()), secondElected], ['worker 1', false]);
 
   await persist(() => first.proclaim('worker 1, about to go'));
   check('and proclaims', await persist(() => election.leader()), 'worker 1, about to go');
   await persist(() => first.resign());
-  await waitUntil('who waited is elected in its place', () => secondElected);
+  await waitUntil('the waiting client is elected in its place', () => secondElected);
   check('as all can see', await persist(() => election.leader()), 'worker 2');
   await persist(() => lock.release());
   check('the lock is free for others', (await tryLock()) !== null, true);

@@ -118,7 +118,7 @@ def wait_until(name, condition):
 
 
 def lock(connection):
-    """True if nobody else holds the lock."""
+    """True if no other client holds the lock."""
     try:
         connection.call(lambda client: client.write(LOCK, "me", prevExist=False))
     except etcd.EtcdAlreadyExist:

@@ -68,7 +68,7 @@ func TestTenThousandWatches(t *testing.T) {
 	}
 	round("all read")
 	silent := openLoad(t, etcdserverpb.NewWatchClient(daemon.Dial(t, server.Endpoint)))
-	round("one stream more, which nobody reads")
+	round("one stream more, which its client does not read")
 	if err := readLoad(silent, revision-int64(events)+1, events); err != nil {
 		t.Errorf("the stream that read late: %v", err)
 	}

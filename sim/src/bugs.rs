@@ -876,6 +876,17 @@ pub fn named(name: &str) -> Option<&'static Bug> {
 mod tests {
     use super::*;
     use crate::checkers;
+    use crate::sources::names_after;
+
+    #[test]
+    fn the_product_has_each_bug_of_the_table_and_others_only_for_interop() {
+        let mut seeded = names_after("bug!(\"");
+        for bug in ALL {
+            assert!(seeded.remove(bug.name), "the product has no bug {}", bug.name);
+        }
+        seeded.retain(|name| !include_str!("../../interop/flaws.py").contains(name));
+        assert_eq!(seeded, [].into(), "no test searches for these bugs");
+    }
 
     #[test]
     fn names_are_unique_and_every_named_checker_exists() {

@@ -121,7 +121,7 @@ fn decode<M: Message + Default>(encoded: Bytes) -> Result<M, String> {
 }
 
 fn text<'a>(record: &'a Value, field: &str) -> Result<&'a str, String> {
-    record[field].as_str().ok_or_else(|| format!("`{field}` is no text"))
+    record[field].as_str().ok_or_else(|| format!("`{field}` is not a string"))
 }
 
 fn number(record: &Value, field: &str) -> Result<u64, String> {

@@ -1,5 +1,5 @@
-//! Searches the product's sources for names, so that the tests of `run::demands` and `thresholds` can compare them with
-//! the simulator's lists of marks and thresholds.
+//! Searches the product's sources for names, so that the tests of `run::demands`, `thresholds` and `bugs` can compare
+//! them with the simulator's lists of marks, thresholds and seeded bugs.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,11 @@ pub fn names_after(opening: &str) -> BTreeSet<String> {
         #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
         let text = std::fs::read_to_string(&file).unwrap();
         let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-        for rest in code.flat_map(|line| line.split(opening).skip(1)) {
-            names.insert(rest.split('"').next().unwrap().to_owned());
+        for (line, at) in code.flat_map(|line| line.match_indices(opening).map(move |(at, _)| (line, at))) {
+            // `debug!` is not `bug!`.
+            if !line[..at].ends_with(char::is_alphanumeric) {
+                names.insert(line[at + opening.len()..].split('"').next().unwrap().to_owned());
+            }
         }
     }
     names

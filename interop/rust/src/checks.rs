@@ -76,5 +76,5 @@ pub async fn have_leader_killed() {
     say("kill leader");
     let answer =
         tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await.expect("the reader does not panic");
-    check("somebody kills the leader", answer.and_then(Result::ok).as_deref(), Some("killed"));
+    check("the harness kills the leader", answer.and_then(Result::ok).as_deref(), Some("killed"));
 }

@@ -54,12 +54,12 @@ async fn main() -> Result<(), Error> {
     let held = row(&client, &lock_key).await.expect("the lock's key is there");
     check("the lock belongs to its holder's lease", held.lease(), kept);
     check("only one has it", try_lock(&other, rival).await, false);
-    check("who gave up does not wait any longer", is_alone(&client, LOCK).await, true);
+    check("a client that gave up has left the queue", is_alone(&client, LOCK).await, true);
 
     let campaign = client.election_client().campaign(ELECTION, "worker 1", kept).await?;
-    let elected = campaign.leader().expect("who was elected is told its key").clone();
+    let elected = campaign.leader().expect("the elected client gets its key").clone();
     check("the first to campaign is elected", elected_value(&other).await, "worker 1".to_owned());
-    check("and nobody else meanwhile", try_campaign(&other, rival).await, false);
+    check("no other client is elected meanwhile", try_campaign(&other, rival).await, false);
 
     let orders = Arc::new(Orders::default());
     let counting = orders.start(client.clone());
@@ -83,9 +83,9 @@ async fn main() -> Result<(), Error> {
     let remaining = persist(async || client.lease_client().time_to_live(kept, None).await).await.ttl();
     check("its lease has time to live", (1..=TTL_SECS).contains(&remaining), true);
     check("the lock's holder holds what it took", origin(&row(&client, &lock_key).await), origin(&Some(held)));
-    check("nobody else gets it even now", try_lock(&other, rival).await, false);
+    check("no other client gets the lock even now", try_lock(&other, rival).await, false);
     check("the elected is still elected", elected_value(&other).await, "worker 1".to_owned());
-    check("nobody else is", try_campaign(&other, rival).await, false);
+    check("no other client is elected", try_campaign(&other, rival).await, false);
 
     let proclaim = ProclaimOptions::new().with_leader(elected.clone());
     persist(async || client.election_client().proclaim("worker 1, about to go", Some(proclaim.clone())).await).await;
@@ -95,7 +95,7 @@ async fn main() -> Result<(), Error> {
         persist(async || other.election_client().campaign(ELECTION, "worker 2", rival).await),
         persist(async || client.election_client().resign(Some(resign.clone())).await),
     );
-    check("who waited is elected in its place", elected_value(&client).await, "worker 2".to_owned());
+    check("the waiting client is elected in its place", elected_value(&client).await, "worker 2".to_owned());
     persist(async || client.lock_client().unlock(lock_key.as_str()).await).await;
     check("the lock is free for others", try_lock(&other, rival).await, true);
     renewals.iter().for_each(|renewal| renewal.abort());
@@ -114,15 +114,15 @@ async fn configure(client: &Client, audit: &Arc<Audit>) -> Result<(), Error> {
         .and_then([TxnOp::put(CONFIG, "v2", None)])
         .or_else([TxnOp::get(CONFIG, None)]);
     check(
-        "configuration is replaced by who read it last",
+        "a client with the newest configuration replaces it",
         client.kv_client().txn(replace.clone()).await?.succeeded(),
         true,
     );
     let refused = client.kv_client().txn(replace).await?;
-    check("and not by who read it before that", refused.succeeded(), false);
+    check("a client with an older one does not", refused.succeeded(), false);
     match refused.op_responses().first() {
-        Some(TxnOpResponse::Get(found)) => check("who is told what it is now", found.kvs()[0].value(), b"v2"),
-        other => fail("who is told what it is now", &format!("{other:?}")),
+        Some(TxnOpResponse::Get(found)) => check("that client gets the newest one", found.kvs()[0].value(), b"v2"),
+        other => fail("that client gets the newest one", &format!("{other:?}")),
     }
     Ok(())
 }

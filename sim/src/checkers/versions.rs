@@ -31,7 +31,7 @@ impl Checker for VersionsChecker {
                 return Err(format!("{decision:?}, although a member is older: {member:?}"));
             }
             if decision.from.is_some_and(|from| decision.to < from) && !was_asked_for(evidence, decision) {
-                return Err(format!("{decision:?}, which nobody has asked for"));
+                return Err(format!("{decision:?}, which no operator requested"));
             }
         }
         evidence.version_unsettled.clone().map_or(Ok(()), Err)
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_version_goes_down_only_if_an_operator_asks_for_it() {
         let lower = decided(25, "3.7", "3.6");
-        assert!(judged(lower, Vec::new()).unwrap_err().contains("nobody has asked for"));
+        assert!(judged(lower, Vec::new()).unwrap_err().contains("no operator requested"));
         let asked = |outcome| {
             let action = DowngradeAction::Enable.into();
             let request = OperatorRequest::Downgrade(pb::DowngradeRequest { action, version: "3.6.0".to_owned() });
@@ -150,7 +150,7 @@ mod tests {
         assert_eq!(asked(Outcome::Answered(OperatorAnswer::Downgrade(Default::default()))), Ok(()));
         assert_eq!(asked(Outcome::Unknown), Ok(()));
         let refused = asked(Outcome::Refused { code: 9, message: String::new() });
-        assert!(refused.unwrap_err().contains("nobody has asked for"));
+        assert!(refused.unwrap_err().contains("no operator requested"));
     }
 
     #[test]

@@ -288,5 +288,5 @@ pub fn tell(cluster: &Cluster) -> String {
         format!("{} is of release {} and has the cluster speak {spoken}", machine.name, machine.release())
     };
     let members: Vec<_> = cluster.members().iter().map(of).collect();
-    format!("the cluster does not come to speak the lowest version of its members: {}", members.join(", "))
+    format!("the cluster's version does not become the lowest version of its members: {}", members.join(", "))
 }

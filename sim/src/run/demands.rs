@@ -136,7 +136,7 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         let is_missing = |name: &String| !tally.marks.contains_key(name.as_str());
         // In core depth most calls have no path, so a sweep without runs in full depth is not judged by them.
         let calls = calls(&descriptors).into_iter().filter(|_| tally.by_depth.contains_key(Depth::Full.name()));
-        unmet.extend(calls.filter(is_missing).map(|path| format!("nobody was answered who called {path}")));
+        unmet.extend(calls.filter(is_missing).map(|path| format!("no call of {path} was answered")));
         let entries = entries(&descriptors).into_iter().filter(is_missing);
         unmet.extend(entries.map(|kind| format!("no entry {kind} was applied")));
         // A downgrade may begin and never finish, so the sweep must contain a finished one.

@@ -103,7 +103,7 @@ pub fn told(options: &Options, report: &Report) -> Scenario {
 
 fn first_line(text: &str) -> String {
     let line = text.lines().map(str::trim).find(|line| !line.is_empty());
-    line.unwrap_or("it does not say what").chars().take(200).collect()
+    line.unwrap_or("the failure has no description").chars().take(200).collect()
 }
 
 fn line_at(at: SimTime, deed: Deed) -> TimelineLine {

@@ -259,7 +259,7 @@ fn only_the_gateway_refuses_certificates_with_a_name() {
             let Ok(answer) = served.service.for_client(&served.address, certificate).call(request).await;
             answer.status().as_u16()
         };
-        assert_eq!(ask("root", "/v3/auth/status").await, 200, "nobody has to log in yet");
+        assert_eq!(ask("root", "/v3/auth/status").await, 200, "authentication is still off");
         enable(served).await;
         for (name, path, status) in [
             ("root", "/v3/auth/status", 400),

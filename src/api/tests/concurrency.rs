@@ -62,7 +62,7 @@ fn a_server_that_drains_ends_calls_that_wait_for_a_lock_or_a_leader() {
         let mut leaders = served.elections().observe(LeaderRequest { name: "post".into() }).await.unwrap().into_inner();
         let campaign = CampaignRequest { name: "post".into(), lease: 1, value: "a".into() };
         served.elections().campaign(campaign).await.unwrap();
-        leaders.message().await.unwrap().expect("somebody leads");
+        leaders.message().await.unwrap().expect("the election has a leader");
 
         let (mut locks, drain) = (served.locks(), async {
             served.expect_queued("door", 2).await;

@@ -256,7 +256,7 @@ impl PageReader {
         let mut bytes = self.bytes(id, at, page_bytes)?;
         let header = PageHeader::read(bytes.first_chunk().expect("a page is longer than its header"));
         if header.id != id {
-            return Err(self.invalid(id, format!("calls itself page {}", header.id)));
+            return Err(self.invalid(id, format!("has the header of page {}", header.id)));
         }
         let run_pages = u64::from(header.overflow) + 1;
         let run_bytes = run_pages * page_bytes;

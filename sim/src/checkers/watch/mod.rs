@@ -220,7 +220,10 @@ impl<'a> WatchJudge<'a> {
             };
             if expected.revision > revision {
                 let why = if revision <= self.told { "again, or late," } else { "though it is not for it," };
-                return Err(format!("told of revision {revision} {why} and next should be {}", expected.describe()));
+                return Err(format!(
+                    "was notified of revision {revision} {why}, but its next event must be {}",
+                    expected.describe()
+                ));
             }
             if expected.revision < revision {
                 return Err(format!("told of revision {revision}, but not of {} before", expected.describe()));

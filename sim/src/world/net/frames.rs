@@ -299,7 +299,7 @@ mod tests {
         match office.next_parcel().await {
             Parcel::Frame { frame, .. } => Some(frame.messages[0].term()),
             Parcel::Lost { .. } => None,
-            Parcel::Refused { .. } => panic!("nobody refuses here"),
+            Parcel::Refused { .. } => panic!("no member of this test refuses a message"),
         }
     }
 

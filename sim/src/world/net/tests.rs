@@ -93,7 +93,7 @@ fn a_server_hangs_up_if_it_ends_a_connection_that_its_caller_holds_and_goes_on_s
         let (_opener, accepted) = call(&world, &mut listener).await;
         drop(listener);
         drop(accepted);
-        assert_eq!(hang_ups(), 2, "it serves nobody any more");
+        assert_eq!(hang_ups(), 2, "the server has closed all connections");
     });
 }
 

@@ -122,7 +122,7 @@ fn each_error_names_what_is_invalid() {
     };
     let leaf = leaves[3];
     for (said, text) in [
-        ("calls itself page 99", with(leaf * PAGE, &99u64.to_le_bytes())),
+        ("has the header of page 99", with(leaf * PAGE, &99u64.to_le_bytes())),
         ("neither branch nor leaf: flags 0x10", with(leaf * PAGE + 8, &[0x10])),
         ("60000 elements do not fit", with(leaf * PAGE + 10, &60000u16.to_le_bytes())),
         ("is 4294967296 pages long", with(leaf * PAGE + 12, &u32::MAX.to_le_bytes())),

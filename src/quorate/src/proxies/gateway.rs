@@ -21,7 +21,7 @@ static ENDPOINTS: Flag<Vec<String>> =
 static RETRY_DELAY: Flag<GoDuration> =
     Flag::duration("retry-delay", "1m0s", "time until an endpoint that has failed is tried again");
 static TRUSTED_CA_FILE: Flag<String> =
-    Flag::text("trusted-ca-file", "", "CA certificates that verify the endpoints from --discovery-srv");
+    Flag::text("trusted-ca-file", "", "no effect: the gateway passes bytes on, and its clients verify the servers");
 
 /// The group `gateway`.
 pub static GROUP: Command = Command {

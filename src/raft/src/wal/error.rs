@@ -150,8 +150,8 @@ pub enum WalError {
 
     /// The log has no snapshot record at the position from which it was to be read.
     #[error(
-        "wal: no snapshot record for index {} and term {} in {}: the storage and the log are not of one member, or the \
-         log was cut. Restore this member from a snapshot or a backup, or replace it",
+        "wal: no snapshot record for index {} and term {} in {}: the database and the log belong to different members, \
+         or the log was cut. Restore this member from a snapshot or a backup, or replace it",
         mark.index, mark.term, dir.display()
     )]
     MarkNotFound {

@@ -25,7 +25,7 @@ pub(crate) enum InvalidRecord {
     CutShort,
     #[error("{0}")]
     Message(#[from] prost::DecodeError),
-    #[error("a name that is no text")]
+    #[error("a name that is not valid UTF-8")]
     Name,
     #[error("the name {0:?} twice")]
     Twice(String),

@@ -133,7 +133,7 @@ impl V2Import {
                 let found = (self.copied, self.expirations);
                 let totals = NodeTotals { nodes: record.nodes, bytes: record.node_bytes };
                 if (totals, record.expirations) != found || self.last_event > record.index {
-                    return Err(format!("does not fit the nodes: {found:?}"));
+                    return Err(format!("does not agree with the nodes before it: {found:?}"));
                 }
                 self.record = Some(record);
             }

@@ -189,7 +189,7 @@ fn agreement(member: &StoppedMember, config: &MemberConfig, findings: &mut Check
     let mut fault = |what: String| findings.add(format!("{}: {what}. {ADVICE}", wal.display()));
     if let Some(term) = term_at(member, applied).filter(|term| *term != applied_term) {
         fault(format!(
-            "entry {applied} has term {term}, and the database says {applied_term}: they are not of one member"
+            "entry {applied} has term {term}, and the database says {applied_term}: log and database belong to different members"
         ));
     }
     if member.hard_state.term() < applied_term.0 {
@@ -225,7 +225,7 @@ fn agreement(member: &StoppedMember, config: &MemberConfig, findings: &mut Check
         ));
     } else if !is_known && !membership.members().is_empty() {
         findings.add(format!(
-            "{}: the log is of member {}, which the database does not know: they are not of one member. {ADVICE}",
+            "{}: the log is of member {}, which the database does not know: log and database belong to different members. {ADVICE}",
             wal.display(),
             member.id
         ));

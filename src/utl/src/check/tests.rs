@@ -212,7 +212,7 @@ fn damage_to_the_directory() -> Vec<DamageCase> {
             let other = other_member(dir, stranger);
             fs::copy(&segments(&other)[1], &segments(dir)[1]).unwrap();
         }),
-        case("a log with another history", "they are not of one member", move |dir| {
+        case("a log with another history", "belong to different members", move |dir| {
             let other = other_member(dir, older);
             fs::remove_dir_all(dir.join("member/wal")).unwrap();
             copy_dir(&other.join("member/wal"), &dir.join("member/wal"));

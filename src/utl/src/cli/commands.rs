@@ -9,7 +9,7 @@ const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Describes all commands and flags to clap.
 pub fn all(program: &str) -> Command {
-    let log_formats = "In a format other than json, there is one readable line for each.";
+    let log_formats = "Every format except json prints one readable line for each item.";
     Command::new(program.to_owned())
         .bin_name(program.to_owned())
         .about("Works on snapshots, and on the data directories of members that do not run")

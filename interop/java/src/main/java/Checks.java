@@ -85,7 +85,7 @@ final class Checks {
     static void haveLeaderKilled() throws Exception {
         say("kill leader");
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-        check("somebody kills the leader", input.readLine(), "killed");
+        check("the harness kills the leader", input.readLine(), "killed");
     }
 
     static ByteSequence bytes(Object value) {

@@ -118,12 +118,12 @@ public final class Failover {
 
         Checks.persist(() -> election.proclaim(elected, Checks.bytes("active, about to go")));
         Checks.persist(() -> election.resign(elected));
-        Checks.waitUntil("who waited is elected", () -> campaigns.turn != null);
+        Checks.waitUntil("the waiting client is elected", () -> campaigns.turn != null);
         Checks.check("as all can see", leader(), "standby");
         Checks.waitUntil("the observer learns of it", () -> observed.contains("standby"));
         Checks.check("after all that was proclaimed", observed, List.of("active", "active, about to go", "standby"));
         Checks.persist(() -> locks.unlock(lock.getKey()));
-        Checks.waitUntil("who waited for the lock has it", () -> wantsLock.turn != null);
+        Checks.waitUntil("the waiting client gets the lock", () -> wantsLock.turn != null);
         Checks.persist(() -> leases.revoke(active));
         Checks.check("an instance that ends well is gone at once", row(ACTIVE), null);
     }
@@ -132,10 +132,10 @@ public final class Failover {
     private Audit configure() throws Exception {
         long start = Checks.inTime(kv.put(CONFIG, Checks.bytes("v1"))).getHeader().getRevision();
         Audit audit = new Audit(client, SHOP, start);
-        Checks.check("configuration is replaced by who read it last", replaceConfig(start).isSucceeded(), true);
+        Checks.check("a client with the newest configuration replaces it", replaceConfig(start).isSucceeded(), true);
         TxnResponse refused = replaceConfig(start);
-        Checks.check("and not by who read it before that", refused.isSucceeded(), false);
-        Checks.check("who is told what it is now", refused.getGetResponses().get(0).getKvs().get(0).getValue().toString(), "v2");
+        Checks.check("a client with an older one does not", refused.isSucceeded(), false);
+        Checks.check("that client gets the newest one", refused.getGetResponses().get(0).getKvs().get(0).getValue().toString(), "v2");
         return audit;
     }
 

@@ -82,7 +82,8 @@ impl Directory<'_> {
     pub async fn user(&self, name: &str, freshness: Freshness) -> Result<User, ApiError> {
         let event = self.read(&format!("{USERS}/{name}"), freshness).await;
         let event = event.map_err(|error| not_found(error, format!("User {name} does not exist.")))?;
-        let user = User::read(value(&event).as_bytes()).map_err(|_| ApiError::internal("a stored user is no JSON"))?;
+        let user =
+            User::read(value(&event).as_bytes()).map_err(|_| ApiError::internal("a stored user is not valid JSON"))?;
         Ok(user.with_own_role())
     }
 
@@ -151,7 +152,7 @@ impl Directory<'_> {
         }
         let event = self.read(&format!("{ROLES}/{name}"), freshness).await;
         let event = event.map_err(|error| not_found(error, format!("Role {name} does not exist.")))?;
-        Role::read(value(&event).as_bytes()).map_err(|_| ApiError::internal("a stored role is no JSON"))
+        Role::read(value(&event).as_bytes()).map_err(|_| ApiError::internal("a stored role is not valid JSON"))
     }
 
     /// Creates a role.
@@ -199,7 +200,7 @@ impl Directory<'_> {
             other => ApiError::internal(other),
         })?;
         let hash = STANDARD.decode(hash).ok().and_then(|hash| String::from_utf8(hash).ok());
-        hash.ok_or_else(|| ApiError::internal("a password hash is no text"))
+        hash.ok_or_else(|| ApiError::internal("a password hash is not valid UTF-8"))
     }
 
     async fn names(&self, what: &str) -> Result<Vec<String>, ApiError> {
