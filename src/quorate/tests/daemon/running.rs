@@ -47,26 +47,29 @@ fn a_json_call_above_the_limit_of_streams_waits_for_a_free_one() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).arg("--max-concurrent-streams=2"));
     let client = serving(&mut daemon);
-    let call = |path: &str, body: &str| {
+    let call = |path: &str, timeout: &str, body: &str| {
         let mut stream = TcpStream::connect(&client).unwrap();
-        let length = body.len();
-        write!(stream, "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n{body}").unwrap();
+        let headers = format!("Host: localhost\r\nGrpc-Timeout: {timeout}\r\nContent-Length: {}", body.len());
+        write!(stream, "POST {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").unwrap();
         stream
     };
-    let answers_within = |stream: &mut TcpStream, patience| {
-        stream.set_read_timeout(Some(patience)).unwrap();
-        stream.read(&mut [0; 12]).is_ok_and(|read| read > 0)
+    let status = |stream: &mut TcpStream| {
+        let mut status = [0; 12];
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.read_exact(&mut status).unwrap();
+        String::from_utf8_lossy(&status).into_owned()
     };
     let watch = || {
-        let mut stream = call("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
-        assert!(answers_within(&mut stream, PATIENCE));
+        let mut stream = call("/v3/watch", "1H", r#"{"create_request":{"key":"YQ=="}}"#);
+        assert_eq!(status(&mut stream), "HTTP/1.1 200");
         stream
     };
+    let range = |timeout| call("/v3/kv/range", timeout, r#"{"key":"YQ=="}"#);
     let (_first, second) = (watch(), watch());
-    let mut waiting = call("/v3/kv/range", r#"{"key":"YQ=="}"#);
-    assert!(!answers_within(&mut waiting, Duration::from_millis(300)));
+    let mut waiting = range("1H");
+    assert_eq!(status(&mut range("300m")), "HTTP/1.1 504");
     drop(second);
-    assert!(answers_within(&mut waiting, PATIENCE));
+    assert_eq!(status(&mut waiting), "HTTP/1.1 200");
 }
 
 #[test]
@@ -479,16 +482,17 @@ fn profiles_name_the_functions_that_use_cpu_and_memory() {
     daemon.wait_for("pprof is enabled");
     let client = serving(&mut daemon);
     let ask = |path: &str| send_for_bytes(&client, "GET", &format!("/debug/pprof/{path}"), "");
-    let (busy, second) = std::thread::scope(|scope| {
-        let busy = scope.spawn(|| ask("profile?seconds=3"));
-        std::thread::sleep(std::time::Duration::from_secs(1));
-        let second = ask("profile?seconds=1");
+    let mut answers = std::thread::scope(|scope| {
+        let asking = [(); 2].map(|()| scope.spawn(|| ask("profile?seconds=3")));
         // Puts create load that the profile can show.
-        while !busy.is_finished() {
+        while !asking.iter().all(|thread| thread.is_finished()) {
             send(&client, "POST", "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#);
         }
-        (busy.join().unwrap(), second)
+        asking.map(|thread| thread.join().unwrap())
     });
+    // The request that arrives first gets the profile.
+    answers.sort();
+    let [busy, second] = answers;
     assert!(busy.0.starts_with("HTTP/1.1 200"), "{}", busy.0);
     let profile = unpacked(&busy.1);
     assert!(profile.contains("nanoseconds") && profile.contains("quorate/main.rs:"), "{profile}");

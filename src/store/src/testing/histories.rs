@@ -358,7 +358,8 @@ impl ComparedStore {
             let now = self.bench().now;
             match self.run_job(job, now) {
                 Ok(some) => finished.extend(some),
-                Err(_) => failed = true,
+                Err(StoreError::Io { .. }) => failed = true,
+                Err(error) => panic!("a power failure is reported as: {error}"),
             }
         }
         if !failed && let Ok(some) = self.bench().run_jobs() {

@@ -698,7 +698,10 @@ fn a_crash_while_importing_leaves_a_complete_database_or_none() {
         disk.fail_after(0);
         disk.power_cycle(&mut Dice(operations));
         let exists = disk.exists(Path::new(COPY)).expect("power is back");
-        assert!(exists || imported.is_err(), "imported, and lost");
+        match imported {
+            Ok(_) => assert!(exists, "imported, and lost"),
+            Err(error) => assert!(matches!(error, StoreError::Io { .. }), "{error}"),
+        }
         if !exists {
             import_on(&disk, Path::new(SNAPSHOT), Path::new(COPY), None, &options()).expect("another attempt");
         }
