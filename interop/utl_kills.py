@@ -64,9 +64,12 @@ def check_conversions(report, tools, data_dir, wal_dir, full):
         report.check("afterwards the member serves all keys", f'"Count" : {KEYS_FULL if full else KEYS_SHORT}' in count, count)
 
 
-def killed(command, after_secs):
-    """Runs a command, and kills it after this time. Returns false if it has ended before."""
+def killed(command, after_secs, since=None):
+    """Runs a command, and kills it after this time. Returns false if it has ended before. If `since` is a path, the time
+    counts from the moment when that file appears."""
     running = subprocess.Popen([*map(str, command)], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    while since and not since.exists() and running.poll() is None:
+        time.sleep(0.001)
     time.sleep(after_secs)
     running.kill()
     return running.wait() != 0
@@ -81,11 +84,14 @@ def check_restores(report, tools, work, full):
     usual_secs = time.monotonic() - started
     expected = tools.ours("hashkv", data_dir / "member/snap/quorate.redb").out
     chance, wrong, unfinished = random.Random(33), [], 0
-    for _ in range(KILLS_FULL if full else KILLS_SHORT):
+    marker = data_dir / "quorate.unfinished"
+    # On a busy machine all random moments can miss the restore. So the last kills wait until it has begun.
+    moments = [(chance.uniform(0, usual_secs), None) for _ in range(KILLS_FULL if full else KILLS_SHORT)]
+    for after_secs, since in moments + [(0, marker)] * KILLS_SHORT:
         shutil.rmtree(data_dir)
         shutil.rmtree(wal_dir)
-        killed([tools.quorateutl, *command], chance.uniform(0, usual_secs))
-        is_marked = (data_dir / "quorate.unfinished").exists()
+        killed([tools.quorateutl, *command], after_secs, since)
+        is_marked = marker.exists()
         unfinished += is_marked
         done = tools.run(tools.quorateutl, *command)
         is_complete = done.status == 0 or (not is_marked and "not empty" in done.err)
