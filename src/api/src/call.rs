@@ -6,12 +6,10 @@
 //! client's deadline passes.
 
 use std::convert::Infallible;
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body::Body;
 use prost::Message;
 use quorate_runtime::BoxFuture;
 use tonic::{Code, Status};
@@ -28,18 +26,19 @@ use crate::memory_budget::{Reservation, Reserved};
 use crate::messages::{Messages, until_deadline, until_leader_lost};
 use crate::method::Method;
 use crate::metrics::MeteredCall;
+use crate::request_body::RequestBody;
 use crate::request_stats::LoggedCall;
 use crate::request_stream::RequestStream;
 use crate::state::{Api, ClientAddress};
 
 /// A call of a gRPC method that has not been received yet.
-pub struct GrpcCall<B> {
+pub struct GrpcCall {
     pub api: Arc<Api>,
     pub method: Method,
     pub remote: ClientAddress,
     /// When the client stops waiting, if it has said so.
     pub deadline: Option<Deadline>,
-    pub request: Request<B>,
+    pub request: Request<RequestBody>,
 }
 
 /// Completes with the HTTP response of a call.
@@ -51,13 +50,12 @@ pub fn now(response: Response<ApiBody>) -> ResponseFuture {
 }
 
 /// Runs a call with one request and one response. `learner_may` says whether a learner may answer the request.
-pub fn unary<B, Q, A, M, F>(
-    call: GrpcCall<B>,
+pub fn unary<Q, A, M, F>(
+    call: GrpcCall,
     learner_may: fn(&Q) -> bool,
     handler: impl FnOnce(Arc<Api>, Q) -> F + Send + 'static,
 ) -> ResponseFuture
 where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
     Q: Message + Default + 'static,
     A: Into<Reserved<M>> + Send,
     M: Message,
@@ -92,13 +90,12 @@ where
 }
 
 /// Runs a call with one request and many responses. `learner_may` says whether a learner may answer the request.
-pub fn server_stream<B, Q>(
-    call: GrpcCall<B>,
+pub fn server_stream<Q>(
+    call: GrpcCall,
     learner_may: fn(&Q) -> bool,
     handler: fn(Arc<Api>, Q) -> Result<Messages, Status>,
 ) -> ResponseFuture
 where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
     Q: Message + Default + 'static,
 {
     Box::pin(async move {
@@ -127,10 +124,7 @@ where
 }
 
 /// Runs a call with many messages each way. A learner refuses all such calls.
-pub fn bidi<B>(call: GrpcCall<B>, handler: fn(Arc<Api>, RequestStream<B>, LeaderLost) -> Messages) -> ResponseFuture
-where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
-{
+pub fn bidi(call: GrpcCall, handler: fn(Arc<Api>, RequestStream, LeaderLost) -> Messages) -> ResponseFuture {
     let GrpcCall { api, method, deadline, request, .. } = call;
     if deadline.as_ref().is_some_and(Deadline::is_over) {
         return now(respond::refuse(deadline::time_is_over()));
@@ -164,14 +158,13 @@ struct AdmittedCall<Q> {
 }
 
 /// Receives and decodes the request of a call, counts the call, and lets [`admission`] decide on it.
-async fn receive_and_admit<B, Q>(
+async fn receive_and_admit<Q>(
     api: &Api,
     method: Method,
-    request: Request<B>,
+    request: Request<RequestBody>,
     learner_may: fn(&Q) -> bool,
 ) -> Result<AdmittedCall<Q>, Status>
 where
-    B: Body<Data = Bytes, Error: Display>,
     Q: Message + Default,
 {
     let (parts, body) = request.into_parts();

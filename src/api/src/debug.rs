@@ -3,15 +3,13 @@
 //!
 //! `router` calls these pages. The program supplies the variables and sets the level (`process`).
 
-use std::fmt::Display;
-
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
-use http_body::Body;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::body::ApiBody;
+use crate::request_body::RequestBody;
 use crate::state::Api;
 use crate::{response, whole_body};
 
@@ -52,10 +50,7 @@ struct LogLevelRequest {
 }
 
 /// Sets the log's level.
-pub async fn set_log_level<B>(api: &Api, method: &Method, body: B) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+pub async fn set_log_level(api: &Api, method: &Method, body: RequestBody) -> Response<ApiBody> {
     let Some(set) = &api.process.set_log_level else {
         return response::error(StatusCode::NOT_FOUND, "404 page not found");
     };

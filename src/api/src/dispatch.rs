@@ -3,12 +3,9 @@
 //! A call comes from a listener's `service` ([`answer`]) or from the JSON gateway ([`dispatch`]). `answer_method` has a
 //! line for each [`Method`], with its handler and whether a learner may answer it. `call` then runs the handler.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::{Request, Response};
-use http_body::Body;
 use quorate_proto::etcdserverpb::{RangeResponse, TxnResponse};
 
 use crate::body::ApiBody;
@@ -17,13 +14,11 @@ use crate::deadline;
 use crate::grpc::compression::Encoding;
 use crate::grpc::respond;
 use crate::method::{Method, knows_service};
+use crate::request_body::RequestBody;
 use crate::state::{Api, ClientAddress};
 
 /// Answers a gRPC call from a listener.
-pub fn answer<B>(api: Arc<Api>, remote: ClientAddress, request: Request<B>) -> ResponseFuture
-where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
-{
+pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody>) -> ResponseFuture {
     if request.method() != http::Method::POST {
         return now(respond::refuse_method(request.method()));
     }
@@ -46,10 +41,7 @@ where
 }
 
 /// Answers a call from the JSON gateway.
-pub async fn dispatch<B>(call: GrpcCall<B>) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
-{
+pub async fn dispatch(call: GrpcCall) -> Response<ApiBody> {
     match answer_method(call).await {
         Ok(response) => response,
         Err(never) => match never {},
@@ -57,16 +49,13 @@ where
 }
 
 /// Runs the handler of the method that is called.
-fn answer_method<B>(mut call: GrpcCall<B>) -> ResponseFuture
-where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
-{
+fn answer_method(mut call: GrpcCall) -> ResponseFuture {
     match call.method {
-        Method::Range => unary::<_, _, _, RangeResponse, _>(call, |range| range.serializable, Api::range_reserved),
+        Method::Range => unary::<_, _, RangeResponse, _>(call, |range| range.serializable, Api::range_reserved),
         Method::RangeStream => server_stream(call, never, Api::range_stream),
         Method::Put => unary(call, never, Api::put),
         Method::DeleteRange => unary(call, never, Api::delete_range),
-        Method::Txn => unary::<_, _, _, TxnResponse, _>(call, never, Api::txn_reserved),
+        Method::Txn => unary::<_, _, TxnResponse, _>(call, never, Api::txn_reserved),
         Method::Compact => unary(call, never, Api::compact),
         Method::Watch => bidi(call, Api::watch),
         Method::LeaseGrant => unary(call, never, Api::lease_grant),

@@ -8,13 +8,11 @@
 //!
 //! `dispatch` calls these handlers. Locks and elections (`concurrency`) grant leases through them.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use futures_util::stream;
-use http_body::Body;
 use quorate_proto::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -142,10 +140,7 @@ impl Api {
     }
 
     /// Lease.LeaseKeepAlive.
-    pub(crate) fn lease_keep_alive<B>(self: Arc<Self>, incoming: RequestStream<B>, leader_lost: LeaderLost) -> Messages
-    where
-        B: Body<Data = Bytes, Error: Display> + Send + 'static,
-    {
+    pub(crate) fn lease_keep_alive(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
         let end = self.end_of_stream(leader_lost);
         let (requests, waiting) = mpsc::channel(tunable!("renewals-waiting", WAITING_MAX));
         self.rt.spawn(Box::pin(read_ahead(Arc::clone(&self), incoming, requests)));
@@ -159,13 +154,11 @@ impl Api {
 ///
 /// If many small requests stayed unread in the HTTP/2 library (h2), it would end the whole connection. An error is the
 /// last item that `requests` gets.
-async fn read_ahead<B>(
+async fn read_ahead(
     api: Arc<Api>,
-    mut incoming: RequestStream<B>,
+    mut incoming: RequestStream,
     requests: mpsc::Sender<Result<LeaseKeepAliveRequest, Status>>,
-) where
-    B: Body<Data = Bytes, Error: Display>,
-{
+) {
     loop {
         let request = select! {
             biased;

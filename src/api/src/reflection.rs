@@ -5,12 +5,9 @@
 //! `dispatch` calls the handler, for versions `v1` and `v1alpha` of the protocol.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::stream;
-use http_body::Body;
 use prost_reflect::FileDescriptor;
 use quorate_proto::grpc::reflection::server_reflection_request::MessageRequest;
 use quorate_proto::grpc::reflection::server_reflection_response::MessageResponse;
@@ -31,10 +28,7 @@ use crate::state::Api;
 
 impl Api {
     /// ServerReflection.ServerReflectionInfo.
-    pub(crate) fn reflection<B>(self: Arc<Self>, incoming: RequestStream<B>, leader_lost: LeaderLost) -> Messages
-    where
-        B: Body<Data = Bytes, Error: Display> + Send + 'static,
-    {
+    pub(crate) fn reflection(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
         let end = self.end_of_stream(leader_lost);
         Box::pin(stream::try_unfold((incoming, end), |(mut incoming, mut end)| async move {
             let request: Option<ServerReflectionRequest> = select! {
@@ -123,6 +117,8 @@ fn described(file: &FileDescriptor) -> MessageResponse {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use prost_reflect::DescriptorPool;
 
     use super::*;

@@ -10,6 +10,7 @@
 //!
 //! `service` wraps the body of each request in it.
 
+use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -30,36 +31,39 @@ const END_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How much a client may still send. For more than this, a reset is cheaper.
 const REST_BYTES_MAX: usize = 1 << 20;
 
-/// A request body that is read to its end when it is dropped.
-pub(crate) struct RequestBody<B>
-where
-    B: Body<Data = Bytes> + Send + 'static,
-{
+/// A body of any type, whose errors are texts.
+type ErasedBody = Pin<Box<dyn Body<Data = Bytes, Error = String> + Send>>;
+
+/// The body of a request, as all handlers get it. It hides the body's own type, so that the handlers are compiled once.
+pub struct RequestBody {
     /// `None` only while this is dropped.
-    body: Option<Pin<Box<B>>>,
-    /// `None` over HTTP/1, where the body can be dropped before its end.
+    body: Option<ErasedBody>,
+    /// `None` if the body can be dropped before its end.
     api: Option<Arc<Api>>,
 }
 
-impl<B> RequestBody<B>
-where
-    B: Body<Data = Bytes> + Send + 'static,
-{
-    /// Wraps the body of `request`.
-    pub(crate) fn of(api: &Arc<Api>, request: Request<B>) -> Request<Self> {
-        let api = (request.version() == Version::HTTP_2).then(|| Arc::clone(api));
-        request.map(|body| Self { body: Some(Box::pin(body)), api })
+impl RequestBody {
+    /// Wraps a body that can be dropped before its end.
+    pub fn new(body: impl Body<Data = Bytes, Error: Display> + Send + 'static) -> Self {
+        Self { body: Some(Box::pin(body.map_err(|error| error.to_string()))), api: None }
+    }
+
+    /// Wraps the body of a client's `request`. Over HTTP/2 it is read to its end when it is dropped.
+    pub fn of<B>(api: &Arc<Api>, request: Request<B>) -> Request<Self>
+    where
+        B: Body<Data = Bytes, Error: Display> + Send + 'static,
+    {
+        let mut request = request.map(Self::new);
+        request.body_mut().api = (request.version() == Version::HTTP_2).then(|| Arc::clone(api));
+        request
     }
 }
 
-impl<B> Body for RequestBody<B>
-where
-    B: Body<Data = Bytes> + Send + 'static,
-{
+impl Body for RequestBody {
     type Data = Bytes;
-    type Error = B::Error;
+    type Error = String;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, String>>> {
         match &mut self.body {
             Some(body) => body.as_mut().poll_frame(context),
             None => Poll::Ready(None),
@@ -75,10 +79,7 @@ where
     }
 }
 
-impl<B> Drop for RequestBody<B>
-where
-    B: Body<Data = Bytes> + Send + 'static,
-{
+impl Drop for RequestBody {
     fn drop(&mut self) {
         let (Some(body), Some(api)) = (self.body.take(), self.api.take()) else { return };
         // A server that drains does not wait for clients.
@@ -90,10 +91,7 @@ where
 }
 
 /// Reads the rest of `body`, within the limits.
-async fn read_to_end<B>(api: Arc<Api>, mut body: Pin<Box<B>>)
-where
-    B: Body<Data = Bytes>,
-{
+async fn read_to_end(api: Arc<Api>, mut body: ErasedBody) {
     let reading = async {
         let mut read_bytes = 0;
         // An error means that the client has cancelled the call or is gone.

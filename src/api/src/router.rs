@@ -9,17 +9,16 @@
 //! 5. pages that a listener for metrics has, too ([`answer_monitoring`]).
 
 use std::convert::Infallible;
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri};
-use http_body::Body;
 use quorate_runtime::net::ClientCertificate;
 
 use crate::body::ApiBody;
 use crate::gateway::{openapi, websocket};
 use crate::recent_calls::page as recent_calls;
+use crate::request_body::RequestBody;
 use crate::response::{JSON, error, refuse_method, respond};
 use crate::state::{Api, ClientAddress};
 use crate::v2::V2Path;
@@ -34,15 +33,12 @@ const VARIABLES: &str = "/debug/vars";
 ///
 /// Each request copies this future, which is as large as its largest branch. So the futures of the large branches are
 /// boxed.
-pub async fn answer<B>(
+pub async fn answer(
     api: Arc<Api>,
     remote: ClientAddress,
     certificate: ClientCertificate,
-    request: Request<B>,
-) -> Result<Response<ApiBody>, Infallible>
-where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
-{
+    request: Request<RequestBody>,
+) -> Result<Response<ApiBody>, Infallible> {
     let (mut parts, body) = request.into_parts();
     gateway::rename_old_path(&mut parts);
     // With TLS the browser has verified that this server belongs to the host.

@@ -78,6 +78,26 @@ impl ApiService {
         Self { certificate, ..self.for_remote(remote) }
     }
 
+    /// Passes `request` to `dispatch` or to `router`, as the listener's traffic allows.
+    fn answer(&self, request: Request<RequestBody>) -> ResponseFuture {
+        let (api, remote) = (self.api.clone(), self.remote.clone());
+        let certificate = &self.certificate;
+        match self.traffic {
+            Traffic::Both if !grpc::is_grpc(request.headers()) => {
+                Box::pin(router::answer(api, remote, certificate.clone(), request))
+            }
+            Traffic::Both => dispatch::answer(api.for_certificate(certificate), remote, request),
+            Traffic::Grpc if !grpc::is_grpc(request.headers()) => now(respond::refuse_content_type(request.headers())),
+            Traffic::Grpc => dispatch::answer(api.for_certificate(certificate), remote, request),
+            Traffic::Http => Box::pin(router::answer(api, remote, certificate.clone(), request)),
+            Traffic::Metrics => {
+                Box::pin(
+                    async move { Ok(router::answer_metrics_listener(&api, request.method(), request.uri()).await) },
+                )
+            }
+        }
+    }
+
     /// The page at `uri`, without the checks of host and origin. For the peer port.
     pub(crate) async fn answer_page(&self, method: &http::Method, uri: &Uri) -> Response<ApiBody> {
         router::answer_page(&self.api, method, uri).await
@@ -109,22 +129,6 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> ResponseFuture {
-        let (api, remote) = (self.api.clone(), self.remote.clone());
-        let request = RequestBody::of(&api, request);
-        let certificate = &self.certificate;
-        match self.traffic {
-            Traffic::Both if !grpc::is_grpc(request.headers()) => {
-                Box::pin(router::answer(api, remote, certificate.clone(), request))
-            }
-            Traffic::Both => dispatch::answer(api.for_certificate(certificate), remote, request),
-            Traffic::Grpc if !grpc::is_grpc(request.headers()) => now(respond::refuse_content_type(request.headers())),
-            Traffic::Grpc => dispatch::answer(api.for_certificate(certificate), remote, request),
-            Traffic::Http => Box::pin(router::answer(api, remote, certificate.clone(), request)),
-            Traffic::Metrics => {
-                Box::pin(
-                    async move { Ok(router::answer_metrics_listener(&api, request.method(), request.uri()).await) },
-                )
-            }
-        }
+        self.answer(RequestBody::of(&self.api, request))
     }
 }

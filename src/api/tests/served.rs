@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, clock, select};
+use quorate_runtime::{BoxFuture, Rt, clock, select};
 use quorate_runtime_tokio::TokioRuntime;
 
 /// How long tests wait for an event. All events come much earlier, even on a slow machine.
@@ -39,11 +39,22 @@ pub fn with_member(
     test: impl AsyncFnOnce(&ServedMember),
 ) {
     let dir = tempfile::tempdir().unwrap();
+    let mut config =
+        MemberConfig::single("m1", &dir.path().join("m1.etcd"), "http://127.0.0.1:2380", "http://127.0.0.1:2379");
+    let mut options = ApiOptions::default();
+    change(&mut config, &mut options);
     TokioRuntime::run(reactors, async |rt| {
-        let mut config =
-            MemberConfig::single("m1", &dir.path().join("m1.etcd"), "http://127.0.0.1:2380", "http://127.0.0.1:2379");
-        let mut options = ApiOptions::default();
-        change(&mut config, &mut options);
+        let served = start(rt, config, options).await;
+        test(&served).await;
+        served.shutdown.send_replace(true);
+        served.member.stop();
+        served.member.stopped().await;
+    });
+}
+
+/// Starts a member with a client port. The future is boxed, or its code would be compiled into each test.
+fn start(rt: Rt, config: MemberConfig, options: ApiOptions) -> BoxFuture<'static, ServedMember> {
+    Box::pin(async move {
         let member = Member::start(rt.clone(), config).await.unwrap();
         member.ready().await;
         let any_port = Address::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
@@ -53,12 +64,8 @@ pub fn with_member(
         let service = quorate_api::service(rt.clone(), member.clone(), options);
         rt.spawn(Box::pin(serve(rt.clone(), listener, service.clone(), asked)));
         let connection = Connection::connect(&rt, address.clone()).await.unwrap();
-        let served = ServedMember { rt, member, service, address, connection, shutdown };
-        test(&served).await;
-        served.shutdown.send_replace(true);
-        served.member.stop();
-        served.member.stopped().await;
-    });
+        ServedMember { rt, member, service, address, connection, shutdown }
+    })
 }
 
 /// Changes no setting.

@@ -25,6 +25,7 @@ mod spawn;
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
@@ -75,6 +76,14 @@ impl TokioRuntime {
     /// Runs `main` like [`TokioRuntime::run`], but returns an error if the operating system refuses something at the
     /// start.
     pub fn try_run<T, F: Future<Output = T>>(options: RuntimeOptions, main: impl FnOnce(Rt) -> F) -> io::Result<T> {
+        let mut result = None;
+        let slot = &mut result;
+        Self::run_boxed(options, Box::new(|rt| Box::pin(async move { *slot = Some(main(rt).await) })))?;
+        Ok(result.expect("`main` has ended"))
+    }
+
+    /// The work of [`TokioRuntime::try_run`]. It has no type parameters, so it is compiled once and not for each caller.
+    fn run_boxed(options: RuntimeOptions, main: BoxedMain<'_>) -> io::Result<()> {
         let count = match options.reactors {
             0 => thread::available_parallelism().map_or(1, usize::from),
             count => count,
@@ -95,13 +104,16 @@ impl TokioRuntime {
         for (number, event_loop) in (1..).zip(loops) {
             others.start(number, event_loop)?;
         }
-        let result = first.block_on(main(world.clone()));
+        first.block_on(main(world.clone()));
         others.stop();
         drop(first);
         world.workers.stop();
-        Ok(result)
+        Ok(())
     }
 }
+
+/// Makes the future that runs on the first reactor.
+type BoxedMain<'a> = Box<dyn FnOnce(Rt) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
 
 fn event_loop() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().max_blocking_threads(LOOKUP_THREADS_MAX).build()

@@ -17,7 +17,6 @@ mod routes;
 mod streams;
 pub mod websocket;
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +25,6 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderVal
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri};
-use http_body::Body;
 use http_body_util::{Full, LengthLimitError};
 use quorate_member::Credentials;
 use quorate_runtime::bug;
@@ -39,6 +37,7 @@ use crate::dispatch::dispatch;
 use crate::grpc::CONTENT_TYPE_GRPC;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::method::CallKind;
+use crate::request_body::RequestBody;
 use crate::response::{self, JSON};
 use crate::state::{Api, ClientAddress};
 use crate::{deadline, whole_body};
@@ -76,10 +75,7 @@ pub fn is_its_path(path: &str) -> bool {
 }
 
 /// Answers a request whose path [is the gateway's](is_its_path).
-pub async fn answer<B>(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: B) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display> + Send + 'static,
-{
+pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: RequestBody) -> Response<ApiBody> {
     let Some(method) = routes::find(parts.uri.path()) else {
         return refuse(&Status::not_found("Not Found"));
     };
@@ -108,7 +104,7 @@ where
     *request.headers_mut() = metadata(&parts.headers);
     if method.kind() == CallKind::BidiStream {
         let (frames, failure) = streams::frames(body, types.clone(), limit_bytes);
-        let request = request.map(|()| frames);
+        let request = request.map(|()| RequestBody::new(frames));
         let response = dispatch(GrpcCall { api, method, remote, deadline, request }).await;
         return streams::answer(response, types, failure, place).await;
     }
@@ -116,7 +112,7 @@ where
         Ok(framed) => framed,
         Err(status) => return refuse(&status),
     };
-    let request = request.map(|()| Full::new(framed));
+    let request = request.map(|()| RequestBody::new(Full::new(framed)));
     let response = dispatch(GrpcCall { api, method, remote, deadline, request }).await;
     match method.kind() {
         CallKind::Unary => unary_response(response, &types),
@@ -136,10 +132,7 @@ pub fn rename_old_path(parts: &mut Parts) {
 }
 
 /// Reads the body of a request.
-async fn receive<B>(body: B, limit_bytes: usize) -> Result<Bytes, Status>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn receive(body: RequestBody, limit_bytes: usize) -> Result<Bytes, Status> {
     whole_body::read(body, limit_bytes).await.map_err(|error| match error.is::<LengthLimitError>() {
         true => Status::resource_exhausted(format!("the request is larger than {limit_bytes} bytes")),
         false => Status::invalid_argument(format!("the request broke off: {error}")),

@@ -46,6 +46,7 @@ use super::{JSON_LENGTH_FACTOR, routes};
 use crate::after_http::AfterHttp;
 use crate::body::ApiBody;
 use crate::method::CallKind;
+use crate::request_body::RequestBody;
 use crate::response;
 use crate::state::{Api, ClientAddress};
 
@@ -217,7 +218,7 @@ async fn serve(
     });
     let body = StreamBody::new(body.flatten().map(|data| Ok::<_, Infallible>(Frame::data(data))));
     let call = async {
-        let response = super::answer(Arc::clone(api), remote, parts, body).await;
+        let response = super::answer(Arc::clone(api), remote, parts, RequestBody::new(body)).await;
         send(response.into_body(), sink).await
     };
     select! {

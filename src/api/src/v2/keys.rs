@@ -3,13 +3,12 @@
 //! Writes and reads with `quorum` go through the log. Other reads and watches use this member's state, which may be
 //! outdated. The v2 API's router (the parent module) calls it.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
-use http_body::Body;
+use http_body::Body as _;
 use quorate_proto::etcdserverpb::Request;
 use quorate_store::v2::{Action, ErrorCode, Event};
 use quorate_types::Error;
@@ -22,6 +21,7 @@ use super::path::KEYS;
 use super::request_head::RequestHead;
 use super::{json, watch};
 use crate::body::ApiBody;
+use crate::request_body::RequestBody;
 use crate::response::{JSON, respond};
 use crate::state::Api;
 
@@ -36,17 +36,16 @@ const READ_AGE: HeaderName = HeaderName::from_static("x-quorate-read-age");
 pub const METHODS: &[Method] = &[Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE];
 
 /// Answers a request for `path`, which is the part after `/v2/keys`.
-pub async fn answer<B>(api: &Api, head: &RequestHead, path: &str, body: B) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+pub async fn answer(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Response<ApiBody> {
     try_answer(api, head, path, body).await.unwrap_or_else(|error| error.response())
 }
 
-async fn try_answer<B>(api: &Api, head: &RequestHead, path: &str, body: B) -> Result<Response<ApiBody>, KeyError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn try_answer(
+    api: &Api,
+    head: &RequestHead,
+    path: &str,
+    body: RequestBody,
+) -> Result<Response<ApiBody>, KeyError> {
     let size_bytes =
         body.size_hint().upper().map_or(BODY_BYTES_MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
     // The memory is reserved until the request is answered.

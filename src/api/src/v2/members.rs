@@ -2,12 +2,9 @@
 //!
 //! The v2 API's router (the parent module) calls it.
 
-use std::fmt::Display;
-
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, Response, StatusCode};
-use http_body::Body;
 use quorate_store::Member;
 use quorate_types::{Error, MemberId, Url};
 use serde_json::Value;
@@ -18,6 +15,7 @@ use super::json::Json;
 use super::json_syntax;
 use super::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
+use crate::request_body::RequestBody;
 use crate::response::{self, JSON, respond};
 use crate::state::Api;
 use crate::whole_body;
@@ -26,10 +24,7 @@ use crate::whole_body;
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request for `path`, which is the part after `/v2/members`.
-pub async fn answer<B>(api: &Api, head: &RequestHead, path: &str, body: B) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+pub async fn answer(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Response<ApiBody> {
     let method = &head.parts.method;
     if let Some(refused) = refuse_method(method, &[Method::GET, Method::POST, Method::DELETE, Method::PUT]) {
         return refused;
@@ -74,10 +69,7 @@ fn write(json: &mut Json, member: &Member) {
     json.raw(",\"clientURLs\":").strings(Some(&member.client_urls)).raw("}");
 }
 
-async fn add<B>(api: &Api, headers: &HeaderMap, body: B) -> Result<Response<ApiBody>, ApiError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn add(api: &Api, headers: &HeaderMap, body: RequestBody) -> Result<Response<ApiBody>, ApiError> {
     let urls = read_urls(headers, body).await?;
     let (member, _) = api.member.add_member(urls, false).await.map_err(|error| match error {
         Error::PeerUrlExist => refuse(StatusCode::CONFLICT, "membership: peerURL exists"),
@@ -91,10 +83,7 @@ where
 }
 
 /// Changes the URLs of a member, or removes it.
-async fn change<B>(api: &Api, head: &RequestHead, name: &str, body: B) -> Result<Response<ApiBody>, ApiError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn change(api: &Api, head: &RequestHead, name: &str, body: RequestBody) -> Result<Response<ApiBody>, ApiError> {
     let unknown = || refuse(StatusCode::NOT_FOUND, format!("No such member: {name}"));
     // `from_str_radix` accepts a sign.
     let id = u64::from_str_radix(name, 16).ok().filter(|_| !name.starts_with('+')).map(MemberId).ok_or_else(unknown)?;
@@ -123,10 +112,7 @@ where
 }
 
 /// Reads the peer URLs of a member from a request. They are sorted.
-async fn read_urls<B>(headers: &HeaderMap, body: B) -> Result<Vec<String>, ApiError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn read_urls(headers: &HeaderMap, body: RequestBody) -> Result<Vec<String>, ApiError> {
     let given = headers.get(CONTENT_TYPE).map(|kind| String::from_utf8_lossy(kind.as_bytes())).unwrap_or_default();
     let kind = given.split_once(';').map_or_else(|| given.clone().into_owned(), |(kind, _)| kind.trim().to_lowercase());
     if kind != JSON {

@@ -22,13 +22,10 @@ mod request_head;
 mod stats;
 mod watch;
 
-use std::fmt::Display;
-
 use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue};
 use http::request::Parts;
 use http::{Response, StatusCode};
-use http_body::Body;
 use quorate_runtime::net::ClientCertificate;
 use quorate_store::v2::ErrorCode;
 
@@ -36,20 +33,18 @@ use self::error::invalid;
 pub use self::path::V2Path;
 use self::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
+use crate::request_body::RequestBody;
 use crate::response::{self, respond};
 use crate::state::Api;
 
 /// Answers a request for `path`. The futures of rare pages are boxed, so that the future of a read stays small.
-pub async fn answer<B>(
+pub async fn answer(
     api: &Api,
     certificate: &ClientCertificate,
     path: V2Path,
     parts: Parts,
-    body: B,
-) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+    body: RequestBody,
+) -> Response<ApiBody> {
     let path = match path {
         V2Path::Clean(path) => path,
         V2Path::Elsewhere(path) => return path::redirect(&parts.method, &path, &parts.uri),

@@ -18,14 +18,11 @@
 mod encode;
 mod rights;
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::stream;
-use http_body::Body;
 use quorate_member::WatchStream;
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
@@ -53,10 +50,7 @@ const BYTES_PER_TURN: usize = 64 << 10;
 
 impl Api {
     /// Watch.Watch.
-    pub(crate) fn watch<B>(self: Arc<Self>, incoming: RequestStream<B>, leader_lost: LeaderLost) -> Messages
-    where
-        B: Body<Data = Bytes, Error: Display> + Send + 'static,
-    {
+    pub(crate) fn watch(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
         let call = WatchCall {
             watches: self.member.open_watch_stream(),
             progress: ProgressTimer::begin(&self),
@@ -76,10 +70,10 @@ impl Api {
 }
 
 /// A call of Watch.
-struct WatchCall<B> {
+struct WatchCall {
     api: Arc<Api>,
     watches: WatchStream,
-    incoming: RequestStream<B>,
+    incoming: RequestStream,
     /// False after the client's last request.
     is_asking: bool,
     progress: ProgressTimer,
@@ -114,10 +108,7 @@ impl ProgressTimer {
     }
 }
 
-impl<B> WatchCall<B>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+impl WatchCall {
     /// Waits for the next data to send.
     async fn next(&mut self) -> Result<Chunk, Status> {
         loop {

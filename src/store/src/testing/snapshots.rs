@@ -698,7 +698,7 @@ fn a_crash_while_importing_leaves_a_complete_database_or_none() {
         disk.fail_after(0);
         disk.power_cycle(&mut Dice(operations));
         let exists = disk.exists(Path::new(COPY)).expect("power is back");
-        match imported {
+        match &imported {
             Ok(_) => assert!(exists, "imported, and lost"),
             Err(error) => assert!(matches!(error, StoreError::Io { .. }), "{error}"),
         }

@@ -12,12 +12,9 @@ mod fields;
 mod role;
 mod user;
 
-use std::fmt::Display;
-
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response, StatusCode};
-use http_body::Body;
 
 use self::directory::{Directory, Freshness};
 use self::role::Role;
@@ -26,6 +23,7 @@ use super::error::ApiError;
 use super::json::Json;
 use super::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
+use crate::request_body::RequestBody;
 use crate::response::{JSON, respond};
 use crate::state::Api;
 use crate::whole_body;
@@ -34,10 +32,7 @@ use crate::whole_body;
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request for `path`, which is the part after `/v2/auth`. `None` if there is no such page.
-pub async fn answer<B>(api: &Api, head: &RequestHead, path: &str, body: B) -> Option<Response<ApiBody>>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+pub async fn answer(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Option<Response<ApiBody>> {
     if path == "/enable" {
         return Some(enable(api, head).await);
     }
@@ -126,10 +121,7 @@ fn write_user(json: &mut Json, name: &str, roles: &[Role]) {
 }
 
 /// Answers a request for one user.
-async fn user<B>(api: &Api, head: &RequestHead, name: &str, body: B) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn user(api: &Api, head: &RequestHead, name: &str, body: RequestBody) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET, Method::PUT, Method::DELETE]) {
         return refused;
     }
@@ -167,10 +159,7 @@ async fn one_user(directory: &Directory<'_>, name: &str) -> Result<String, ApiEr
 }
 
 /// Creates or changes a user. Returns true if the user is new.
-async fn put_user<B>(directory: &Directory<'_>, name: &str, body: B) -> Result<(User, bool), ApiError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn put_user(directory: &Directory<'_>, name: &str, body: RequestBody) -> Result<(User, bool), ApiError> {
     let user = User::read(&read(body).await?).map_err(|_| invalid_json())?;
     if user.name != name {
         return Err(bad_request("User JSON name does not match the name in the URL"));
@@ -187,10 +176,7 @@ where
 }
 
 /// Answers a request for one role.
-async fn role<B>(api: &Api, head: &RequestHead, name: &str, body: B) -> Response<ApiBody>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn role(api: &Api, head: &RequestHead, name: &str, body: RequestBody) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET, Method::PUT, Method::DELETE]) {
         return refused;
     }
@@ -218,10 +204,7 @@ where
 }
 
 /// Creates or changes a role. Returns true if the role is new.
-async fn put_role<B>(directory: &Directory<'_>, name: &str, body: B) -> Result<(Role, bool), ApiError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn put_role(directory: &Directory<'_>, name: &str, body: RequestBody) -> Result<(Role, bool), ApiError> {
     let role = Role::read(&read(body).await?).map_err(|_| invalid_json())?;
     if role.name != name {
         return Err(bad_request("Role JSON name does not match the name in the URL"));
@@ -236,10 +219,7 @@ where
     Ok((directory.update_role(&role).await?, false))
 }
 
-async fn read<B>(body: B) -> Result<Bytes, ApiError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
+async fn read(body: RequestBody) -> Result<Bytes, ApiError> {
     whole_body::read(body, BODY_BYTES_MAX).await.map_err(|_| invalid_json())
 }
 
