@@ -4,11 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate_client::Connection;
 use quorate_member::MemberConfig;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+use quorate_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest,
+};
 use quorate_sim::run::in_world;
 use quorate_sim::world::World;
 use quorate_sim::world::clock;
@@ -142,14 +145,14 @@ fn a_small_volume_has_room_for_a_member_with_default_flags() {
     });
 }
 
-/// Puts large values under new keys until the cluster refuses one for lack of space.
+/// Puts large values under new keys, and goes on until the cluster has refused 25 of them for lack of space.
 async fn fill(mut kv: KvClient<Connection>, client: usize) -> Result<(), Status> {
-    let (mut number, mut waits) = (0, 0);
-    loop {
+    let (mut number, mut waits, mut refusals) = (0, 0, 0);
+    while refusals < 25 {
         let key = format!("filler/{client}/{number}").into();
         let value = vec![b'x'; 500_000].into();
         match kv.put(PutRequest { key, value, ..Default::default() }).await {
-            Err(refused) if refused.message() == NO_SPACE => break,
+            Err(refused) if refused.message() == NO_SPACE => refusals += 1,
             // Entries wait to be applied, because rows wait for the database.
             Err(refused) if refused.message() == TOO_MANY && waits < 10 => {
                 waits += 1;
@@ -162,10 +165,9 @@ async fn fill(mut kv: KvClient<Connection>, client: usize) -> Result<(), Status>
     Ok(())
 }
 
-/// This does not hold on every seed: on 3, 5 and 6 a request times out. docs/compat.md has it as a known fault.
 #[test]
 fn clients_that_fill_a_small_volume_at_full_speed_can_make_room_again() {
-    [1, 2, 4].into_iter().for_each(fill_and_make_room);
+    (1..=6).for_each(fill_and_make_room);
 }
 
 fn fill_and_make_room(seed: u64) {
@@ -187,6 +189,39 @@ fn fill_and_make_room(seed: u64) {
         }
         a_while().await;
         served.put("more", "1").await.unwrap();
+    });
+}
+
+/// The client's member is cut off while the alarm ends, so its own state still has the alarm when the put arrives.
+#[test]
+fn a_large_put_is_refused_outside_the_log_exactly_while_the_alarm_stands() {
+    with_cluster(1, None, defaults, async |world, served| {
+        served.put("kept", "1").await.unwrap();
+        let [called, other, _] = [0, 1, 2].map(|at| Arc::clone(&served.cluster.machines[at]));
+        let change_alarm = async |action: AlarmAction| {
+            let alarm = AlarmRequest { action: action as i32, member_id: 1, alarm: AlarmType::Nospace as i32 };
+            let request = InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
+            other.member().unwrap().propose(request).await.unwrap();
+        };
+        let large = PutRequest { key: "large".into(), value: vec![b'x'; 100_000].into(), ..Default::default() };
+        change_alarm(AlarmAction::Activate).await;
+        a_while().await;
+        let committed = other.member().unwrap().raft_status().committed;
+        assert_eq!(served.kv.put(large.clone()).await.unwrap_err().message(), NO_SPACE);
+        assert_eq!(other.member().unwrap().raft_status().committed, committed);
+
+        for machine in &served.cluster.machines[1..] {
+            world.net.cut(machine.machine, called.machine);
+            world.net.cut(called.machine, machine.machine);
+        }
+        a_while().await;
+        change_alarm(AlarmAction::Deactivate).await;
+        assert_eq!(called.member().unwrap().view().alarms().len(), 1);
+        let mend = async {
+            clock::sleep(Duration::from_millis(10)).await;
+            world.net.mend_all();
+        };
+        join(served.kv.put(large), mend).await.0.unwrap();
     });
 }
 

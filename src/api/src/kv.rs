@@ -16,12 +16,10 @@ use bytes::{Bytes, BytesMut};
 use futures_util::stream;
 use prost::Message;
 use quorate_member::{Operation, trace};
-use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::range_request::SortTarget;
 use quorate_proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
-    InternalRaftRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader,
-    TxnRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, InternalRaftRequest, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::clock::MonoTime;
@@ -85,7 +83,7 @@ impl Api {
     pub async fn put(self: Arc<Self>, request: PutRequest) -> Result<PutResponse, Status> {
         let checked = check::put(&request);
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
-        self.check_quota(&request).await?;
+        self.member.admit_to_quota(&request).await.map_err(status)?;
         checked.map_err(status)?;
         self.propose(request).await
     }
@@ -110,7 +108,7 @@ impl Api {
             return self.read_txn(request).await;
         }
         let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
-        self.check_quota(&request).await?;
+        self.member.admit_to_quota(&request).await.map_err(status)?;
         checked.map_err(status)?;
         Ok(self.propose::<TxnResponse>(request).await?.into())
     }
@@ -149,30 +147,6 @@ impl Api {
         response.header = Some(ResponseHeader { revision: self.member.view().revision().0, ..Default::default() });
         self.fill(&mut response.header);
         Ok(response)
-    }
-
-    /// Refuses a write that exceeds the quota, and raises the NOSPACE alarm, which makes every member refuse writes.
-    pub(crate) async fn check_quota(&self, request: &InternalRaftRequest) -> Result<(), Status> {
-        let member_id = self.member.id().0;
-        if self.member.check_quota(request) {
-            return Ok(());
-        }
-        mark!("quota_used_up");
-        let raised = {
-            let view = self.member.view();
-            view.alarms().iter().any(|raised| raised.member_id == member_id && raised.alarm() == AlarmType::Nospace)
-        };
-        if !raised {
-            let alarm =
-                AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm: AlarmType::Nospace as i32 };
-            // The client gets its error even if this fails. The next write that exceeds the quota will try again.
-            if let Err(error) =
-                self.member.propose(InternalRaftRequest { alarm: Some(alarm), ..Default::default() }).await
-            {
-                tracing::warn!(%error, "failed to raise the NOSPACE alarm");
-            }
-        }
-        Err(status(Error::NoSpace))
     }
 }
 

@@ -45,7 +45,7 @@ impl Api {
             request.id = self.member.new_lease_id().0;
         }
         let request = InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
-        self.check_quota(&request).await?;
+        self.member.admit_to_quota(&request).await.map_err(status)?;
         self.require_login().await?;
         self.propose(request).await
     }

@@ -322,15 +322,18 @@ impl ApplyLoop {
             // The next start may read this state back from the database.
             testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         }
-        let ApplyContext { rt, config, flush_worker, stopping, to_raft, .. } = &self.context;
+        let ApplyContext { rt, config, flush_worker, stopping, to_raft, status, .. } = &self.context;
         let (rt, worker, stopping) = (rt.clone(), Arc::clone(flush_worker), Arc::clone(stopping));
-        let to_raft = to_raft.clone();
+        let (to_raft, status) = (to_raft.clone(), Arc::clone(status));
         let room = DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: Arc::clone(flush_worker) };
         Some(Box::pin(async move {
             let mut free_bytes = None;
             if let Some(rows_bytes) = job.disk_bytes_max() {
-                // The raft loop ends only when the member stops.
-                let make_room = || drop(to_raft.send(ApplyToRaft::DiskIsFull));
+                let make_room = || {
+                    status.disk_is_short.notify_one();
+                    // The raft loop ends only when the member stops.
+                    drop(to_raft.send(ApplyToRaft::DiskIsFull));
+                };
                 // While the member stops, the last flush is tried without enough space, and fails, rather than keep the
                 // member from stopping.
                 select! {

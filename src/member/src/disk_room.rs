@@ -1,7 +1,7 @@
 //! The rule for a disk that fills up: how much must stay free, and who raises the NOSPACE alarm.
 //!
 //! While any NOSPACE alarm stands, every member refuses requests that would make the store grow. Reads, deletes and
-//! compactions go on.
+//! compactions go on. Large requests are refused before they reach the log (`refusal`).
 //!
 //! *How much must stay free.* All figures are functions of this file:
 //!
@@ -22,25 +22,27 @@
 //! *Who raises the alarm.* Each member raises it in its own name, for one of two reasons:
 //!
 //! 1. The database has outgrown its quota. The member raises the alarm when it applies an entry that did not fit
-//!    ([`raise_for_quota`]); the API raises it earlier, for a request that does not fit when it arrives (`check_quota`
-//!    in `src/api/src/kv.rs`). As in etcd, an operator disarms this alarm.
+//!    ([`raise_for_quota`]); or earlier, when the API asks about a request that does not fit
+//!    ([`admit_to_quota`]). As in etcd, an operator disarms this alarm.
 //! 2. Less than the reserve is free. The member raises the alarm, and takes it back when twice the reserve is free
 //!    (`monitor`).
 //!
 //! The leader takes back the alarm of a member that was removed (`monitor`).
 
 pub mod monitor;
+pub mod refusal;
 pub mod volume;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::AlarmType;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{AlarmType, InternalRaftRequest};
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
 use quorate_runtime::{Rt, mark};
 use quorate_store::StoreReader;
-use quorate_types::MemberId;
+use quorate_types::{Error, MemberId};
 
 use crate::config::MemberConfig;
 use crate::proposer::Proposer;
@@ -95,6 +97,31 @@ fn log_bytes_max(volume_bytes: u64) -> u64 {
 /// for it.
 pub fn raise_for_quota(proposer: &Arc<Proposer>, own: MemberId) {
     proposer.raise_alarm(AlarmType::Nospace, own);
+}
+
+/// Refuses `request` if it does not fit the quota, and then raises the NOSPACE alarm of the member `own`.
+pub async fn admit_to_quota(
+    proposer: &Proposer,
+    reader: &StoreReader,
+    own: MemberId,
+    request: &InternalRaftRequest,
+) -> Result<(), Error> {
+    if reader.check_quota(request) {
+        return Ok(());
+    }
+    mark!("quota_used_up");
+    // The client gets its error even if this fails. The next write that exceeds the quota will try again.
+    if !is_raised_by(reader, own)
+        && let Err(error) = proposer.propose_alarm(AlarmAction::Activate, AlarmType::Nospace, own).await
+    {
+        tracing::warn!(%error, "failed to raise the NOSPACE alarm");
+    }
+    Err(Error::NoSpace)
+}
+
+/// True if the NOSPACE alarm of `member` stands.
+fn is_raised_by(reader: &StoreReader, member: MemberId) -> bool {
+    reader.view().alarms().iter().any(|raised| raised.member_id == member.0 && raised.alarm() == AlarmType::Nospace)
 }
 
 /// Measures the free space where the member keeps its log and its database. Cheap to clone.

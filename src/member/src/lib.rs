@@ -227,6 +227,14 @@ impl Member {
     pub fn check_quota(&self, request: &InternalRaftRequest) -> bool {
         self.parts.core.reader.check_quota(request)
     }
+
+    /// Checks the quota before `request` is proposed. If the request does not fit, this member raises the NOSPACE alarm.
+    ///
+    /// # Errors
+    /// `NoSpace`.
+    pub async fn admit_to_quota(&self, request: &InternalRaftRequest) -> Result<(), Error> {
+        disk_room::admit_to_quota(&self.parts.proposer, &self.parts.core.reader, self.id(), request).await
+    }
 }
 
 /// Keys of the v2 API. Paths are complete: clients' keys are below `/1`, and the users of the v2 API below `/2`.

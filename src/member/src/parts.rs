@@ -13,6 +13,7 @@ use crate::auth::Logins;
 use crate::config::MemberConfig;
 use crate::defragment::Defragmenter;
 use crate::disk_room::DiskRoom;
+use crate::disk_room::refusal::EarlyRefusal;
 use crate::downgrade::Downgrades;
 use crate::hasher::Hasher;
 use crate::ids::RequestIds;
@@ -83,6 +84,13 @@ impl MemberParts {
         let Core { rt, config, own, reader, metrics, status, stopping, .. } = core;
         let own = *own;
         let HandleQueues { proposals, reads, raft_commands, apply_commands, compacted, ready } = queues;
+        let linearizer = Arc::new(Linearizer {
+            rt: rt.clone(),
+            request_timeout: config.request_timeout(),
+            reads,
+            status: Arc::clone(status),
+            slow_read_indexes: metrics.slow_read_indexes.clone(),
+        });
         let proposer = Arc::new(Proposer {
             rt: rt.clone(),
             config: Arc::clone(config),
@@ -100,13 +108,7 @@ impl MemberParts {
                 reader: reader.clone(),
                 transport: Arc::clone(transport),
             },
-        });
-        let linearizer = Arc::new(Linearizer {
-            rt: rt.clone(),
-            request_timeout: config.request_timeout(),
-            reads,
-            status: Arc::clone(status),
-            slow_read_indexes: metrics.slow_read_indexes.clone(),
+            early_refusal: EarlyRefusal { reader: reader.clone(), linearizer: Arc::clone(&linearizer) },
         });
         let leader = LeaderClient {
             rt: rt.clone(),

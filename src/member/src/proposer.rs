@@ -1,4 +1,6 @@
 //! Proposing: a request is encoded once, goes into the raft loop's queue, and its caller waits for the outcome.
+//!
+//! The API calls it through `Member::propose`. The member's background tasks call it directly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use quorate_store::v2::V2Answer;
 use quorate_types::{Error, MemberId, Term};
 
 use crate::config::MemberConfig;
+use crate::disk_room::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::held::REQUEST_BYTES_MAX;
 use crate::ids::RequestIds;
 use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
@@ -37,6 +40,7 @@ pub struct Proposer {
     pub status: Arc<PublishedStatus>,
     pub times: Arc<RequestTimes>,
     pub timeout_causes: TimeoutCauses,
+    pub early_refusal: EarlyRefusal,
 }
 
 impl Proposer {
@@ -81,6 +85,10 @@ impl Proposer {
         let data = Bytes::from(request.encode_to_vec());
         if data.len() > self.config.max_request_bytes.min(REQUEST_BYTES_MAX) {
             return Err(Error::RequestTooLarge);
+        }
+        // Boxed, because each proposal copies this future.
+        if data.len() >= LARGE_REQUEST_BYTES && Box::pin(self.early_refusal.is_due(request)).await {
+            return Err(Error::NoSpace);
         }
         let status = self.status.raft();
         if status.committed.0 > status.applied.0 + self.config.apply_gap_max(request) {

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_runtime::sync::watch;
+use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
 use crate::append_traffic::AppendTraffic;
@@ -57,6 +57,8 @@ pub struct PublishedStatus {
     /// Counts events that may change the cluster's version: this member began to lead, the members changed, the version
     /// changed.
     pub version_news: watch::Sender<u64>,
+    /// Notified when a flush finds less than the reserve free. The monitor of the disk (`disk_room`) waits for it.
+    pub disk_is_short: Notify,
     /// Counts appends from and to other members.
     pub appends: AppendTraffic,
     /// Knows how old a read of this member's state can be.
@@ -80,6 +82,7 @@ impl PublishedStatus {
             removed: AtomicBool::default(),
             joins_by_snapshot: AtomicBool::default(),
             version_news: watch::Sender::default(),
+            disk_is_short: Notify::new(),
             appends: AppendTraffic::default(),
             read_age: ReadAge::default(),
         }

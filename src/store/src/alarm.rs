@@ -7,9 +7,13 @@
 //! unknown kind is stored like the others.
 
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, InternalRaftRequest};
+use quorate_runtime::bug;
+use quorate_types::Error;
 
 use crate::sync::Arc;
+
+use crate::quota;
 
 /// The active alarms, ordered by member and kind.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -35,6 +39,26 @@ impl ActiveAlarms {
     /// True if an alarm of this kind is active for any member.
     pub(crate) fn stands(&self, kind: AlarmType) -> bool {
         self.raised.iter().any(|alarm| alarm.alarm == kind as i32)
+    }
+
+    /// The error with which an active alarm refuses `request`, if one does.
+    pub(crate) fn refusal(&self, request: &InternalRaftRequest) -> Option<Error> {
+        let touches_keys_or_leases = request.range.is_some()
+            || request.put.is_some()
+            || request.delete_range.is_some()
+            || request.txn.is_some()
+            || request.compaction.is_some()
+            || request.lease_grant.is_some()
+            || request.lease_revoke.is_some();
+        if touches_keys_or_leases && self.stands(AlarmType::Corrupt) {
+            return Some(Error::Corrupt);
+        }
+        // A request that adds nothing is still allowed, for example a transaction without puts.
+        let is_full = self.stands(AlarmType::Nospace) && !bug!("no-space-stops-nobody");
+        if is_full && quota::cost_bytes(request) > 0 {
+            return Some(Error::NoSpace);
+        }
+        None
     }
 
     /// Applies a request. Returns what etcd answers: the requested alarms, or the alarm that was raised or cleared.

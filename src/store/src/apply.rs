@@ -178,7 +178,7 @@ pub(crate) fn start(
         }
         Command::V2(request) => start_v2(state, options, &request, show),
         Command::Request(request) => {
-            if let Some(error) = refusal_by_alarm(state, &request) {
+            if let Some(error) = state.alarms.refusal(&request) {
                 return Ok(FirstSlice::answer(Err(error)));
             }
             let lease_keys = |id| state.leases.first_keys(id, usize::MAX);
@@ -262,25 +262,6 @@ fn report_quota(outcome: &mut ApplyOutcome, fits: bool) {
     if outcome.result.is_ok() && !fits {
         *outcome = ApplyOutcome { result: Err(Error::NoSpace), over_quota: true };
     }
-}
-
-fn refusal_by_alarm(state: &StoreState, request: &InternalRaftRequest) -> Option<Error> {
-    let touches_keys_or_leases = request.range.is_some()
-        || request.put.is_some()
-        || request.delete_range.is_some()
-        || request.txn.is_some()
-        || request.compaction.is_some()
-        || request.lease_grant.is_some()
-        || request.lease_revoke.is_some();
-    if touches_keys_or_leases && state.alarms.stands(AlarmType::Corrupt) {
-        return Some(Error::Corrupt);
-    }
-    // A request that adds nothing is still allowed, for example a transaction without puts.
-    let is_full = state.alarms.stands(AlarmType::Nospace) && !bug!("no-space-stops-nobody");
-    if is_full && quota::cost_bytes(request) > 0 {
-        return Some(Error::NoSpace);
-    }
-    None
 }
 
 fn start_request(

@@ -1,5 +1,5 @@
 //! The space quota: how much a request may add to the store, and whether that fits. `apply` checks it for each entry,
-//! and the API checks it through `StoreReader::check_quota` before a proposal.
+//! and a member checks it through `StoreReader::check_quota` before a proposal.
 //!
 //! The costs are etcd's estimates. Each member checks the quota for itself. A request that exceeds it is refused before
 //! it is proposed. If an entry exceeds it, the write is made all the same, so that members stay equal. Then the member

@@ -219,6 +219,11 @@ impl View {
         self.alarms.all()
     }
 
+    /// True if a NOSPACE alarm would refuse `request` in this state.
+    pub fn refuses_for_space(&self, request: &InternalRaftRequest) -> bool {
+        self.alarms.refusal(request) == Some(quorate_types::Error::NoSpace)
+    }
+
     /// Reads a key of the v2 API. `now` is the cluster's time, by which such keys expire; see
     /// [`StoreReader::v2_time`].
     pub fn v2_get(&self, path: &str, is_recursive: bool, now: i64) -> Result<v2::Event, v2::V2ReadError> {

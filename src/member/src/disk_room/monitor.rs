@@ -1,4 +1,5 @@
-//! The task that watches the free space, and raises and takes back the NOSPACE alarm for it.
+//! The task that watches the free space, and raises and takes back the NOSPACE alarm for it. `background` starts
+//! it. It looks at regular times, and whenever a flush finds less than the reserve free.
 //!
 //! Only the alarms that this task has raised are taken back; an alarm for the quota is the operator's to disarm. Both
 //! look alike in the log. So a file beside the database, the *note*, says that this member has raised an alarm for its
@@ -22,7 +23,7 @@ use quorate_runtime::{Rt, bug, mark, select};
 use quorate_store::StoreReader;
 use quorate_types::MemberId;
 
-use super::{CLOSE_LOOK_INTERVAL, DiskRoom, LOOK_INTERVAL, reserve_bytes};
+use super::{CLOSE_LOOK_INTERVAL, DiskRoom, LOOK_INTERVAL, is_raised_by, reserve_bytes};
 use crate::config::MemberConfig;
 use crate::linearizer::Linearizer;
 use crate::proposer::Proposer;
@@ -76,7 +77,12 @@ impl DiskRoomMonitor {
         let mut state = MonitorState { note: Note::Unknown, calm_since: self.rt.mono_now() };
         let mut interval = LOOK_INTERVAL;
         loop {
-            self.rt.sleep(interval).await;
+            select! {
+                biased;
+                () = self.rt.sleep(interval) => {}
+                // Fast clients can write more than the reserve between two looks.
+                () = self.status.disk_is_short.notified() => {}
+            }
             interval = LOOK_INTERVAL;
             match self.look(room, &mut state).await {
                 Ok(free_bytes) => {
@@ -144,8 +150,7 @@ impl DiskRoomMonitor {
 
     /// True if this member's NOSPACE alarm stands.
     fn is_raised(&self) -> bool {
-        let view = self.reader.view();
-        view.alarms().iter().any(|raised| raised.member_id == self.own.0 && raised.alarm() == AlarmType::Nospace)
+        is_raised_by(&self.reader, self.own)
     }
 
     /// The leader takes back the alarms of removed members: none of them can do it, and no operator can make room for

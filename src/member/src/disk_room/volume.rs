@@ -2,8 +2,8 @@
 //!
 //! The log's segments, and the rows that may wait for the database, are sized for speed: some 64 MB each. As much must
 //! stay free for them (see `disk_room`). That would be most of a small volume, and the member would refuse writes from
-//! its start on. So a start makes both smaller there. A volume that has no room at all for a new member is reported
-//! with figures.
+//! its start on. So the member's start (`start`) makes both smaller there. A volume that has no room at all for a
+//! new member is reported with figures.
 
 use std::io;
 use std::path::Path;
