@@ -176,9 +176,9 @@ mod tests {
         assert!(all.iter().any(|what| what.contains("no cluster_downgraded")));
         assert!(all.iter().any(|what| what.contains("no entry AuthUserAdd was")));
         assert!(!all.iter().any(|what| what.contains("entry Range")), "{all:?}");
-        assert!(!all.iter().any(|what| what.contains("called")), "there was no run in full depth");
+        assert!(!all.iter().any(|what| what.contains("no call of")), "there was no run in full depth");
         tally.by_depth.insert(Depth::Full.name(), (1.0, 1.0));
-        assert!(unmet(&tally).iter().any(|what| what.ends_with("called /etcdserverpb.Maintenance/Status")));
+        assert!(unmet(&tally).iter().any(|what| what == "no call of /etcdserverpb.Maintenance/Status was answered"));
         tally.ruled_out = Options { membership: true, ..Options::new(0) }.ruled_out();
         assert!(!unmet(&tally).iter().any(|what| what.contains("quorum_lost")), "it cannot come in such runs");
         tally.runs = RUNS_FOR_CRASHES - 1;

@@ -23,9 +23,9 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{bug, tunable};
 use quorate_store::{AuthInfo, View, is_read_only};
-use quorate_types::{Error, Revision};
+use quorate_types::Revision;
 use tonic::Status;
 
 use crate::check;

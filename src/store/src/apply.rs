@@ -22,7 +22,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::membershippb::DowngradeInfoSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState};
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 use quorate_types::{Error, LeaseId, Revision};
 
 use crate::auth::{self, AuthAnswer};

@@ -104,7 +104,8 @@ fn a_server_with_https_that_is_found_later_gets_no_plain_text() {
     let first = FixedServer::start("307 x", format!("Location: {secure}/v2/keys/a\r\n"), "");
     with_client(&[&first.endpoint], async |mut client| {
         let failed = client.event(&request("GET", &"a".into())).await.unwrap_err();
-        assert!(failed.is_connection(), "{failed}");
+        // The server closes the connection, because a handshake of TLS is not a request.
+        assert!(failed.to_string().to_lowercase().ends_with("error #0: eof\n"), "{failed}");
         assert_eq!((first.requests(), plain.requests()), (1, 0));
     });
 }
