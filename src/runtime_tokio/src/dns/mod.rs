@@ -175,8 +175,16 @@ mod tests {
 
     #[test]
     fn a_long_answer_comes_over_tcp() {
-        with_servers(async |[udp]: [UdpSocket; 1], settings| {
-            let tcp = TcpListener::bind(udp.local_addr().unwrap()).await.unwrap();
+        with_servers(async |[mut udp]: [UdpSocket; 1], mut settings| {
+            // A port that is free for UDP may be in use for TCP.
+            let tcp = loop {
+                match TcpListener::bind(udp.local_addr().unwrap()).await {
+                    Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+                    bound => break bound.unwrap(),
+                }
+                udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+            };
+            settings.servers = vec![udp.local_addr().unwrap()];
             let over_tcp = async {
                 let (mut stream, _) = tcp.accept().await.unwrap();
                 let mut query = vec![0; usize::from(stream.read_u16().await.unwrap())];
