@@ -29,8 +29,9 @@ PROGRAM := $(or $(BINARY),$(TARGET)/release/quorate)
 PACKAGES := $(TARGET)/packages
 VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 
-# The longest first, so that two at a time end together.
-SHORT := mixed utl etcdctl watch compare http packages lease maintenance tonic python tls ctl go concurrency bolt wal tokens durability syscalls
+# Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
+# that keep a core busy.
+SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
 CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration chaos flaws
 
 .PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak same-trace nightly clean
@@ -150,7 +151,7 @@ interop-tools: $(TOOLS)/installed ## install and build ahead what `make interop`
 
 # `make nightly` does the same with release builds.
 interop: lint debug-server ## test with etcd's own tools and clients, and with etcd and quorate in one cluster
-	python3 interop/interop.py $(call programs,debug) --at-a-time 2 --only $(SHORT)
+	python3 interop/interop.py $(call programs,debug) --at-a-time 3 --only $(SHORT)
 
 interop-clusters: server sim-binary server-with-bugs ## test clusters of real processes: member changes, migration under load, faults, discovery, proxies
 	python3 interop/interop.py $(call programs,release) --only $(CLUSTERS)

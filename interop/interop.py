@@ -9,6 +9,7 @@
 
 import argparse
 import os
+import queue
 import re
 import resource
 import shutil
@@ -51,6 +52,7 @@ import v2_guides
 import wal
 import watch
 from report import Report
+from server import port_shares
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -153,8 +155,12 @@ def main():
 def run_side_by_side(options):
     """Runs each group in its own process, and prints its output when it has ended."""
     report = Report()
+    # Groups that run at the same time have different ports, so that none takes the port of a member that another has stopped.
+    free_shares: queue.SimpleQueue[dict[str, str]] = queue.SimpleQueue()
+    for index in range(options.at_a_time):
+        free_shares.put(port_shares(index, options.at_a_time))
     with ThreadPoolExecutor(options.at_a_time) as pool:
-        for ended in as_completed([pool.submit(run_apart, name) for name in options.only]):
+        for ended in as_completed([pool.submit(run_apart, name, free_shares) for name in options.only]):
             name, output = ended.result()
             shown, _, counts = output.rpartition("\n\n")
             found = COUNTS.fullmatch(counts.strip())
@@ -170,10 +176,14 @@ def run_side_by_side(options):
 COUNTS = re.compile(r"(\d+) passed, (\d+) failed")
 
 
-def run_apart(name):
+def run_apart(name: str, free_shares: queue.SimpleQueue[dict[str, str]]) -> tuple[str, str]:
     # If an option is given twice, the last one counts.
     command = [sys.executable, *sys.argv, "--only", name, "--at-a-time", "1"]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
+    share = free_shares.get()
+    done = subprocess.run(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace", env=os.environ | share,
+    )
+    free_shares.put(share)
     return name, done.stdout
 
 

@@ -13,6 +13,7 @@ import socket
 import subprocess
 import time
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 
 from report import Problem
@@ -24,8 +25,25 @@ STOP_TIMEOUT_SECS = 20
 
 
 # These ports are below the range that the system uses for outgoing connections. Otherwise such a connection could take
-# the port of a stopped member. The Go tests use the ports above these.
-_PORTS = itertools.cycle(10000 + (os.getpid() * 64 + at) % 10000 for at in range(10000))
+# the port of a stopped member. The Go tests use the ports above these (ports/ports.go).
+PORTS_COUNT = 10000
+FIRST_PORT, FIRST_GO_PORT = 10000, 20000
+
+
+def port_shares(index: int, count: int) -> dict[str, str]:
+    """The variables that give one of `count` parallel processes its own part of the ports."""
+    size = PORTS_COUNT // count
+    firsts = {"QUORATE_PYTHON_PORTS": FIRST_PORT + index * size, "QUORATE_PORTS": FIRST_GO_PORT + index * size}
+    return {name: f"{first}-{first + size - 1}" for name, first in firsts.items()}
+
+
+def _own_ports() -> Iterator[int]:
+    first, last = map(int, (port_shares(0, 1) | os.environ)["QUORATE_PYTHON_PORTS"].split("-"))
+    count = last - first + 1
+    return itertools.cycle(first + (os.getpid() * 64 + at) % count for at in range(count))
+
+
+_PORTS = _own_ports()
 
 
 def free_ports(count):
