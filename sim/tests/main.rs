@@ -1,5 +1,8 @@
 //! All tests of simulated clusters except the chaos seeds. They are one program, so that it is built once and its tests
 //! run side by side.
+//!
+//! A test that reaches `workloads::ALL` or `faults::ALL` belongs here. As a unit test it would have all workloads, and
+//! the member with them, compiled a second time.
 #![cfg(feature = "sim")]
 
 mod discovery;
@@ -8,7 +11,9 @@ mod faults;
 mod full_disk;
 mod leaving;
 mod members;
+mod plans;
 mod proxies;
+mod scenario_language;
 mod scenarios;
 mod shrinking;
 mod stalled_disk;

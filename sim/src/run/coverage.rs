@@ -84,13 +84,4 @@ mod tests {
         assert_eq!(found(25), [("kill", "txns")], "what was in flight need not have been answered");
         assert_eq!(found(45), [], "nothing was answered after it");
     }
-
-    #[test]
-    fn pairs_that_never_met_are_listed_as_missing() {
-        let mut covered = BTreeMap::new();
-        let all = missing(&covered);
-        assert!(all.contains(&("partition", "compaction")) && all.contains(&("member_removed", "txns")));
-        covered.insert(("partition", "compaction"), 1);
-        assert_eq!(missing(&covered).len() + 1, all.len());
-    }
 }

@@ -72,7 +72,7 @@ pub const MARKS: &[&str] = &[
 ];
 
 /// A sweep of at least this many runs must have crashes that lose unsynced bytes, and a torn tail of the log.
-const RUNS_FOR_CRASHES: u64 = 20;
+pub const RUNS_FOR_CRASHES: u64 = 20;
 
 /// A sweep of at least this many runs is judged by the mean number of kinds of faults in a run.
 const RUNS_FOR_KINDS: u64 = 100;
@@ -82,7 +82,7 @@ const RUNS_FOR_KINDS: u64 = 100;
 const RUNS_FOR_CALLS: u64 = 300;
 
 /// A sweep of at least this many runs must have reached every mark, and combined every fault with every workload.
-const RUNS_FOR_ALL: u64 = 2000;
+pub const RUNS_FOR_ALL: u64 = 2000;
 
 /// The packages of the API whose calls clients make.
 const PACKAGES: [&str; 3] = ["etcdserverpb", "v3lockpb", "v3electionpb"];
@@ -155,33 +155,11 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::Options;
     use crate::sources::names_after;
 
     #[test]
     fn every_mark_of_the_product_is_demanded_and_no_other() {
         let marks = names_after("mark!(\"");
         assert_eq!(marks.iter().map(String::as_str).collect::<Vec<_>>(), MARKS);
-    }
-
-    #[test]
-    fn a_sweep_in_which_little_happens_has_unmet_demands() {
-        let mut tally = Tally { runs: RUNS_FOR_ALL, ..Tally::default() };
-        let all = unmet(&tally);
-        assert!(all.iter().any(|what| what.contains("mark snapshot_installed")));
-        assert!(all.iter().any(|what| what.contains("partition never met compaction")));
-        assert!(all.iter().any(|what| what.contains("quorum_lost never met txns")));
-        assert!(all.iter().any(|what| what.contains("no entry LeaseGrant was")));
-        assert!(all.iter().any(|what| what.contains("no entry ConfChangeUpdateNode was")));
-        assert!(all.iter().any(|what| what.contains("no cluster_downgraded")));
-        assert!(all.iter().any(|what| what.contains("no entry AuthUserAdd was")));
-        assert!(!all.iter().any(|what| what.contains("entry Range")), "{all:?}");
-        assert!(!all.iter().any(|what| what.contains("no call of")), "there was no run in full depth");
-        tally.by_depth.insert(Depth::Full.name(), (1.0, 1.0));
-        assert!(unmet(&tally).iter().any(|what| what == "no call of /etcdserverpb.Maintenance/Status was answered"));
-        tally.ruled_out = Options { membership: true, ..Options::new(0) }.ruled_out();
-        assert!(!unmet(&tally).iter().any(|what| what.contains("quorum_lost")), "it cannot come in such runs");
-        tally.runs = RUNS_FOR_CRASHES - 1;
-        assert_eq!(unmet(&tally), Vec::<String>::new(), "too few runs to judge");
     }
 }

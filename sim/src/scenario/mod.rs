@@ -31,8 +31,6 @@ pub mod play;
 mod print;
 mod read;
 mod rot;
-#[cfg(test)]
-mod tests;
 
 use std::time::Duration;
 

@@ -102,8 +102,7 @@ impl FileImage {
     pub fn contains(&self, text: &[u8]) -> bool {
         let mut content = vec![0; usize::try_from(self.len_bytes).expect("files fit into memory")];
         self.read(&mut content, 0);
-        // Comparing the first byte alone is much faster than comparing texts.
-        content.windows(text.len()).any(|place| place[0] == text[0] && place == text)
+        memchr::memmem::find(&content, text).is_some()
     }
 
     /// The contents of a sector. Beyond the end of the file it has zeros.

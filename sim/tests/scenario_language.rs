@@ -1,9 +1,11 @@
 //! Tests that scenarios are printed as they were read, and that errors name their place and suggest a word.
 
-use super::*;
-use crate::actions::{Action, DiskErrorRates};
-use crate::world::dice::{Dice, Latency};
-use crate::world::net::NetKnobs;
+use std::time::Duration;
+
+use quorate_sim::actions::{Action, DiskErrorRates};
+use quorate_sim::scenario::*;
+use quorate_sim::world::dice::{Dice, Latency};
+use quorate_sim::world::net::NetKnobs;
 
 const HEADER: &str =
     "title:   t\nsource:  s\nthen:    w\ncluster: 3 members and 2 spare machines, with users, with TLS\n";
