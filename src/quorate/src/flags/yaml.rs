@@ -478,9 +478,12 @@ mod tests {
     fn comments_may_be_long_and_errors_have_a_line() {
         let (root, _) = read(format!("{}name: a\n", "# said\n".repeat(500)).as_bytes()).unwrap();
         assert_eq!(root, mapping(&[("name", text("a"))]));
-        for (text, line) in [("a: b\nname: [", "line "), ("a: b\n\tc: d\n", "line "), ("a: b\nc: d: e\n", "line 2: ")] {
-            let why = read(text.as_bytes()).unwrap_err();
-            assert!(why.starts_with(line), "{text:?}: {why}");
+        for (text, error) in [
+            ("a: b\nname: [", "line 2: unclosed bracket '['"),
+            ("a: b\n\tc: d\n", "line 1: while scanning a plain scalar, found a tab"),
+            ("a: b\nc: d: e\n", "line 2: mapping values are not allowed in this context"),
+        ] {
+            assert_eq!(read(text.as_bytes()).unwrap_err(), error);
         }
     }
 }
