@@ -1,4 +1,5 @@
-//! Recorded calls about alarms, for the checker `alarms`.
+//! Tells the history how to record calls of Maintenance.Alarm. A workload's client (`workloads::client`) records each
+//! such call with its outcome, and the checker `alarms` judges the record.
 
 use prost::Message;
 use quorate_proto::etcdserverpb as pb;

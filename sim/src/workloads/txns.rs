@@ -1,6 +1,7 @@
-//! The workload `txns`: clients make transactions of drawn shape. They compare every target on keys and ranges, and
-//! put, delete and read ranges in both branches, with nested transactions a few levels deep. `workloads::ALL` lists the
-//! workload for plans and scenarios.
+//! The workload `txns`: clients make random transactions. A transaction compares any field of keys and of ranges.
+//! Both of its branches put, delete and read ranges, with nested transactions a few levels deep.
+//!
+//! `run` starts the workload if the plan or a scenario names it. The checker `linearizable` judges the answers.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
@@ -13,12 +14,12 @@ use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::dice::Dice;
 
-/// Makes drawn transactions.
+/// Makes random transactions.
 pub struct Txns {
     depth_max: u64,
     ops_max: u64,
-    /// The percentage of operations that delete. A delete may overlap with a put in the same transaction, which is
-    /// refused.
+    /// The percentage of operations that delete. A delete may overlap with a put in the same transaction. Then the
+    /// whole transaction is refused.
     deletes: u64,
 }
 

@@ -228,7 +228,8 @@ impl Member {
         self.parts.core.reader.check_quota(request)
     }
 
-    /// Checks the quota before `request` is proposed. If the request does not fit, this member raises the NOSPACE alarm.
+    /// Checks the quota before `request` is proposed. If the request does not fit, this member raises the NOSPACE
+    /// alarm.
     ///
     /// # Errors
     /// `NoSpace`.

@@ -189,8 +189,8 @@ mod tests {
 
     use super::*;
 
-    /// Stops a writer with `next` still to write, over a log of the entries 1 to 9, of which 8 are committed. Returns the
-    /// commit index that the next start finds.
+    /// Stops a writer with `next` still to write, over a log of the entries 1 to 9, of which 8 are committed. Returns
+    /// the commit index that the next start finds.
     fn commit_after_a_stop(next: NextWrite) -> u64 {
         let (dir, rt) = (Path::new("/log"), TestDisk::default().rt());
         let options = WalOptions { segment_bytes: 1 << 16, unsafe_no_fsync: false };

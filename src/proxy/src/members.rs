@@ -3,9 +3,10 @@
 //! - Each endpoint has a task that connects to it, and connects again when the connection ends.
 //! - Calls take turns on the connections that work. If there is none, a call waits a moment for one. So clients do not
 //!   notice if all members are gone for a short time, for example while their service manager restarts them.
-//! - The list of endpoints can be replaced at any time.
+//! - The list of endpoints can be replaced at any time. `endpoint_sync` does so when the members change.
 //!
-//! The program (`quorate`) creates it from the operator's endpoints. `grpc::call` takes a connection for each call.
+//! The program (`quorate`) creates it from the operator's endpoints. `grpc::call` takes a connection for each call,
+//! the watch hub one for each shared watch, and `grpc::pages` opens a stream for a member's HTTP pages.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -139,7 +140,8 @@ impl Members {
         members
     }
 
-    /// Uses these endpoints from now on. Connections to those that stay are kept. Calls on removed ones go on.
+    /// Uses these endpoints from now on. Connections to those that stay are kept. Calls that are in flight on a removed
+    /// endpoint continue.
     pub fn replace(self: &Arc<Self>, endpoints: Vec<Endpoint>) {
         let mut links = self.links();
         let mut old = std::mem::take(&mut *links);

@@ -82,7 +82,8 @@ impl TokioRuntime {
         Ok(result.expect("`main` has ended"))
     }
 
-    /// The work of [`TokioRuntime::try_run`]. It has no type parameters, so it is compiled once and not for each caller.
+    /// The work of [`TokioRuntime::try_run`]. It has no type parameters, so it is compiled once and not for each
+    /// caller.
     fn run_boxed(options: RuntimeOptions, main: BoxedMain<'_>) -> io::Result<()> {
         let count = match options.reactors {
             0 => thread::available_parallelism().map_or(1, usize::from),

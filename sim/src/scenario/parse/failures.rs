@@ -1,4 +1,6 @@
 //! Reads the lines of a timeline that make machines, disks, clocks or the network fail or recover. `parse` calls it.
+//!
+//! Each reader returns `None`, and takes no word, if the line does not begin with one of its phrases.
 
 use super::phrases::{percent, share, span, who};
 use crate::actions::{Action, DiskErrorRates};
@@ -8,8 +10,7 @@ use crate::world::dice::Latency;
 use crate::world::net::NetKnobs;
 use crate::world::units::Signed;
 
-/// Reads a failure that is more than a plain `Action`, such as a partition or a lost disk. Also reads `heal` and
-/// `crash`.
+/// Reads the failures that only scenarios have, such as `partition` or `wipe`. Also reads `heal` and `crash`.
 pub(super) fn harm(words: &mut LineWords) -> Result<Option<Deed>, ScenarioError> {
     Ok(Some(if words.take("partition") {
         let these = who(words)?;
@@ -58,6 +59,7 @@ pub(super) fn disk_calls(words: &mut LineWords) -> Result<u64, ScenarioError> {
     Ok(calls)
 }
 
+/// Reads an `Action`: a step that the random faults take, too.
 pub(super) fn action(words: &mut LineWords) -> Result<Option<Action<MachineSelector>>, ScenarioError> {
     Ok(Some(if words.take("kill") {
         Action::Kill(who(words)?)

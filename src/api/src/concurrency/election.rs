@@ -54,7 +54,7 @@ impl Api {
             }
         };
         let queued_key = QueuedKey::new(&self, key.clone(), create_revision);
-        // As in etcd, the response has the revision at which the campaign began.
+        // As in etcd, the response has the revision at which this call entered the queue, or found its key there.
         let header = queued.header;
         if !has_value {
             self.put_as_leader(put, create_revision).await?;

@@ -1,5 +1,5 @@
 //! `--force-new-cluster`: makes a cluster of one member from its data, when all other members are lost for ever. A
-//! restart (`bootstrap`) calls it before Raft starts.
+//! restart (`bootstrap`) calls it before Raft starts. Other restarts and `quorateutl check` look for its marker file.
 //!
 //! 1. *Find the last committed entry.* An entry counts as committed if the hard state's commit index covers it, or if
 //!    the database holds it. The commit index alone is not enough, because it is not always synced. While this member
@@ -10,8 +10,8 @@
 //!    as committed at once. So the next start, without the flag, finds a cluster of one, to which members can be added.
 //!
 //! Before the others are removed, this member must be a voter. A learner is promoted. A member that the log does not
-//! know is added, with the peer URL `http://localhost:2380`; etcd's old backup makes such a log when it copies one
-//! under other ids. In all other cases the member keeps its peer URLs, whatever the flags say; `etcdctl member update`
+//! know is added, with the peer URL `http://localhost:2380`; `etcdctl backup` makes such a log, because it gives its
+//! copy new ids. In all other cases the member keeps its peer URLs, whatever the flags say; `etcdctl member update`
 //! changes them. A member that was removed is refused, because a removed id never returns.
 //!
 //! The new entries have a term of their own, so that no log of the old cluster can have other entries at the same
@@ -42,8 +42,8 @@ use crate::start_error::StartError;
 /// The peer URL of a member whose own log does not have it (etcd `server/storage/util.go`).
 pub const UNKNOWN_PEER_URL: &str = "http://localhost:2380";
 
-/// The marker file in `member` that exists while a start with `--force-new-cluster` is not finished. A tool that
-/// changes the log of one member only creates it, too, so that the member never meets the others again.
+/// The marker file in the directory `member` that exists while a start with `--force-new-cluster` is not finished. A
+/// tool also creates it if it changes a single member's log, so that this member never meets the others again.
 pub const FORCING_NEW_CLUSTER: &str = "forcing-new-cluster";
 
 fn marker(config: &MemberConfig) -> PathBuf {

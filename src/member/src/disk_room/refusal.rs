@@ -10,7 +10,8 @@ use quorate_store::StoreReader;
 
 use crate::linearizer::Linearizer;
 
-/// Smaller requests go through the log, as in etcd. For them a look at the alarms would cost a noticeable part of a put.
+/// Smaller requests go through the log, as in etcd. For them a look at the alarms would cost a noticeable part of a
+/// put.
 pub const LARGE_REQUEST_BYTES: usize = 16 << 10;
 
 /// Predicts the store's refusal.

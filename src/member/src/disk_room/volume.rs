@@ -1,9 +1,11 @@
 //! Fits a member to a small volume, such as that of an edge device, a test, or an `emptyDir` in memory.
 //!
-//! The log's segments, and the rows that may wait for the database, are sized for speed: some 64 MB each. As much must
-//! stay free for them (see `disk_room`). That would be most of a small volume, and the member would refuse writes from
-//! its start on. So the member's start (`start`) makes both smaller there. A volume that has no room at all for a
-//! new member is reported with figures.
+//! A log segment has 64 MB, and as many bytes of applied rows may wait in memory for the next flush. The sum of both
+//! must stay free (see `disk_room`). That would be most of a small volume, and the member would refuse writes from its
+//! start on. So both are made smaller there.
+//!
+//! The member's start (`start`) calls `fit`, and so do the tools that create a data directory. `bootstrap` calls
+//! `explain` if it cannot create a new member.
 
 use std::io;
 use std::path::Path;
@@ -17,9 +19,9 @@ use super::{log_bytes_max, size_bytes_max};
 use crate::config::MemberConfig;
 use crate::start_error::StartError;
 
-/// Returns the settings with what is too large for the member's volumes made smaller. Blocking.
+/// Lowers the settings that are too large for the member's volumes. Blocking.
 pub fn fit(rt: &Rt, config: MemberConfig) -> MemberConfig {
-    // The next step of the start that uses a volume reports what is wrong with it.
+    // An error is ignored here. The step of the start that first uses the volume will report it.
     let volume_bytes = |path: &Path| ask(path, |path| rt.volume_bytes(path)).unwrap_or(u64::MAX);
     let log_volume_bytes = volume_bytes(&config.wal_path());
     let segment_bytes = config.wal_segment_bytes.min(size_bytes_max(log_volume_bytes));
