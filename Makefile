@@ -19,7 +19,7 @@ tool-links = ln -sf quorate $(TARGET)/$(1)/quoratectl && ln -sf quorate $(TARGET
 
 # Builds the tests and all programs. Tests and examples need more features of some dependencies than programs. So all debug
 # builds include the examples, or cargo would build most crates twice.
-BUILD_ALL := $(CARGO) build $(WORKSPACE) --tests --bins --examples
+BUILD_ALL := env OUTER_RUSTC_WRAPPER=$(RUSTC_WRAPPER) RUSTC_WRAPPER=$(abspath packaging/rustc.sh) $(CARGO) build $(WORKSPACE) --tests --bins --examples
 
 # The debug build of the simulator, because it builds fastest. `make nightly` uses the build that runs fastest.
 SIMULATOR := $(TARGET)/debug/quorate-sim

@@ -219,7 +219,7 @@ impl<'a> WatchJudge<'a> {
                 return Err(format!("told of revision {revision}, which is not for it, or was told already"));
             };
             if expected.revision > revision {
-                let why = if revision <= self.told { "again, or late" } else { "that is not for it" };
+                let why = if revision <= self.told { "again, or late" } else { "though it is not for it" };
                 return Err(format!(
                     "told of revision {revision} {why}, but its next event must be {}",
                     expected.describe()
