@@ -1,8 +1,8 @@
 //! Fuzz target `auth-snapshot`: imports changed snapshots of a store with users and roles.
 //!
 //! Half of the inputs flip bits of the file. The others change key-value pairs in its buckets: the values and names of
-//! users and roles, and whether authentication is on. An import must be refused, or the new store has exactly the users
-//! and roles of the changed file. A snapshot of that store must lead to an equal one.
+//! users and roles, and whether authentication is on. Either the import is refused, or the new store has exactly the
+//! users and roles of the changed file. Exporting that store and importing the result must give an equal store.
 //!
 //! `main` runs it through its table of targets.
 

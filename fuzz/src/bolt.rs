@@ -2,8 +2,8 @@
 //!
 //! Half of the inputs have valid meta pages, followed by pages of arbitrary bytes that are adjusted to look like pages.
 //! The others are valid files with changes: flipped bits, zeroed ranges, truncation, copied pages, and redirected
-//! elements. Reading must end with pairs in ascending order of their keys, or with an error. Its memory must be
-//! proportional to the file.
+//! elements. Reading must end with pairs in ascending order of their keys, or with an error. Memory use must be
+//! proportional to the size of the file.
 //!
 //! `main` runs it through its table of targets.
 

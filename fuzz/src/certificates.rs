@@ -1,9 +1,9 @@
-//! Fuzz target `certificates`: verifies a peer's certificate after changes to it, to the trusted authority, or to the
-//! list of revoked certificates.
+//! Fuzz target `certificates`: verifies a peer's certificate after changing that certificate, the trusted authority's,
+//! or the list of revoked certificates.
 //!
 //! A server that sends a valid certificate is trusted, unless the list of revoked certificates names it. If a bit of
-//! the signed part differs, it must be refused. If the operator's files were changed, any result is acceptable, but the
-//! check's memory must be proportional to the files.
+//! the signed part differs, the certificate must be refused. If the authority's certificate or the list was changed,
+//! any result is acceptable, but memory use must be proportional to the size of the files.
 //!
 //! `main` runs it through its table of targets.
 

@@ -2,7 +2,7 @@
 //! signature.
 //!
 //! A changed token must be refused, and so must one that another key or another method has signed. If the right key has
-//! signed a token, it is valid exactly as long as its content says.
+//! signed a token, the token is valid exactly in the period that its claims `nbf` and `exp` give.
 //!
 //! `main` runs it through its table of targets.
 
@@ -30,7 +30,7 @@ const SECRET: &[u8] = b"secret";
 struct MemberSigners {
     /// The method HS256, with [`SECRET`].
     shared: Arc<dyn TokenSigner>,
-    /// The method EdDSA, with both keys, and with the public one only.
+    /// The method EdDSA. `pair` has both keys, and `verifier` has only the public key.
     pair: Arc<dyn TokenSigner>,
     verifier: Arc<dyn TokenSigner>,
     public_pem: String,
@@ -117,7 +117,7 @@ fn signed(header: &str, content: &str, secret: &[u8]) -> String {
     format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
 }
 
-/// A token that names a user, but was not signed as it says.
+/// A token that names a user, but has no valid signature for the method in its header.
 fn forged(members: &MemberSigners, source: &mut FuzzInput<'_>) -> (String, Option<TokenClaims>) {
     let method = ["none", "HS256", "EdDSA", "None", "HS384", ""][usize::from(source.byte() % 6)];
     let header = format!(r#"{{"alg":"{method}","typ":"JWT"}}"#);

@@ -1,9 +1,9 @@
 //! Fuzz target `wal`: opens damaged write-ahead logs.
 //!
 //! Half of the inputs are arbitrary bytes that are used as segments. The others are valid logs with changes: flipped
-//! bits, zeroed ranges, truncation, moved bytes, and exchanged segments. Opening must return a log or an error, and its
-//! memory must be proportional to the files. A log that opens must be consistent: its entries are consecutive, entries
-//! can be appended, and it has the same content when it is opened again.
+//! bits, zeroed ranges, truncation, moved bytes, and exchanged segments. Opening must return a log or an error, and
+//! memory use must be proportional to the size of the files. A log that opens must be consistent: its entries are
+//! consecutive, entries can be appended, and it has the same content when it is opened again.
 //!
 //! `main` runs it through its table of targets.
 

@@ -1,8 +1,8 @@
 //! Everything that can be done to the world in a run: kill a member, cut a link, slow a disk.
 //!
-//! Faults and scenarios decide when an [`Action`] happens, and [`Action::perform`] does it. Its text is the one that a
-//! scenario file has (see [`crate::scenario`]), so the story of a run (the list of its events that a report prints) can
-//! be played again.
+//! Faults and scenarios decide when an [`Action`] happens, and [`Action::perform`] does it. An action prints in the
+//! syntax of a scenario file (see [`crate::scenario`]), so the story of a run (the list of its events that a report
+//! prints) can be played again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ impl DiskErrorRates {
 }
 
 impl<M> Action<M> {
-    /// Redirects the action: each of its machines is replaced by what `aim` returns for it.
+    /// Returns the same action with each of its machines replaced by `aim(machine)`.
     pub fn aimed<N>(&self, mut aim: impl FnMut(&M) -> N) -> Action<N> {
         match self {
             Self::Start(machine) => Action::Start(aim(machine)),

@@ -1,11 +1,11 @@
-//! Seeded bugs: wrong decisions that stand in the product beside the right ones and are switched off. They measure the
-//! simulator, which must find each bug with the checker that its entry names.
+//! Seeded bugs: deliberately wrong code paths in the product, which are normally switched off. They test the simulator,
+//! which must find each bug with the checker that its entry names.
 //!
-//! The product asks for a bug with `bug!("name")` where it makes the decision (see `quorate_runtime::bug`), and [`ALL`]
-//! has an entry for it. `quorate-sim` hunts a bug with [`hunt`] or [`hunt_in`]: it runs one seed after another until
-//! the named checker reports a violation. Violations that other checkers report do not count.
+//! The product guards each such path with `bug!("name")` (see `quorate_runtime::bug`), and [`ALL`] has an entry for
+//! each name. `quorate-sim` hunts a bug with [`hunt`] or [`hunt_in`]: it runs one seed after another until the named
+//! checker reports a violation. Violations that other checkers report do not count.
 //!
-//! All entries are in one table, although it is long: a reader comes with a name, and searches for it.
+//! All entries are in one table, although it is long, because readers look bugs up by name.
 
 mod hunt;
 

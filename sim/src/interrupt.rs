@@ -1,5 +1,6 @@
-//! Handles Ctrl-C. The first one ends a soak after the runs that are under way, so that it can still print its results.
-//! The second one ends the process at once. The command `soak` of `quorate-sim` checks the flag after each run.
+//! Handles Ctrl-C. The first signal ends a soak once the runs that are under way have finished, so that the soak can
+//! still print its results. A second signal ends the process at once. The command `soak` of `quorate-sim` checks the
+//! flag after each run.
 
 use std::io;
 use std::sync::Arc;

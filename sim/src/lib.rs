@@ -9,12 +9,12 @@
 //! 4. Each of the [`checkers`] decides if the answers that clients got can be true. They replay the writes on a
 //!    [`model`] of the store, which is simple and slow.
 //!
-//! The [`world`] uses no other part of the crate but stands alone. On it build [`actions`], which can be done to the
-//! world, and [`timeline`], which writes down what is done when. [`workloads`] and [`faults`] use these. [`scenario`],
-//! which reads and plays files, and [`run`] use all of them.
+//! The modules form layers. The [`world`] uses no other part of the crate. Above it are [`actions`], which change the
+//! world, and [`timeline`], which records each step with its time. [`workloads`] and [`faults`] use these three.
+//! [`scenario`], which reads and plays files, and [`run`] use all of them.
 //!
-//! [`bugs`] lists known wrong decisions, by which the simulator itself is tested. [`thresholds`] lists the limits of
-//! the product that a run may draw.
+//! [`bugs`] lists the seeded bugs, with which the simulator itself is tested. [`thresholds`] lists the limits of the
+//! product that a run may set to random values.
 #![cfg(feature = "sim")]
 
 #[cfg(not(madsim))]

@@ -307,7 +307,7 @@ fn run_many(matches: &ArgMatches) -> ExitCode {
         println!("simulated seconds a second of one core, depth {depth}  {speed:.0}");
     }
     println!("seeds a second  {:.2}", tally.runs as f64 / elapsed.as_secs_f64());
-    // Only a complete soak with all faults can be expected to show everything.
+    // Only a complete soak with all faults can be expected to meet the demands.
     let is_whole = !matches.contains_id("fault") && !stop.load(Ordering::Relaxed);
     let unmet = if is_whole { demands::unmet(&tally) } else { Vec::new() };
     unmet.iter().for_each(|what| println!("NOT SHOWN: {what}"));

@@ -14,9 +14,9 @@
 //! - `hash`: `member`, `revision`, `compact_revision`, `hash`.
 //! - `complaint`: `text`, a failure of a member that nothing excuses.
 //!
-//! Times are nanoseconds of one clock that never goes back. Messages (requests, answers, rows) are encoded as protobuf,
-//! and these and keys are written in hexadecimal. `refused` is only for errors that promise that nothing was changed,
-//! and that the checkers can judge. An error that promises nothing is `unknown`.
+//! Times are nanoseconds of one clock that never goes back. Messages (requests, answers, rows) are encoded as protobuf.
+//! Encoded messages and keys are written in hexadecimal. `refused` is only for errors that promise that nothing was
+//! changed, and that the checkers can judge. An error that promises nothing is `unknown`.
 
 use bytes::Bytes;
 use prost::Message;

@@ -1,4 +1,4 @@
-//! A store on a disk in memory, driven as the apply loop does it.
+//! A store on an in-memory disk, driven in the same way as by a member's apply loop.
 //!
 //! The targets `auth` and `auth-snapshot` apply their entries with it.
 
@@ -55,7 +55,7 @@ impl StoreBench {
             }
         }
         let before = self.store.replicated();
-        // A file has only one store at a time.
+        // Only one store can have the file open, so the old store is dropped first.
         let placeholder = Self::create(&TestDisk::default()).store;
         drop(std::mem::replace(&mut self.store, placeholder));
         self.store = Store::open(&self.rt, Path::new(FILE), options()).expect("a store that was closed");

@@ -1,8 +1,8 @@
 //! Fuzz target `auth`: entries about users, roles, keys and leases, applied to a store.
 //!
 //! A slow model (`model`) says which entries must be refused, and which users and roles there are afterwards. Now and
-//! then the store is closed and opened again: its whole state must be the same. The simple tokens that a member
-//! remembers must be those of logins that no later entry has ended.
+//! then the store is closed and opened again: its whole state must be the same. A member must remember a simple token
+//! from its login until a later entry invalidates it, and no longer.
 //!
 //! `main` runs it through its table of targets.
 
@@ -53,7 +53,7 @@ struct Run {
     store: StoreBench,
     model: Model,
     tokens: SimpleTokens,
-    /// Each token that was granted, with its user. The user is `None` once an entry has ended the token.
+    /// Each token that was granted, with its user. The user is `None` once an entry has invalidated the token.
     granted: Vec<(String, Option<String>)>,
 }
 

@@ -1,7 +1,8 @@
 //! A slow model of users and roles, with etcd's rules. It shares no code with the store.
 //!
-//! Keys begin with one of a few letters. So a set of keys is a set of *points*, one bit for each: every letter itself,
-//! the keys that begin with it and are longer, and the keys behind all letters.
+//! Keys begin with one of a few letters. So a set of keys is a set of *points*, one bit for each: each letter has a
+//! point for the one-letter key and a point for all longer keys that begin with it. The last point stands for all keys
+//! that sort after these.
 //!
 //! The target `auth` applies each entry to the model and to the store, and compares them.
 
@@ -109,7 +110,8 @@ impl Model {
         self.changes + 1
     }
 
-    /// Applies an entry. Returns the error by which it must be refused. Entries about keys can also have other errors.
+    /// Applies an entry. Returns the error with which the store must refuse it, if any. For an entry about keys only
+    /// rights are checked, so the store may still return another error.
     pub fn apply(
         &mut self,
         request: &InternalRaftRequest,

@@ -36,7 +36,7 @@ pub fn founding() -> Vec<InternalRaftRequest> {
     all
 }
 
-/// Draws any request of any user.
+/// Generates a random request from a random user.
 pub fn draw(source: &mut FuzzInput<'_>, model: &Model) -> InternalRaftRequest {
     let username = match source.byte() {
         0..100 => "root",

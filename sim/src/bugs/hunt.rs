@@ -18,7 +18,7 @@ pub struct Hunt {
     pub caught: Option<Report>,
     /// The number of seeds up to and including that run, or of all seeds if the bug was not caught.
     pub seeds: u64,
-    /// How often the product asked for the wrong decision, in all runs together.
+    /// How often the product reached the `bug!` of this bug, in all runs together.
     pub reached: u64,
 }
 

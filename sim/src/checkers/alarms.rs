@@ -1,12 +1,12 @@
-//! The checker `alarms`: an alarm is in every list from the moment when it was raised until it is taken back. As long
-//! as a NOSPACE alarm stands, no put succeeds.
+//! The checker `alarms`: every listing of alarms shows an alarm from its activation (*raised*) until its deactivation
+//! (*taken back*). While a NOSPACE alarm is active, no put succeeds.
 //!
 //! Raising an alarm, taking it back, listing alarms and putting keys all go through the log. So a call that begins
 //! after an alarm was raised must see it, unless another call may have taken it back since. A call that begins after an
 //! alarm was taken back must not see it, unless another call may have raised it again.
 //!
-//! Members also raise alarms by themselves at any time. These are judged only in runs in which only clients take alarms
-//! back: there, an alarm that a client has seen stands until a client has taken it back.
+//! Members also raise alarms by themselves at any time. Such an alarm is judged only if clients alone take alarms back
+//! in this run. Once a client has seen it, it must then stay active until a client takes it back.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -20,10 +20,10 @@ use crate::history::alarm::AlarmCall;
 use crate::history::{KvRequest, Operation, Outcome};
 use crate::world::clock::SimTime;
 
-/// Checks that all clients see an alarm as long as it stands, and no longer.
+/// Checks that all clients see an alarm while it is active, and no longer.
 pub struct AlarmsChecker;
 
-/// Identifies an alarm by the accused member and its kind.
+/// Identifies an alarm by its member id and its type.
 type AlarmKey = (u64, i32);
 
 impl Checker for AlarmsChecker {
@@ -91,7 +91,7 @@ fn is_answered_put(operation: &Operation) -> bool {
     matches!((&operation.request, &operation.outcome), (KvRequest::Put(_), Outcome::Answered(_)))
 }
 
-/// The calls that raised one alarm or took it back, without refused ones.
+/// The calls that raised one alarm or took it back. Refused calls are left out.
 #[derive(Default)]
 struct AlarmCalls<'a> {
     raised: Vec<&'a AlarmCall>,

@@ -1,8 +1,8 @@
 //! The checker `auto_compaction`: a member that compacts by itself keeps as much history as the operator wants.
 //!
-//! If the operator keeps a number of revisions, at least so many exist after the compacted one. If the operator keeps a
-//! period of time, the compacted revision is at least that old, by the clock with the largest error; if a clock has
-//! leapt, its age is not judged. A member without such a setting never compacts by itself.
+//! If the retention is a number of revisions, at least that many exist after the compacted revision. If it is a period
+//! of time, the compacted revision is at least that old, allowing for the largest clock error. If a clock has leapt,
+//! the revision's age is not judged. A member without such a setting never compacts by itself.
 //!
 //! After the loss of a majority, revisions that the survivor does not hold are unknown. A compaction that depends on
 //! them is not judged.

@@ -29,8 +29,8 @@ impl<'a> Case<'a> {
         Self { evidence, truth: OnceCell::new() }
     }
 
-    /// The history as it must have happened. If the writes have no valid order, there is none, and the error says why.
-    /// Only the checker `linearizable` reports that error.
+    /// The history as it must have happened. If the writes have no valid order, returns an error that says why. Only
+    /// the checker `linearizable` reports that error.
     pub(super) fn truth(&self) -> Result<&Truth<'a>, String> {
         self.truth.get_or_init(|| Truth::new(self.evidence)).as_ref().map_err(Clone::clone)
     }

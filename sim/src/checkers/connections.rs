@@ -20,7 +20,7 @@ impl Checker for ConnectionsChecker {
     }
 
     fn check(&self, case: &Case) -> Result<(), String> {
-        // The port for other members is not checked: there a member soon closes connections without requests.
+        // The peer port is not checked, because a member soon closes peer connections that send no request.
         let is_clients = |hang_up: &&HangUp| hang_up.address.port() == CLIENT_PORT;
         match case.evidence.conduct.hang_ups.iter().find(is_clients) {
             None => Ok(()),

@@ -67,11 +67,13 @@ fn at_ms(ms: u64) -> SimTime {
     SimTime::from_nanos(ms * 1_000_000)
 }
 
+/// A put as an operation of a transaction.
 pub fn put_op(key: &str, value: &str) -> pb::RequestOp {
     let put = pb::PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() };
     pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
 }
 
+/// A request that reads all keys.
 pub fn everything() -> pb::RangeRequest {
     pb::RangeRequest { key: Bytes::from_static(b"\0"), range_end: Bytes::from_static(b"\0"), ..Default::default() }
 }
@@ -102,6 +104,7 @@ impl DoctoredHistory {
         self.call(KvRequest::Delete(pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }))
     }
 
+    /// Puts two keys in one transaction. Their values are `mark` followed by `/0` and `/1`.
     pub fn put_both(&mut self, left: &str, right: &str, mark: &str) -> &mut Self {
         let success = vec![put_op(left, &format!("{mark}/0")), put_op(right, &format!("{mark}/1"))];
         self.call(KvRequest::Txn(pb::TxnRequest { success, ..Default::default() }))
@@ -220,7 +223,7 @@ impl DoctoredHistory {
         self
     }
 
-    /// Makes the next revision with a write that a service makes for its caller.
+    /// Adds a revision for a write that a service makes on behalf of its caller.
     fn write(&mut self, write: &KvRequest) {
         let before = self.model.revision();
         let (_, changes) = self.model.try_at(write, before);
@@ -346,6 +349,7 @@ impl DoctoredHistory {
         self.now_ms += 2;
     }
 
+    /// The last KV call, so that a test can falsify it.
     pub fn last(&mut self) -> &mut Operation {
         self.operations.last_mut().expect("something was called")
     }
@@ -390,6 +394,7 @@ impl DoctoredHistory {
         self.alarm(AlarmAction::Activate, accused, &[accused])
     }
 
+    /// Deactivates the NOSPACE alarm of a member.
     pub fn take_back(&mut self, accused: u64) -> &mut Self {
         self.alarm(AlarmAction::Deactivate, accused, &[accused])
     }
@@ -399,6 +404,7 @@ impl DoctoredHistory {
         self.alarm(AlarmAction::Get, 0, accused)
     }
 
+    /// The history as evidence for a checker.
     pub fn evidence(&self) -> Evidence {
         Evidence {
             operations: self.operations.clone(),

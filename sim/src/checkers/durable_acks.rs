@@ -101,8 +101,8 @@ fn crashes_between(evidence: &Evidence, from: SimTime, to: SimTime) -> impl Iter
     evidence.crashes.iter().filter(move |&&at| from <= at && at <= to)
 }
 
-/// True if the request may delete keys, or attach them to a lease that ends. Only few requests can, and only they are
-/// searched for each missing key.
+/// True if the request may delete keys, or attach them to a lease that ends. Few requests can, and only these are
+/// searched when a key is missing.
 fn may_end_keys(request: &KvRequest) -> bool {
     request.ops().any(|op| match op {
         KvOp::Delete(_) => true,

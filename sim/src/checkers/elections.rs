@@ -2,7 +2,8 @@
 //!
 //! - A Campaign is answered when all older keys of the election are gone. (If the caller's own lease ends meanwhile,
 //!   etcd does not report that.)
-//! - A Proclaim has put its value at the revision in its answer, and a Leader tells the leader at that revision.
+//! - A Proclaim has put its value at the revision in its answer. A Leader call returns the leader at the revision in
+//!   its answer.
 //! - An observer is told of each leader that it finds, and of each value that this leader proclaims, in order.
 //! - If a request is refused because there is no leader, or because its key does not lead, this was true at some moment
 //!   of the call.
@@ -152,7 +153,7 @@ impl ElectionJudge<'_> {
             let told = decode_row(&response.kv)?;
             let header = revision_of(response.header.as_ref());
             // The first response is as fresh as a linearizable read, unless the observer had to wait for a leader.
-            // Later ones come as values change.
+            // Later responses are sent when values change.
             let is_read = number == 0 && header > told.mod_revision;
             let since = if is_read { observation.start } else { SimTime::default() };
             self.truth.check_told(header, since, *at)?;

@@ -1,5 +1,6 @@
-//! The checker `equal_tellings`: at the end of a run every member tells clients the same about the cluster, and its
-//! true name and URLs. After a restart of all members the answers are the same, except that leases may have ended.
+//! The checker `equal_tellings`: at the end of a run all members give clients the same answers about the cluster, and
+//! each reports its own name and URLs correctly. After a restart of all members the answers are the same, except that
+//! leases may have ended.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -23,9 +24,9 @@ pub struct Telling {
     pub after_restart: bool,
     /// The list of members.
     pub members: Vec<pb::Member>,
-    /// The alarms that stand.
+    /// The active alarms.
     pub alarms: Vec<pb::AlarmMember>,
-    /// The version that the cluster speaks.
+    /// The cluster version.
     pub cluster_version: Option<String>,
     /// Each lease with its granted time in seconds, and its keys.
     pub leases: BTreeMap<i64, (i64, Vec<Bytes>)>,

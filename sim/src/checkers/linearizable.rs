@@ -1,16 +1,17 @@
-//! The checker `linearizable`: every answer is one that a single store, which takes one request after the other, could
-//! have given. Answers contain revisions, so the order need not be searched.
+//! The checker `linearizable`: a single store that executes one request at a time could have given all answers. Answers
+//! contain revisions, so the order need not be searched.
 //!
 //! 1. The writes are replayed in the order of their revisions (see [`Replay`]). The model must give every answer, byte
 //!    for byte.
 //! 2. Every read is answered at the revision in its header. The model must give the same answer there.
 //! 3. Real time must agree. No answer depends on a write that had not begun. No linearizable answer misses a write that
-//!    was answered before the call began. No write gets a lower revision than one that was answered before it began.
+//!    was answered before the call began. If write A was answered before write B began, B does not get a lower revision
+//!    than A.
 //!
 //! A refusal contains no revision. It must be correct at some revision between the last write that was answered before
 //! the call began and the last write that began before the call ended. Compactions are judged by time, too: a read that
-//! begins after a compaction cannot see the compacted revisions, and a refusal because of a compaction needs one that
-//! had begun.
+//! begins after a compaction cannot see the compacted revisions, and a request is refused as compacted only if a
+//! compaction that explains this had begun.
 //!
 //! If a majority of the members is lost for good, one of them may have refused a request because of a compaction that
 //! was lost with them.
@@ -141,7 +142,8 @@ impl KvJudge<'_> {
                 self.truth.may_be_compacted(wanted, operation.end) || self.may_rest_on_what_is_lost(operation);
             return if justified { Ok(()) } else { Err(format!("no compaction explains {}", operation.describe())) };
         }
-        // If the lease was granted at some time, its end decides. The checker `leases` judges that.
+        // If the lease was ever granted, the refusal is right only if the lease may not have existed during the call.
+        // The checker `leases` judges that.
         let attached = attached_to(&operation.request);
         if message == Error::LeaseNotFound.message() && attached.iter().any(|id| self.granted.contains(id)) {
             return Ok(());
@@ -162,13 +164,13 @@ impl KvJudge<'_> {
     }
 }
 
-/// The oldest revision that the request reads by its number.
+/// The oldest revision that a read in the request names explicitly.
 fn oldest_revision_asked(request: &KvRequest) -> Option<i64> {
     let by_number = request.ops().filter_map(|op| match op {
         KvOp::Range(range) => Some(range.revision),
         KvOp::Put(_) | KvOp::Delete(_) => None,
     });
-    // In a transaction, etcd takes a negative revision for a compacted one. Elsewhere it means the newest, as 0 does.
+    // In a transaction, etcd treats a negative revision as compacted. Elsewhere it means the newest, as 0 does.
     let is_txn = matches!(request, KvRequest::Txn(_));
     by_number.filter(|&revision| revision > 0 || (is_txn && revision < 0)).min()
 }

@@ -15,7 +15,7 @@ use crate::history::operator::{OperatorAnswer, OperatorCall, OperatorRequest};
 /// Checks that lists of members contain all earlier changes.
 pub struct MembersChecker;
 
-/// The calls that changed one member, without refused ones.
+/// The calls that changed one member. Refused calls are left out.
 #[derive(Default)]
 struct MemberCalls<'a> {
     /// The first call whose answer lists this member.
@@ -89,8 +89,8 @@ impl MemberCalls<'_> {
             return Err(format!("it was promoted in {}", promotion.describe()));
         }
         let is_told = |urls: &[String]| urls == member.peer_ur_ls;
-        // The last update that was answered before the call began. Updates that may have come after it are possible,
-        // too.
+        // The last update that was answered before the call began. The list may also show the URLs of any update that
+        // may have taken effect after it.
         let last = self.updated.iter().filter(|(update, _)| was_before(update)).max_by_key(|(update, _)| update.start);
         let may_be = |(update, urls): &(&OperatorCall, &[String])| {
             is_told(urls)

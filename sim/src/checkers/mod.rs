@@ -1,6 +1,6 @@
-//! The checkers: each judges one property that must hold for every run. [`all`] lists them, and [`judge`] asks all of
-//! them at the end of a run, or for the recorded history of real processes. The module `run` calls `judge` in the first
-//! case, and `main` in the second.
+//! The checkers: each judges one property that must hold for every run. [`all`] lists them, and [`judge`] runs all of
+//! them. The module `run` calls `judge` at the end of a run, and `main` calls it for the recorded history of real
+//! processes.
 //!
 //! A checker gets a [`Case`]: the [`Evidence`] of the run (what clients asked and were told, and what the harness did
 //! and saw), and the history that follows from it. If the property does not hold, the checker returns one paragraph
@@ -83,7 +83,7 @@ pub struct Evidence {
     pub auth: Vec<AuthCall>,
     /// All calls about v2 keys, in the order in which they began.
     pub v2: Vec<V2Call>,
-    /// All requests about v2 keys that members have applied, by their entries.
+    /// All requests about v2 keys that members have applied, by the index of their log entry.
     pub v2_applied: BTreeMap<u64, V2Applied>,
     /// The number of indexes that the history of v2 keys covers, if it differs from production.
     pub v2_history_indexes: Option<u64>,
@@ -95,13 +95,13 @@ pub struct Evidence {
     pub watchers: BTreeMap<u64, Caller>,
     /// The leader of each term since the last declared loss.
     pub leaders: BTreeMap<u64, u64>,
-    /// The release of each machine's member and its changes, in order.
+    /// Each start of a member's process with its release, and each time that a machine lost its member, in order.
     pub installed: Vec<Installed>,
     /// Each decision of a leader about the version that the cluster speaks, in order.
     pub decisions: Vec<Decision>,
-    /// When the removals of each machine's members were first applied.
+    /// For each machine, the times at which the removal of a member on it was first applied.
     pub removals: BTreeMap<MachineId, Vec<SimTime>>,
-    /// What is wrong with the version of the healed cluster, if anything is.
+    /// Describes the problem if the healed cluster did not reach the version of its oldest member.
     pub version_unsettled: Option<String>,
     /// True if no member takes an alarm back by itself in this run.
     pub leaves_alarms_to_clients: bool,
@@ -129,7 +129,7 @@ pub struct Evidence {
     pub links_were_cut: bool,
     /// When all faults had ended.
     pub healed_at: SimTime,
-    /// In this time, in nanoseconds, the healed cluster must serve every client.
+    /// The healed cluster must serve every client within this many nanoseconds.
     pub recovery_limit_ns: u64,
     /// The numbers of the clients that the healed cluster must serve.
     pub clients: Vec<u64>,
@@ -159,7 +159,7 @@ impl Evidence {
         compaction::all(&self.operations, &self.auto_compactions).chain((before.revision > 0).then_some(before))
     }
 
-    /// Each revision that an answer, an observation or an event told a client, with the time.
+    /// Each revision that a client saw in an answer, an observation or an event, with the time at which it saw it.
     fn sightings(&self) -> impl Iterator<Item = (i64, SimTime)> {
         let answers = self.operations.iter().filter_map(|call| Some((call.answer()?.revision(), call.end)));
         let locks = self.locks.iter().filter_map(|call| Some((call.answer()?.revision(), call.end)));
@@ -207,7 +207,7 @@ pub struct Violation {
 
 /// One property that must hold for every run.
 pub trait Checker {
-    /// The name of the checker, as reports, scenarios and the list of bugs have it.
+    /// The name of the checker, as used in reports, scenarios and the list of bugs.
     fn name(&self) -> &'static str;
 
     /// Checks the property. The error says what is wrong.

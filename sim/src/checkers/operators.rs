@@ -1,10 +1,10 @@
 //! The checker `operators`: what a member tells an operator about itself is true.
 //!
-//! - A running member has applied everything that it had applied before, so its revision, its term and its indexes
-//!   never go back, whatever happened to it. They are never behind what it has told clients.
+//! - A running member has applied everything that it had applied before, even after a crash. So its revision, its term
+//!   and its indexes never go back. Its status is never behind its earlier answers to clients.
 //! - All members name the same leader for a term.
-//! - At the same revision, and with the same compaction, all members have the same hash. If no key lives at that
-//!   revision, a compaction at it may leave a second hash, as in etcd.
+//! - At the same revision, and with the same compaction, all members have the same hash. Exception, as in etcd: if no
+//!   key exists at that revision, a compaction at that revision may give a second hash.
 //! - A successful MoveLeader means that the chosen member has led.
 //! - An accepted downgrade goes down by a single version.
 //!
@@ -131,7 +131,7 @@ fn revision(status: &pb::StatusResponse) -> i64 {
     revision_of(status.header.as_ref())
 }
 
-/// For each member the revisions that it told clients, with the time. A later entry is never smaller.
+/// For each member the revisions that it told clients, with the time. Each entry holds the highest revision so far.
 struct ToldRevisions(BTreeMap<u64, Vec<(SimTime, i64)>>);
 
 impl ToldRevisions {

@@ -1,7 +1,7 @@
 //! The checker `secrets`: members write no password to their disks, and simple tokens cannot be guessed.
 //!
-//! A simple token has a random part, and the number of its login. Two random parts have hardly a letter in the same
-//! place. If they have many, the other letters of the next token could be tried out.
+//! A simple token has a random part, and the number of its login. Two random parts should agree in very few positions.
+//! If they agree in many, an attacker could find the remaining letters of the next token by brute force.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 

@@ -1,9 +1,9 @@
-//! The checker `versions`: the version that the cluster speaks is right. It judges each decision of the cluster about
-//! its version, and the final state:
+//! The checker `versions`: the cluster version (the version that the cluster *speaks*) is right. The checker judges
+//! each decision about this version, and the final state:
 //!
-//! - The version is never higher than what the oldest member speaks.
+//! - The version is never higher than that of the member with the oldest release.
 //! - It becomes lower only if an operator has enabled a downgrade to exactly that version.
-//! - In the end it is the version of the oldest member.
+//! - In the end it is the version of the member with the oldest release.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 

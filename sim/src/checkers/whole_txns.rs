@@ -1,8 +1,8 @@
 //! The checker `whole_txns`: the writes of one transaction are seen all together or not at all.
 //!
 //! It works without the model. Values are unique, so a value identifies the branch of the transaction that put it. If a
-//! read shows this value at revision r, it must show every other key of the branch at revision r or later, as far as it
-//! covers these keys. Transactions that also delete keys are left to the checker `linearizable`.
+//! read shows this value at revision r, every other key of the branch that lies in the read's range must be at revision
+//! r or later. Transactions that also delete keys are left to the checker `linearizable`.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -19,10 +19,10 @@ use super::{Case, Checker, decode_row};
 use crate::history::{KvAnswer, KvOp, KvRequest, RevisionDiff, contains};
 use crate::model::shows_all;
 
-/// Checks that no transaction is seen half.
+/// Checks that no transaction is seen in part.
 pub struct WholeTxnsChecker;
 
-/// Maps each value that a transaction puts together with others to the keys of all of them.
+/// For branches with several puts: maps each value that a branch puts to all keys that this branch puts.
 type KeysByValue = BTreeMap<Bytes, Rc<Vec<Bytes>>>;
 
 impl Checker for WholeTxnsChecker {
@@ -58,7 +58,7 @@ impl Checker for WholeTxnsChecker {
                 let Some(branch) = together.get(&row.value) else { continue };
                 let covered = branch.iter().filter(|key| contains(&range.key, &range.range_end, key));
                 for key in covered {
-                    // A missing key was deleted later. If it was not, the checker `linearizable` reports it.
+                    // A missing key may have been deleted later, so it is left to the checker `linearizable`.
                     if at.get(key).is_some_and(|other| other.mod_revision < row.mod_revision) {
                         return Err(format!(
                             "half a transaction: {:?} is at revision {}, {key:?} of the same transaction is older: {}",

@@ -1,5 +1,5 @@
 //! The fault `clocks`: the clocks of members are wrong. They run too fast or too slow, the wall clock jumps by hours in
-//! either direction, and the monotonic clock leaps forward. `faults::ALL` lists it for the plan of a run.
+//! either direction, and the monotonic clock leaps forward. `run` starts the fault if the plan of the run includes it.
 //!
 //! Budget: rates up to ±20 %, any wall time, forward leaps of up to a minute. No guarantee may depend on time. Only
 //! timeouts may come early or late.

@@ -1,6 +1,6 @@
 //! The fault `crash_in_call`: the power fails inside a disk call of a member. This may be in the middle of a log write,
 //! between the steps of a database commit, while a log segment is made, or during the recovery from an earlier crash.
-//! `faults::ALL` lists the fault for the plan of a run.
+//! `run` starts the fault if the plan of the run includes it.
 //!
 //! Budget: the same as for a power failure at any other time. The call is chosen by counting calls, not by time, so
 //! calls that take no simulated time are hit too. A second crash often comes during the recovery from the first.
@@ -25,7 +25,7 @@ const FUSE_WAIT: Duration = Duration::from_secs(5);
 /// Lets the power of members fail inside disk calls.
 pub struct CrashInCall {
     every: Duration,
-    /// The number of changing calls that succeed before the power fails is drawn below this limit.
+    /// A random number of changing calls, below this limit, succeeds before the power fails.
     calls_max: u64,
     /// Percent of restarts after a crash during which the power fails again.
     again: u64,

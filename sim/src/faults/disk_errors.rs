@@ -1,5 +1,5 @@
-//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO. `faults::ALL` lists it
-//! for the plan of a run.
+//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO. `run` starts the fault
+//! if the plan of the run includes it.
 //!
 //! Budget: any call may fail. After a failed sync, the data that it should have made durable may be lost for good. The
 //! member may stop; then its supervisor starts it again, after a reboot if a sync had failed. The member must not go on

@@ -1,7 +1,7 @@
-//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again. `faults::ALL` lists it
-//! for the plan of a run.
+//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again. `run` starts the fault
+//! if the plan of the run includes it.
 //!
-//! Budget: only a little more fits on the disk, for as long as an operator needs to notice. Meanwhile the member may
+//! Budget: the disk has little free space, for as long as an operator would take to notice. Meanwhile the member may
 //! raise its alarm, so that the cluster refuses requests that need space. It may also stop, and fail to start. Reads
 //! that it answers must be right, and acknowledged writes must stay. When there is room again, everything must go on
 //! without help.

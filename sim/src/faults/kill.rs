@@ -1,5 +1,5 @@
 //! The fault `kill`: a member's process is killed, or its machine loses power, at any time and without warning. After a
-//! while the member is started again. `faults::ALL` lists the fault for the plan of a run.
+//! while the member is started again. `run` starts the fault if the plan of the run includes it.
 //!
 //! Budget: a killed process loses nothing that it has written. A power failure may lose any part of what was not
 //! synced. Afterwards the member must start, and every acknowledged write must still be there.

@@ -1,10 +1,10 @@
 //! The fault `membership`: an operator adds voters and learners, promotes learners, removes members, changes their peer
-//! URLs, and replaces members whose disks are thrown away. `faults::ALL` lists the fault for the plan of a run.
+//! URLs, and replaces members whose disks are thrown away. `run` starts the fault if the plan of the run includes it.
 //!
 //! Budget: one change at a time. The operator looks at the list of members before and after each change, and goes on
 //! although answers get lost. A machine whose member was removed gets an empty disk before a new member runs on it. The
-//! cluster itself must refuse a change that would cost it the quorum. Afterwards every acknowledged write must be there
-//! on the members of that time, and removed members must have no influence.
+//! cluster itself must refuse a change that would cost it the quorum. Afterwards every acknowledged write must be on
+//! the remaining and the new members, and removed members must have no influence.
 //!
 //! The fault `versions` uses the [`Operator`], too. So does `run` at the end of a run, where it needs a complete
 //! cluster.
@@ -117,7 +117,7 @@ pub struct Operator {
     number: u64,
     rt: Rt,
     login: UserLogin,
-    /// Why the last call failed. A reason is written to the story only if it is a new one.
+    /// Why the last call failed. A reason is written to the story only if it differs from the previous reason.
     last_refusal: String,
 }
 
@@ -135,7 +135,7 @@ impl Operator {
 
     /// Completes the membership after all faults have ended: every member runs on its machine, machines without a
     /// member are off, learners are promoted, and no alarm of a removed member is left. Tries again until all this is
-    /// true, without a limit; the caller sets one.
+    /// true. The caller must set a time limit.
     ///
     /// First makes sure that a member was added in this run and, if `wants_snapshot`, that a member has installed a
     /// snapshot.

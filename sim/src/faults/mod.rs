@@ -34,8 +34,8 @@ use crate::world::net::MachineId;
 use crate::world::trace::TraceEvent;
 use crate::world::{World, lock};
 
-/// What faults and workloads of a run share: the world, the cluster, the records of the run, and the time at which
-/// faults end.
+/// The state that the faults and workloads of a run share: the world, the cluster, the records of the run, and the time
+/// at which faults end.
 pub struct Stage {
     /// The simulated world.
     pub world: Arc<World>,
@@ -84,8 +84,8 @@ impl Stage {
         !self.is_over()
     }
 
-    /// Performs `action` now and records it. Returns what [`Action::perform`] returns; an action that returned false is
-    /// not recorded.
+    /// Performs `action` now and records it. Returns the result of [`Action::perform`]; an action that returned false
+    /// is not recorded.
     pub fn act(&self, action: &Action) -> bool {
         let done = action.perform(&self.world, &self.cluster);
         if done {
@@ -151,7 +151,7 @@ pub const ALL: &[(&str, Make)] = &[
     (versions::NAME, |dice| Box::new(versions::Versions::draw(dice))),
 ];
 
-/// Returns the name as [`ALL`] has it, or `None` if there is no such fault.
+/// Returns the matching static name from [`ALL`], or `None` if there is no such fault.
 pub fn named(name: &str) -> Option<&'static str> {
     ALL.iter().find(|(known, _)| *known == name).map(|(known, _)| *known)
 }

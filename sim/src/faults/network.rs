@@ -1,7 +1,7 @@
 //! The fault `network`: for a while all connections have long latencies, lose segments, break, and pass on reads and
-//! writes in small pieces. `faults::ALL` lists it for the plan of a run.
+//! writes in small pieces. `run` starts the fault if the plan of the run includes it.
 //!
-//! Budget: the bytes of one connection arrive in order, or the connection breaks. Both may happen at any time. An
+//! Budget: the bytes of one connection arrive in order, or the connection breaks. It may break at any time. An
 //! operation that was under way then has an unknown outcome; nothing else may be harmed.
 
 use std::sync::Arc;

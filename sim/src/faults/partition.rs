@@ -1,5 +1,5 @@
 //! The fault `partition`: links between one member and other machines are cut for a while, in one direction or in both.
-//! `faults::ALL` lists it for the plan of a run.
+//! `run` starts the fault if the plan of the run includes it.
 //!
 //! Budget: any subset of the member's links. Data that waits at a cut link arrives later. A client that is cut off from
 //! its member times out.

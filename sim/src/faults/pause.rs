@@ -1,5 +1,5 @@
 //! The fault `pause`: a member's process stands still for a while, as after SIGSTOP or during a long stall of its host,
-//! and then goes on. `faults::ALL` lists it for the plan of a run.
+//! and then goes on. `run` starts the fault if the plan of the run includes it.
 //!
 //! Budget: a pause of any length. The machine's clocks go on meanwhile. Clients may time out; nothing else may happen.
 
@@ -36,7 +36,8 @@ impl Fault for Pause {
                 stage.act(&Action::Pause(machine));
                 stage.strike("pause");
                 stage.pause(Duration::from_millis(dice.magnitude(1, self.pause_ms_max))).await;
-                // Another fault may have replaced the paused process by now. Either process must run from here on.
+                // Another fault may have replaced the paused process by now. Old or new, the process must run from here
+                // on.
                 stage.act(&Action::Resume(machine));
             }
         })

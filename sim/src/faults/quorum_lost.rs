@@ -1,5 +1,5 @@
 //! The fault `quorum_lost`: all members but one are lost for ever, with their disks. An operator starts the survivor
-//! with `--force-new-cluster`, and it goes on alone. `faults::ALL` lists the fault for the plan of a run.
+//! with `--force-new-cluster`, and it goes on alone. `run` starts the fault if the plan of the run includes it.
 //!
 //! Budget: at most once a run, and only if there are at least three members. Afterwards only data that the survivor
 //! does not hold may be missing. It is declared as lost, and the checkers do not ask for it. All data that the survivor
@@ -66,8 +66,8 @@ impl QuorumLost {
         // By now the calls under way wait for a quorum.
         stage.strike(NAME);
         let Some(kept) = force(stage, survivor).await else { return };
-        // The lost members may have applied entries that the survivor lacks. It puts others in their place, which is no
-        // contradiction.
+        // The lost members may have applied entries that the survivor lacks. The survivor writes other entries at these
+        // indexes, and the witness must not report that as a contradiction.
         witness::forget();
         stage.recorder.declare_lost(kept);
         let others = survivor.member().map_or(0, |member| member.view().members().len().saturating_sub(1));
@@ -79,8 +79,9 @@ impl QuorumLost {
 }
 
 /// Starts `survivor` as a cluster of its own, and tries again if it does not serve. Goes on after the end of the stage,
-/// because no other member could serve. Returns what the survivor has kept. Returns `None` if the run has a complaint
-/// (see `Cluster::complain`). A survivor that cannot go on causes a complaint.
+/// because no other member could serve. Returns the survivor's revision and the time at which it began to serve alone.
+/// Returns `None` if the run has a complaint (see `Cluster::complain`). A survivor that cannot go on causes a
+/// complaint.
 async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<DeclaredLoss> {
     let flag = Setting { name: FORCE_NEW_CLUSTER, value: "true".to_owned() };
     let mut tries_in_peace = 0;

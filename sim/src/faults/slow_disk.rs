@@ -1,5 +1,5 @@
-//! The fault `slow_disk`: for a while, each call to a member's disk takes many times as long as usual. `faults::ALL`
-//! lists it for the plan of a run.
+//! The fault `slow_disk`: for a while, each call to a member's disk takes many times as long as usual. `run` starts the
+//! fault if the plan of the run includes it.
 //!
 //! Budget: delays only. They fill queues, and a crash is more likely to find bytes that are not synced yet.
 

@@ -1,9 +1,9 @@
-//! The fault `versions`: an operator replaces members, one after the other, by members of a neighbouring release. Newer
-//! releases may come at any time, older ones only while the cluster is being downgraded. `faults::ALL` lists the fault
-//! for the plan of a run, and `run` calls `settle` at the end of every run.
+//! The fault `versions`: an operator replaces members, one after the other, by members of a neighbouring release. A
+//! member may be upgraded at any time, but downgraded only during a downgrade of the cluster. `run` starts the fault if
+//! the plan of the run includes it, and calls `settle` at the end of every run.
 //!
-//! Budget: one member at a time, at any moment, without waiting until the last one serves again. Every release must be
-//! able to read what a member of a neighbouring release has on its disk.
+//! Budget: one member at a time, at any moment, without waiting until the previous member serves again. Every release
+//! must be able to read the files of a neighbouring release.
 //!
 //! A downgrade follows etcd's guide (<https://etcd.io/docs/v3.7/downgrades/downgrade_3_7/>):
 //!
@@ -11,7 +11,8 @@
 //!    version validated, and then enables the downgrade.
 //! 2. The operator replaces no member before each member has reported that its storage has the older version.
 //! 3. Before the older release takes its place, a member is stopped, not killed. A killed member may not have the older
-//!    version on its disk yet. Then the older release refuses to start, as etcd's does, and the newer one has to go on.
+//!    version on its disk yet. Then the older release refuses to start, as etcd's does, and the member must stay on the
+//!    newer release.
 //! 4. The leader ends the downgrade when all members are of the older release. Until then the operator may cancel it.
 //!    Members that were already replaced keep the older release, and are upgraded later like all others.
 //!
@@ -40,7 +41,7 @@ use crate::world::settings::{SERVER_VERSION, Setting};
 /// The name of this fault in [`ALL`](super::ALL).
 pub const NAME: &str = "versions";
 
-/// The strike that is counted when a member of the older release has taken the place of a newer one.
+/// The strike that is counted when a member of the older release has replaced a member of the newer release.
 pub const MEMBER_DOWNGRADED: &str = "member_downgraded";
 
 /// The strike that is counted when all members were of the older release and the leader has ended the downgrade.
@@ -89,8 +90,8 @@ impl Fault for Versions {
         Box::pin(async move {
             let mut upkeep = ReleaseOperator { stage, operator: Operator::new(stage, OPERATOR, dice), downgrade: None };
             while stage.pause(upkeep.pause(self.every)).await {
-                // A member that has not run yet gets a release that the cluster accepts when it starts. The operator
-                // waits for that.
+                // At its first start, a member gets a release that the cluster accepts. The operator waits until every
+                // member has had that start.
                 if stage.cluster.members().iter().all(|machine| machine.has_run()) {
                     upkeep.look(self).await;
                 }
@@ -139,7 +140,7 @@ impl ReleaseOperator<'_> {
             }
             return self.without_downgrade(odds, spoken.version).await;
         };
-        // The downgrade is new to the operator if the answer to its beginning was lost.
+        // The downgrade is new to the operator if the answer to the request that enabled it was lost.
         let mut downgrade = self.downgrade.take().unwrap_or(Downgrade { target, is_ready: false, idle_looks: 0 });
         downgrade.is_ready = downgrade.is_ready || self.all_hold(target).await;
         if self.operator.dice.percent(odds.cancels) || downgrade.idle_looks > IDLE_LOOKS_MAX {
@@ -225,8 +226,8 @@ impl ReleaseOperator<'_> {
         is_clean
     }
 
-    /// Cancels the downgrade. If the outcome is unknown, waits until the request can no longer take effect. A member
-    /// that is replaced by an older one while the cluster's version rises again could not go on.
+    /// Cancels the downgrade. If the outcome is unknown, waits until the request can no longer take effect. Otherwise a
+    /// member might get the older release while the cluster's version rises again, and could not go on.
     async fn cancel(&mut self) {
         if self.operator.ask(downgrade(DowngradeAction::Cancel, "")).await.is_none() {
             self.stage.pause(3 * self.stage.cluster.machines[0].request_timeout()).await;
@@ -258,8 +259,7 @@ fn lowest(cluster: &Cluster) -> Option<Minor> {
 }
 
 /// After all faults have ended, waits until no downgrade is under way and the cluster speaks the version of its oldest
-/// member. There is no time limit; the caller sets one. If some members have not followed a downgrade, `operator`
-/// cancels it.
+/// member. The caller must set a time limit. If some members have not followed a downgrade, `operator` cancels it.
 pub async fn settle(operator: &mut Operator) {
     loop {
         let cluster = Arc::clone(operator.cluster());
@@ -279,7 +279,7 @@ pub async fn settle(operator: &mut Operator) {
     }
 }
 
-/// Describes each member's release and the version that it lets the cluster speak, for the error if [`settle`] does not
+/// Describes each member's release and the cluster version that it has applied, for the error if [`settle`] does not
 /// end in time.
 pub fn tell(cluster: &Cluster) -> String {
     let of = |machine: &Arc<MemberMachine>| {

@@ -72,7 +72,8 @@ pub struct Access {
     pub caller: Option<Caller>,
     /// The rights that the call needs. If there are none, the call is not judged.
     pub needs: Vec<Need>,
-    /// The member may decide by an old state, because the call does not ask for the newest one.
+    /// True if the member may check the rights against a stale state, because the call does not ask for the newest
+    /// state.
     pub is_local: bool,
     /// When the client made the call.
     pub start: SimTime,
@@ -94,7 +95,8 @@ impl Access {
 pub const REFUSALS: &[Error] =
     &[Error::PermissionDenied, Error::InvalidAuthToken, Error::AuthOldRevision, Error::UserEmpty];
 
-/// True if `message` is the text of one of [`REFUSALS`]. If a watch is refused, its code stands before the text.
+/// True if `message` is the text of one of [`REFUSALS`]. Only the end of `message` is compared, because the refusal of
+/// a watch puts the gRPC code before the text.
 pub fn is_about_rights(message: &str) -> bool {
     REFUSALS.iter().any(|error| message.ends_with(error.message()))
 }

@@ -24,8 +24,8 @@ pub struct PossibleCompaction<'a> {
     pub asked: Option<&'a Operation>,
 }
 
-/// Every compaction that may have happened: those that clients asked for and that were not refused, and those of
-/// members.
+/// Every compaction that may have happened: those that clients asked for and that were not refused, and those that
+/// members began by themselves.
 pub fn all<'a>(
     operations: &'a [Operation],
     by_themselves: &'a [MemberCompaction],

@@ -1,5 +1,5 @@
-//! Recorded calls of the lock service, for the checker `locks`. The service writes keys for its callers that no KV call
-//! has asked for.
+//! Recorded calls of the lock service, for the checker `locks`. The service writes keys on behalf of its callers, so
+//! these writes appear in no KV call.
 
 use bytes::Bytes;
 use prost::Message;

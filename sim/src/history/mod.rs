@@ -260,13 +260,13 @@ impl RecordedHistory {
     }
 }
 
-/// A service whose calls are recorded. It is implemented by the type of its requests.
+/// A service whose calls are recorded. The service's request type implements this trait.
 pub trait Service: Sized {
     /// The type of its answers.
     type Answer;
     /// The service's number in the trace, different for each service.
     const NUMBER: u64;
-    /// Further errors of this service that promise that nothing was changed.
+    /// The errors of this service that promise that nothing was changed, beyond the common list in `workloads::client`.
     const REFUSALS: &'static [Error] = &[];
 
     /// The recorded calls of this service.
@@ -301,7 +301,7 @@ pub struct WatchTicket(usize);
 #[derive(Clone, Copy)]
 pub struct ObservationTicket(usize);
 
-/// A call's number in the trace has the number of its service from this bit upwards, and its own index below.
+/// In the trace, a call's number is its service's number shifted left by this many bits, plus the call's index.
 const SERVICE_SHIFT: u32 = 48;
 const WATCHES: u64 = 3;
 const OBSERVATIONS: u64 = 5;
@@ -337,8 +337,8 @@ impl Recorder {
         operation.outcome = outcome;
     }
 
-    /// Records a call together with its user. As long as the Auth service was not called there are no users, and
-    /// nothing is recorded.
+    /// Records a call together with its user. Before the first call of the Auth service there are no users, so nothing
+    /// is recorded.
     pub fn access(&self, access: access::Access) {
         let mut state = lock(&self.state);
         if !state.auth.is_empty() {
@@ -409,7 +409,7 @@ impl Recorder {
     }
 
     /// The highest revision that a client was told of and that is not lost. After a loss it may be too high, if an
-    /// answer from before arrives late.
+    /// answer from before the loss arrives late.
     pub fn newest_revision(&self) -> i64 {
         lock(&self.state).newest_revision
     }
@@ -433,7 +433,7 @@ impl Recorder {
     }
 
     /// All calls of the KV service, in the order in which they began. Calls whose answers tell of lost revisions are
-    /// left out. If an answer may tell of one, the outcome is unknown.
+    /// left out. If the revision in an answer is only possibly lost, the call's outcome becomes unknown.
     pub fn operations(&self) -> Vec<Operation> {
         let state = lock(&self.state);
         let kept = state.operations.iter().filter(|operation| !state.is_lost(operation));

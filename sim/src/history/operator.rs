@@ -46,8 +46,8 @@ pub enum OperatorAnswer {
     Status(Box<pb::StatusResponse>),
     /// The answer to a HashKV.
     HashKv(pb::HashKvResponse),
-    /// The result of a MoveLeader, whose answer is empty: the members that led in the called member's term at the time
-    /// of the call, or in a later term up to the answer.
+    /// The answer to a MoveLeader is empty, so this records the leaders of all terms from the called member's term at
+    /// the start of the call until the answer.
     MoveLeader(Vec<u64>),
     /// The answer to a Downgrade.
     Downgrade(pb::DowngradeResponse),

@@ -1,4 +1,5 @@
-//! The puts, deletions and reads of a KV request, including those inside transactions.
+//! The puts, deletions and reads of a KV request, including those inside transactions. Checkers such as `linearizable`
+//! and `durable_acks` use them to see which keys a request may touch.
 //!
 //! Checkers also judge requests with an unknown outcome, so both branches of a transaction count.
 
@@ -19,7 +20,7 @@ pub enum KvOp<'a> {
 }
 
 impl KvRequest {
-    /// True if the member may answer from what it holds, however far behind it is.
+    /// True if the member may answer from its local state, however stale that is.
     pub fn is_serializable(&self) -> bool {
         match self {
             KvRequest::Range(range) => range.serializable,

@@ -25,7 +25,7 @@ pub fn enter(key: &Bytes, value: &Bytes, lease: i64) -> KvRequest {
     put_if(key, CompareResult::Equal, 0, value, lease)
 }
 
-/// Replaces the value of `key` if it was created at `created`, or, without that, if it exists.
+/// Replaces the value of `key` if its create revision is `created`. If `created` is `None`, the key only has to exist.
 pub fn replace(key: &Bytes, created: Option<i64>, value: &Bytes, lease: i64) -> KvRequest {
     match created {
         Some(revision) => put_if(key, CompareResult::Equal, revision, value, lease),

@@ -12,7 +12,8 @@ use crate::world::net::MachineId;
 /// A request about v2 keys.
 #[derive(Clone, Debug, PartialEq)]
 pub enum V2Request {
-    /// A write or a quorum read. `ttl_secs` is the time to live; the member's date is added on the way.
+    /// A write or a quorum read. Before the member gets the request, `ttl_secs` is turned into an expiration time by
+    /// the wall clock of the member's machine.
     Do {
         /// The request without an expiration.
         request: pb::Request,
@@ -34,7 +35,7 @@ pub enum V2Request {
         is_recursive: bool,
         /// Go on after the first event.
         is_stream: bool,
-        /// The first index that is wanted; 0 for the next one.
+        /// The first index to watch. 0 starts at the next change.
         since: u64,
     },
 }

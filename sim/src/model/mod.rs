@@ -3,7 +3,7 @@
 //!
 //! It is simple and slow, and shares no code with `quorate-store`. It keeps every version of every key, and answers any
 //! request at any revision. Writes are executed in the order of their revisions, and reads at the revision in their
-//! header. The checkers judge what depends on more than keys: the end of leases, and compactions.
+//! header. The model knows nothing of the end of leases or of compacted revisions; the checkers judge these.
 
 mod range;
 #[cfg(test)]
@@ -109,8 +109,8 @@ impl Model {
         Ok(())
     }
 
-    /// The difference that a reader sees between revision `before` and the next one, if that makes `changes`. A key
-    /// that was created and deleted at once does not show.
+    /// The difference that a reader sees if `changes` are applied after revision `before`. A key that `changes` both
+    /// creates and deletes is left out.
     pub fn effect(&self, before: i64, changes: &KeyChanges) -> RevisionDiff {
         let mut diff: RevisionDiff =
             changes.iter().map(|(key, row)| (key.clone(), row.as_ref().map(encoded))).collect();
@@ -237,8 +237,8 @@ impl Execution<'_> {
         }
     }
 
-    /// For each transaction, the outer before the inner ones, whether its comparisons succeed. All are judged on the
-    /// state before the request.
+    /// Returns whether the comparisons succeed, first for `txn` and then for each transaction nested in the taken
+    /// branch. All comparisons see the state before the request.
     fn decide(&self, txn: &pb::TxnRequest) -> Vec<bool> {
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
         let mut path = vec![succeeded];
@@ -394,8 +394,8 @@ fn check_txn_shape(txn: &pb::TxnRequest, ops_max: usize) -> Result<(), Error> {
 }
 
 /// Checks that no key is put twice, or put and deleted, on one path through the transaction. Deleting twice is allowed.
-/// Here etcd takes an end of one zero byte literally, so it covers nothing; everywhere else it means "everything from
-/// the key on".
+/// Here etcd takes an end of one zero byte literally, so such a range covers nothing; everywhere else it means
+/// "everything from the key on".
 fn check_overlap(txn: &pb::TxnRequest) -> Result<(), Error> {
     written(&txn.success)?;
     written(&txn.failure)?;

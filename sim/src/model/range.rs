@@ -8,6 +8,7 @@ use quorate_proto::mvccpb::KeyValue;
 use super::{Execution, encoded, header};
 
 impl Execution<'_> {
+    /// Answers a Range. A read of the newest revision also sees the earlier writes of the same request.
     pub(super) fn range(&self, range: &pb::RangeRequest) -> pb::RangeResponse {
         let at = (range.revision > 0).then_some(range.revision);
         let mut rows = self.select(&range.key, &range.range_end, at);
@@ -58,8 +59,9 @@ fn passes(range: &pb::RangeRequest, row: &KeyValue) -> bool {
         && within(row.create_revision, range.min_create_revision, range.max_create_revision)
 }
 
-/// Sorts rows that are in the order of keys. Without an order, a target other than the key sorts upwards. Rows that
-/// compare equal stay in the order of keys, whatever the direction; etcd leaves that open.
+/// Sorts rows that are in the order of keys. If the request has a sort target other than the key but no sort order, the
+/// order is ascending. Rows that compare equal stay in the order of keys, whatever the direction; etcd leaves that
+/// open.
 fn sort(range: &pb::RangeRequest, rows: &mut [KeyValue]) {
     let compare = |left: &KeyValue, right: &KeyValue| match range.sort_target() {
         SortTarget::Key => left.key.cmp(&right.key),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_proto::etcdserverpb::Request;
 use quorate_store::v2::{Action, ErrorCode};
 
-/// A file, or a directory without a value.
+/// A file or a directory. A directory has no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModelNode {
     /// The value of a file.
@@ -67,7 +67,8 @@ impl V2Model {
         if is_root(path) { Some(true) } else { self.nodes.get(path).map(|node| node.value.is_none()) }
     }
 
-    /// The error for a node that is not found: its first missing part, or the part that is a file.
+    /// The error for a node that does not exist: `NotDir` if its nearest existing ancestor is a file, else
+    /// `KeyNotFound`.
     fn missing(&self, path: &str) -> ErrorCode {
         let mut part = path.to_owned();
         while part != "/" {
@@ -175,7 +176,8 @@ impl V2Model {
             return Err(ErrorCode::RootReadOnly);
         }
         let is_refresh = request.refresh() && action != Action::Create;
-        // A member whose time is behind that of the log would let the key expire too early.
+        // If the proposing member's time is behind the log's, the expiration is postponed by the difference. Otherwise
+        // the key would expire too early.
         let behind = (self.time - request.time).max(0);
         let expires_at = Some(request.expiration).filter(|at| *at != 0).map(|at| at + behind);
         let before = self.nodes.get(&path).cloned();

@@ -1,7 +1,7 @@
-//! The events that must have occurred in a sweep of many runs (a soak), apart from finding no violation. A simulation
-//! in which little happens finds little, so `quorate-sim` fails a sweep with unmet demands.
+//! The events that must occur in a sweep of many runs (a soak). Finding no violation is not enough. A simulation in
+//! which little happens finds little, so `quorate-sim` fails a sweep with unmet demands.
 //!
-//! A demand can be judged fairly only after a number of runs. Smaller sweeps are not judged by it.
+//! Each demand applies only from a minimum number of runs, because a smaller sweep may miss the event by chance.
 
 use prost::Message;
 use prost_types::FileDescriptorSet;
@@ -87,7 +87,7 @@ pub const RUNS_FOR_ALL: u64 = 2000;
 /// The packages of the API whose calls clients make.
 const PACKAGES: [&str; 3] = ["etcdserverpb", "v3lockpb", "v3electionpb"];
 
-/// Fields of an entry that are no requests, and requests that members no longer propose.
+/// Fields of an entry that are not requests, and requests that members no longer propose.
 const NO_ENTRIES: [&str; 4] = ["header", "ID", "range", "downgrade_version_test"];
 
 /// Returns the path of each call of the v3 API. A member marks this path when it answers the call.
@@ -134,7 +134,8 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
     if tally.runs >= RUNS_FOR_CALLS {
         let descriptors = FileDescriptorSet::decode(quorate_proto::DESCRIPTORS).expect("the crate has made it itself");
         let is_missing = |name: &String| !tally.marks.contains_key(name.as_str());
-        // In core depth most calls have no path, so a sweep without runs in full depth is not judged by them.
+        // In core depth most calls bypass gRPC and mark no path. So calls are demanded only if the sweep has runs in
+        // full depth.
         let calls = calls(&descriptors).into_iter().filter(|_| tally.by_depth.contains_key(Depth::Full.name()));
         unmet.extend(calls.filter(is_missing).map(|path| format!("no call of {path} was answered")));
         let entries = entries(&descriptors).into_iter().filter(is_missing);

@@ -46,7 +46,7 @@ const REMOVAL: &str = "removed member";
 const REMOVED_ID: &str = "removed_remote_peer_id";
 const REMOVED_URLS: &str = "removed_remote_peer_urls";
 
-/// A leader logs one of these before it lets the cluster speak another version.
+/// A leader logs one of these before it sets or changes the cluster version.
 const DECISIONS: [&str; 2] =
     ["setting up initial cluster version using v3 API", "updating cluster version using v3 API"];
 
@@ -74,7 +74,7 @@ impl LogCollector {
         lock(&self.state).decisions.clone()
     }
 
-    /// When the removal of each member that was reached at `peer_url` was first applied.
+    /// For each removed member that had the URL `peer_url`, the time at which its removal was first applied.
     pub fn removals(&self, peer_url: &str) -> Vec<SimTime> {
         let is_its = |urls: &str| urls.contains(&format!("{peer_url:?}"));
         lock(&self.state).removals.values().filter(|(_, urls)| is_its(urls)).map(|(at, _)| *at).collect()

@@ -46,7 +46,7 @@ pub use report::Report;
 
 /// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
 const WATCH_LIMIT: Duration = Duration::from_secs(20);
-/// In this time the healed cluster must serve every client.
+/// The healed cluster must serve every client within this time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// This percentage of the runs ends with a restart of all members. They must then give the same answers as before.
@@ -61,7 +61,7 @@ const AUDITING_OPERATOR: u64 = 51;
 /// The number of the machine from which the operator of a scenario works.
 const SCENARIO_OPERATOR: u64 = 52;
 
-/// A run ends without enough answered calls after this many times its planned length.
+/// A run that still has too few answered calls ends after this many times its planned length.
 const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
@@ -207,7 +207,7 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
     let mut auditor = new_client(auditor_number);
     let ending = Box::pin(async {
         for client in playing {
-            // A client that waits for a connection notices the end of the run only when it has one.
+            // A client that waits for a connection notices the end of the run only once it is connected.
             let Some(ended) = by(deadline, client).await else { continue };
             let mut client = ended.expect("a client runs to its end");
             by(deadline, farewell(&mut client)).await;
@@ -307,8 +307,8 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
         complaints: cluster.complaints(),
         conduct: world.net.conduct(),
         contradictions: witness::take(),
-        // If a member has failed for good, the run did not wait for it.
         unwatched,
+        // If a member has failed for good, the run did not wait for it, so it does not count as straggling.
         straggling: (hashes.is_none() && cluster.complaints().is_empty()) || !all_came_back,
         hashes: hashes.unwrap_or_default(),
         unsettled,
@@ -378,10 +378,10 @@ async fn play_long_enough(options: &Options, stage: &Stage, recorder: &Recorder)
     }
 }
 
-/// The name that stands in the place of a checker if a line of a scenario fails.
+/// The checker name of the violation that is reported if a line of a scenario fails.
 pub const EXPECT: &str = "expect";
 
-/// The name that stands in the place of a checker if the run panicked. Most likely an assertion of the product failed.
+/// The checker name of the violation that is reported if the run panics, usually in an assertion of the product.
 pub const NO_PANIC: &str = "no_panic";
 
 /// True if the events that the options demand have happened.
@@ -439,7 +439,7 @@ async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
     }
 }
 
-/// Repeats a put and a read until both were answered. There is no time limit; the caller sets one.
+/// Repeats a put and a read until both were answered. The caller must set a time limit.
 async fn farewell(client: &mut SimClient) {
     let (mut wrote, mut read) = (false, false);
     while !(wrote && read) {

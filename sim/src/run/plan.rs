@@ -39,8 +39,8 @@ pub struct Options {
     pub membership: bool,
     /// Runs members that never wait for the disk. This is a known bug, which the checkers must find.
     pub unsafe_no_fsync: bool,
-    /// Flips one bit of the value with this number, counted over the values of all clients from 1. The trace hash must
-    /// change.
+    /// Flips one bit of the value with this number. The values of all clients are numbered together, from 1. The trace
+    /// hash must change.
     pub flip_value: Option<u64>,
     /// Keeps a line for each event of the trace in the report.
     pub keep_trace: bool,
@@ -281,14 +281,14 @@ impl Plan {
         }
     }
 
-    /// True if only clients take alarms back in this run. Members take back their own after a disk was full. Leaders
-    /// and operators take back those of removed members.
+    /// True if only clients take alarms back in this run. Some faults rule that out: members take back their own alarms
+    /// after a disk was full, and leaders and operators take back the alarms of removed members.
     pub fn leaves_alarms_to_clients(&self) -> bool {
         let takes_back = [full_disk::NAME, membership::NAME, quorum_lost::NAME];
         !self.faults.iter().any(|fault| takes_back.contains(&fault.name()))
     }
 
-    /// Makes the plan of a scenario. Only the odds of its workloads are drawn from the seed.
+    /// Makes the plan of a scenario. The seed decides only the random parameters of its workloads.
     fn of_scenario(scenario: &Scenario, seed: u64) -> Self {
         let load = &scenario.load;
         let mut settings = scenario::options::defaults();
@@ -320,7 +320,8 @@ impl Plan {
     }
 }
 
-/// Makes the workloads with these names. The odds of each are drawn on their own, so they do not depend on the others.
+/// Makes the workloads with these names. Each draws its parameters from a separate stream of random numbers, so it does
+/// not depend on the others.
 fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -> Vec<Option<Box<dyn Workload>>> {
     let make = |(number, name): (usize, Option<&str>)| {
         let (_, make) = workloads::ALL.iter().find(|(known, _)| Some(*known) == name)?;
@@ -332,8 +333,8 @@ fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -
 /// Draws small limits for the members, so that events that are rare in production happen all the time. Each limit is
 /// drawn on its own.
 ///
-/// Values that make a member commit to its database with every write cost more time than all others, so few plans have
-/// them. In core depth no plan has them, nor values that make a member write to its log when there is nothing to keep.
+/// Limits that make a member commit to its database with every write slow a run down most, so few plans have them.
+/// Plans in core depth have neither these nor limits that make a member write to its log when there is nothing to keep.
 fn draw_settings(options: &Options, depth: Depth, dice: &mut Dice) -> MemberConfig {
     let defaults = scenario::options::defaults();
     let often = depth == Depth::Full;
@@ -378,8 +379,8 @@ fn draw_settings(options: &Options, depth: Depth, dice: &mut Dice) -> MemberConf
 /// reads the history.
 const SMALL_STEP_ROWS: u64 = 5;
 
-/// Draws the limits of watches. Most plans have those of production, and so have all plans in core depth, because small
-/// limits make a run much slower.
+/// Draws the limits of watches. Small limits make a run much slower, so most plans, and all plans in core depth, use
+/// the limits of production.
 fn draw_watch_limits(depth: Depth, dice: &mut Dice) -> WatchLimits {
     if dice.percent(65) || depth == Depth::Core {
         return WatchLimits::default();

@@ -46,7 +46,7 @@ pub struct Report {
     pub events: u64,
     /// How often each mark of the product was reached.
     pub marks: BTreeMap<&'static str, u64>,
-    /// How often the product asked for the seeded bug of this run.
+    /// How often the product reached the `bug!` of this run's seeded bug.
     pub bug_reached: u64,
     /// The violations that were found. A good run has none.
     pub violations: Vec<Violation>,

@@ -3,9 +3,9 @@
 //!
 //! First the run is written as a scenario ([`told`]): its cluster, its load, and everything that was done to the world
 //! and its members, each with its time. If the scenario fails like the run, lines, clients, members and settings are
-//! removed from it as long as it still fails. The time between lines and after the last one is shortened, too. The rest
-//! is needed for the failure, as far as these trials can show. It is saved as a file, because a bare seed gives another
-//! run when the code changes.
+//! removed from it as long as it still fails. The time between lines and after the last one is shortened, too. The
+//! remaining scenario is minimal, as far as these trials can show. It is saved as a file, because a bare seed gives
+//! another run when the code changes.
 //!
 //! Lines are removed by delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input",
 //! 2002): halves are left out in turn, then quarters, and so on. Once other lines are gone, the scheduler may order the
@@ -21,8 +21,8 @@ use crate::world::clock::SimTime;
 /// The number of seeds with which a candidate is tried: its own and those after it.
 const SEEDS_TRIED: u64 = 2;
 
-/// The number of seeds with which the first scenario is tried. It is larger, because without a first failure nothing
-/// can be cut down.
+/// The number of seeds with which the first scenario is tried. It is larger than `SEEDS_TRIED`, because without a first
+/// failure nothing can be cut down.
 const SEEDS_TRIED_FIRST: u64 = 12;
 
 /// The result of cutting a run down.
@@ -36,9 +36,9 @@ pub struct ShrunkRun {
     pub tried: u64,
 }
 
-/// Cuts the run `failed` down, which had these `options`, in at most `runs_max` runs. `None` if its scenario does not
-/// fail. Then the failure depends on a moment that no line describes. Before each run, `on_run` is called with the
-/// number of lines that are left.
+/// Cuts down the run `failed`, which had these `options`, in at most `runs_max` runs. Returns `None` if the run no
+/// longer fails as a scenario: the failure then depends on timing that no line of a scenario can describe. Before each
+/// run, `on_run` is called with the number of lines that are left.
 pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
     if !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST) {

@@ -5,7 +5,7 @@
 //!
 //! - A *gate* for each end of an operation, in order of time. An operation comes after all gates from before its start.
 //! - A segment tree over the keys. An operation that finds a range of keys missing comes before the first append to
-//!   each of these lists.
+//!   each key in that range.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,11 +15,11 @@ use crate::history::{KvRequest, Operation, Outcome};
 /// Why one operation comes before another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DependencyKind {
-    /// The first operation wrote the version before the one that the second wrote.
+    /// The second operation overwrote the version that the first wrote.
     WriteWrite,
     /// The first operation wrote the version that the second read.
     WriteRead,
-    /// The first operation read the version before the one that the second wrote.
+    /// The second operation overwrote the version that the first read.
     ReadWrite,
     /// The first operation ended before the second began.
     Time,
@@ -76,6 +76,7 @@ pub(super) struct DependencyGraph {
 const NO_KEY: usize = usize::MAX;
 
 impl DependencyGraph {
+    /// Builds the graph from the order of each list's versions, the reads, and real time.
     pub(super) fn new(histories: &[ListHistory], lists: &ListEvidence, operations: &[Operation]) -> Self {
         let mut graph = Self { edges: vec![Vec::new(); operations.len()], operations: operations.len() };
         let mut involved = vec![false; operations.len()];
@@ -185,7 +186,7 @@ impl DependencyGraph {
         })
     }
 
-    /// The edges of `node` up to this kind of dependency, and those of helper nodes.
+    /// The edges of `node` whose kind is at most `level`. Edges of helper nodes have no kind and are always included.
     fn edges_up_to(&self, node: usize, level: DependencyKind) -> impl DoubleEndedIterator<Item = &Dependency> {
         self.edges[node].iter().filter(move |edge| edge.kind.is_none_or(|kind| kind <= level))
     }

@@ -13,7 +13,7 @@ use crate::history::{KvAnswer, KvOp, KvRequest, Operation, Outcome, contains};
 use crate::lists::{decode, is_list};
 use crate::model::shows_all;
 
-/// An append: the whole list that it wrote. Its last element is the new one.
+/// An append, with the whole list that it wrote. The last element of the list is the appended element.
 pub(super) struct ListAppend {
     pub(super) operation: usize,
     pub(super) key: usize,
@@ -102,6 +102,7 @@ impl<'a> ListEvidence<'a> {
         Ok(lists)
     }
 
+    /// True if no operation tried to append to a list.
     pub(super) fn is_empty(&self) -> bool {
         self.appends.is_empty()
     }
@@ -253,7 +254,8 @@ impl<'a> ListEvidence<'a> {
         start..start + covered
     }
 
-    /// Decides for each append with unknown outcome if it happened. It did if an operation has seen its element.
+    /// Decides for each append with unknown outcome whether it happened. It has happened if any operation has seen its
+    /// element.
     pub(super) fn decide_unknown(&mut self) -> Result<(), String> {
         for read in 0..self.reads.len() {
             let ListRead { operation, key, ref list } = self.reads[read];

@@ -6,13 +6,14 @@
 //!    append wrote, and all versions of a list must be prefixes of the longest one. This shows that no element is lost,
 //!    doubled, swapped or made up, and that nothing is seen of a refused write or of a branch that was not taken (G1a).
 //!    If an element of an append with unknown outcome was seen, its whole transaction has happened.
-//! 2. The longest version gives the order of all versions. From that follow dependencies between operations: one wrote
-//!    the next version (`ww`), read a version (`wr`), or read the version before (`rw`).
+//! 2. The longest version gives the order of all versions. From that follow dependencies between operations: A comes
+//!    before B if B overwrote A's version (`ww`), B read A's version (`wr`), or B overwrote the version that A read
+//!    (`rw`).
 //! 3. An operation that ended before another began comes first. The exception is a read that may see an old state: real
 //!    time does not order it after any operation.
 //! 4. A cycle of dependencies proves that no order exists: of `ww` alone (G0), with `wr` (G1c), with one `rw`
 //!    (G-single), with several (G2), or with real time. Cycles are strongly connected components, found in linear time.
-//!    The error shows the shortest one.
+//!    The error shows the shortest cycle.
 //!
 //! Other workloads delete ranges, and with them lists. A list that begins anew has another first element, and is judged
 //! as a list of its own. If a list may have been deleted, a missing key proves nothing.

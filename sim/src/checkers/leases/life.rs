@@ -24,16 +24,17 @@ pub(super) struct LeaseLife<'a> {
     pub(super) revokes: Vec<&'a LeaseCall>,
     /// Each answered TimeToLive with the remaining time.
     pub(super) times_to_live: Vec<(&'a LeaseCall, i64)>,
-    /// The revision that deleted its keys, if only the end of the lease can have made it.
+    /// The revision that deleted the lease's keys. Set only if nothing but the end of the lease can have made that
+    /// revision.
     pub(super) end: Option<i64>,
     /// Every key that was ever attached.
     pub(super) attached: BTreeSet<Bytes>,
-    /// The ranges of revisions in which the lease had keys: the first one, and the one after the last.
+    /// The ranges of revisions in which the lease had keys: each with an inclusive start and an exclusive end.
     pub(super) intervals: Vec<(i64, i64)>,
 }
 
 impl<'a> LeaseLife<'a> {
-    /// The grant, if there was at most one.
+    /// The grant, if there was exactly one.
     pub(super) fn only_grant(&self) -> Option<&'a LeaseCall> {
         match self.grants[..] {
             [grant] => Some(grant),
@@ -49,8 +50,8 @@ impl<'a> LeaseLife<'a> {
         }
     }
 
-    /// The true duration of the TTL by a clock that runs `rate_ppm` too fast. With several grants it is the shortest
-    /// TTL.
+    /// How long the TTL really lasts if the clock that counts it runs `rate_ppm` too fast. With several grants the
+    /// shortest TTL is used.
     pub(super) fn ttl_ns(&self, rate_ppm: i64) -> u64 {
         let ttl = |grant: &&LeaseCall| match (&grant.request, grant.answer()) {
             (_, Some(LeaseAnswer::Grant(answer))) => answer.ttl,

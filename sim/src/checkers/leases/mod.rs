@@ -5,11 +5,12 @@
 //!   grant, and of each keep-alive that was answered. The TTL is shortened by the largest error of a member's clock. If
 //!   a clock has leapt forward, this is not demanded.
 //! - *Not too late.* When all faults are over, a lease that is not renewed ends within its TTL and the recovery limit.
-//!   The time counts from when there must be a leader, because a new leader starts the TTL anew.
+//!   This time starts no earlier than the moment by which there must be a leader, because a new leader restarts the
+//!   TTL.
 //! - *At once.* All keys of a lease are deleted in one revision. The replay accepts only such a revision as the end of
 //!   a lease.
 //! - *For good.* A call that begins after the end cannot renew the lease, revoke it, or attach a key to it. A call that
-//!   ended before the lease can have ended is not told that it does not exist.
+//!   ends before the earliest possible end of the lease is never told that the lease does not exist.
 //! - An answer names the lease that was asked for, its granted TTL, and only keys that were attached to it.
 //!
 //! If an id was granted twice, its times are not judged, because the two leases cannot be told apart. TimeToLive and
@@ -156,7 +157,7 @@ impl LeaseJudge<'_> {
                     let life = self.lives.get(id);
                     life.is_some_and(|life| life.grants.iter().any(|grant| grant.start <= call.end))
                 };
-                // If the server chose the id and the answer was lost, the client does not know it.
+                // If the server chose the id and the answer was lost, the client does not know the id.
                 let is_nameless =
                     |grant: &&LeaseCall| grant.may_have_granted() && grant.lease().is_none() && grant.start <= call.end;
                 let nameless = self.evidence.leases.iter().filter(is_nameless).count();
@@ -213,7 +214,7 @@ impl LeaseJudge<'_> {
         may_have_expired || life.revokes.iter().any(|revoke| revoke.start <= to)
     }
 
-    /// Why the lease had certainly ended before `from`, if it had.
+    /// If the lease had certainly ended before `from`, describes the proof for a report.
     fn surely_gone(&self, life: &LeaseLife, from: SimTime) -> Option<String> {
         life.only_grant()?;
         let revoke = life.revokes.iter().find(|revoke| revoke.answer().is_some() && revoke.end < from);

@@ -1,5 +1,6 @@
-//! When each revision existed, for demands on real time: no answer may contain a revision before its maker had begun,
-//! or an old revision when a newer one already existed. The checkers get these times from `Case::truth`.
+//! Bounds the time at which each revision was made, for checks against real time. No answer may contain a revision
+//! before its maker (the write that made it) had begun, or an old revision when a newer revision already existed. The
+//! checkers get these times from `Case::truth`.
 
 use std::ops::RangeInclusive;
 

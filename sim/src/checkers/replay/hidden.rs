@@ -1,5 +1,5 @@
-//! Derives the changes of a revision that no answered write claims and that could not be read, because a member
-//! compacted it by itself before the harness looked. `Replay::new` calls it.
+//! Derives the changes of a hidden revision: no answered write claims it, and an automatic compaction removed it before
+//! the harness could read it. `Replay::new` calls this module.
 //!
 //! Members report the request that made a revision when they apply it ([`Evidence::committed`]). The model says what
 //! that request changes. So if the store applied it differently, later reads contradict the model.
@@ -11,7 +11,8 @@ use super::Evidence;
 use crate::history::{KvRequest, RevisionDiff};
 use crate::model::Model;
 
-/// The changes of `revision`, as the model derives them from the committed request. `model` is in the state before.
+/// The changes of `revision`, as the model derives them from the committed request. `model` is at the previous
+/// revision.
 pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<RevisionDiff, String> {
     let unread = || format!("no answer claims revision {revision}, and it was not read before it was compacted");
     // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision

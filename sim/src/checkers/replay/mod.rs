@@ -3,10 +3,10 @@
 //!
 //! 1. An answered write names its revision, which is its place in the order.
 //! 2. If no answered write claims a revision, it was made by a write with an unknown outcome. Its changes were read
-//!    from the store ([`Evidence::taps`]). If it was compacted too early for that, they are what the committed request
-//!    does (`hidden`). An unanswered write with exactly this effect becomes its *maker*: the write that made it. Values
-//!    are unique, but deletions are not, so a matching gives each such revision a maker of its own. All other
-//!    unanswered writes never happened.
+//!    from the store ([`Evidence::taps`]). If it was compacted too early for that, they are derived from the committed
+//!    request (`hidden`). An unanswered write with exactly this effect becomes its *maker*: the write that made it.
+//!    Values are unique, but deletions are not, so a bipartite matching gives each such revision a different maker. All
+//!    other unanswered writes never happened.
 //! 3. The model executes the writes in this order. It must give the same answers, byte for byte.
 //!
 //! Some revisions have no KV request. The end of a lease deletes all its keys and nothing else, once for each time that
@@ -48,8 +48,8 @@ pub(super) struct Replay<'a> {
 pub(super) struct MadeRevision<'a> {
     /// The call or the end of a lease that made the revision.
     pub(super) by: RevisionMaker<'a>,
-    /// The revision was not made before this time. If there are several possible makers, this is the start of the
-    /// first.
+    /// The revision was not made before this time. If there are several possible makers, this is the earliest of their
+    /// starts.
     pub(super) start: SimTime,
     /// The changes of the revision.
     pub(super) changes: KeyChanges,
@@ -63,7 +63,7 @@ pub(super) struct MadeRevision<'a> {
 pub(super) enum RevisionMaker<'a> {
     /// A write whose answer claims the revision.
     Answered(&'a Operation),
-    /// A write with an unknown outcome. Another one with the same effect may be the true maker.
+    /// A write with an unknown outcome. Another write with the same effect may be the true maker.
     Unknown(&'a Operation),
     /// A call of the lock service or the election service.
     Service(ServiceCall<'a>),
@@ -102,7 +102,7 @@ impl ServiceCall<'_> {
 }
 
 impl MadeRevision<'_> {
-    /// The time by which the revision certainly existed, as far as its maker tells.
+    /// The time by which the revision certainly existed: when its maker was answered, or else `SimTime::NEVER`.
     pub(super) fn effective_end(&self) -> SimTime {
         match self.by {
             RevisionMaker::Answered(operation) => operation.end,
@@ -205,7 +205,7 @@ pub(super) fn bare(answer: &KvAnswer) -> KvAnswer {
     answer
 }
 
-/// Executes an answered write, which must get the revision that it claims and the answer that it had.
+/// Executes an answered write on the model. Fails unless the model gives the same revision and the same answer.
 fn replay_claimed(model: &mut Model, revision: i64, write: &Operation) -> Result<KeyChanges, String> {
     let (expected, changes) = model.execute_and_tell(&write.request);
     if model.revision() != revision {
@@ -229,7 +229,7 @@ struct UnclaimedRevisions<'a> {
     service_writes_of: BTreeMap<Bytes, Vec<usize>>,
     /// How often each lease may have been granted.
     grants: BTreeMap<i64, usize>,
-    /// When a client was first told of revision `index` or a later one. The maker had begun by then.
+    /// Indexed by revision: when a client first saw this revision or a later one. Its maker had begun by then.
     seen: Vec<SimTime>,
     gaps: Vec<UnclaimedRevision>,
 }
@@ -355,7 +355,7 @@ impl<'a> UnclaimedRevisions<'a> {
         Ok(taken.into_iter().map(maker).collect())
     }
 
-    /// When the candidate began. The end of a lease needs no request, so it counts as the beginning of the run.
+    /// When the candidate began. The end of a lease needs no request, so it may begin at the start of the run.
     fn start(&self, candidate: MakerCandidate) -> SimTime {
         match candidate {
             MakerCandidate::Operation(index) => self.unknown[index].start,
@@ -414,6 +414,7 @@ fn check_tap(model: &Model, revision: i64, changes: &KeyChanges, diff: &Revision
     Err(format!("revision {revision} changed {} and should have changed {}", show(diff), show(&expected)))
 }
 
+/// Describes the changes of a revision for a report.
 pub(super) fn show(diff: &RevisionDiff) -> String {
     let rows = diff.iter().map(|(key, row)| match row.as_ref().map(|row| KeyValue::decode(row.clone())) {
         Some(Ok(row)) => format!("{row:?}"),
@@ -423,6 +424,7 @@ pub(super) fn show(diff: &RevisionDiff) -> String {
     format!("[{}]", rows.collect::<Vec<_>>().join(", "))
 }
 
+/// The error text for an operation whose answer differs from the model's answer `expected`.
 pub(super) fn wrong_answer(operation: &Operation, expected: &KvAnswer) -> String {
     format!("a wrong answer: {}\n  the model answers {expected:?}", operation.describe())
 }

@@ -1,10 +1,10 @@
 //! The order in which an unanswered write made its changes. `Replay::new` chooses it, because the checker `watch` needs
 //! it.
 //!
-//! A transaction can change a key twice, because etcd's check of inner transactions lets some of these through. Both
-//! changes have the same revision, and a watch gets both, but the store shows only the last one. So each write that may
-//! have made the revision gives its own order of changes. If these differ, the order that agrees with all watches is
-//! taken.
+//! A transaction can change a key twice, because etcd's check for duplicate keys misses some cases in nested
+//! transactions. Both changes have the same revision, and a watch gets both, but the store shows only the last one. So
+//! each write that may have made the revision gives its own order of changes. If the orders differ, the order that
+//! agrees with all watches is taken.
 
 use bytes::Bytes;
 use prost::Message;
@@ -23,7 +23,7 @@ pub(super) struct ChangeOrder {
 }
 
 impl ChangeOrder {
-    /// True if this order agrees with what `watch` got of `revision`.
+    /// True if this order agrees with the events that `watch` received for `revision`.
     fn agrees(&self, watch: &WatchHistory, revision: i64) -> bool {
         let filters: Vec<FilterType> = watch.request.filters().collect();
         let wanted = self.changes.iter().filter(|(key, row)| {
@@ -41,7 +41,8 @@ impl ChangeOrder {
     }
 }
 
-/// True if `watch` must have got all of `revision`: it began at it or before, and got something later.
+/// True if `watch` must have received all events of `revision`: it began at or before that revision, and received an
+/// event of a later revision.
 fn has_passed(watch: &WatchHistory, revision: i64) -> bool {
     let told: Vec<i64> = watch.events().filter_map(|(_, event)| event_revision(event)).collect();
     let has_begun = (1..=revision).contains(&watch.request.start_revision) || told.iter().any(|told| *told <= revision);

@@ -1,9 +1,9 @@
 //! Derives from the calls of the Auth service which user had which rights at which time. The checker `rights` judges
 //! calls by it.
 //!
-//! A right consists of facts: the user has a role, and the role has a permission. Each fact is made by some calls and
-//! ended by others. The outcome of a call may be unknown, and a call takes effect at some moment between its beginning
-//! and its end. So for a given time a fact may hold, must hold, or neither.
+//! A right consists of facts: the user has a role, and the role has a permission. Some calls make a fact true, and
+//! others end it. The outcome of a call may be unknown, and a call takes effect at some moment between its beginning
+//! and its end. So at a given time a fact certainly holds, possibly holds, or certainly does not hold.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +94,7 @@ impl<'a> Rights<'a> {
         fact.made.push(call);
     }
 
-    /// Adds `call` to the facts that it ends. `note_beginning` must have seen all calls before.
+    /// Adds `call` to the facts that it ends. All calls must have been passed to `note_beginning` first.
     fn note_end(&mut self, call: &'a AuthCall) {
         match &call.request {
             AuthRequest::Disable => self.enabled.ended.push(call),
@@ -126,8 +126,8 @@ impl<'a> Rights<'a> {
             AuthRequest::GrantPermission(asked) => {
                 let Some(perm) = &asked.perm else { return };
                 let permissions = self.permissions.get_mut(asked.name.as_str()).into_iter().flatten();
-                // etcd changes the kind of an existing permission only if it is the first of the role for its key.
-                // Otherwise the role has both kinds afterwards.
+                // etcd changes the kind of an existing permission only if it is the role's first permission for that
+                // key. Otherwise the role has both kinds afterwards.
                 let others = permissions.filter(|((key, range_end, kind), _)| {
                     (*key, *range_end) == (&perm.key, &perm.range_end) && *kind != perm.perm_type
                 });

@@ -1,15 +1,15 @@
 //! The checker `rights`: while authentication is on, each user can do exactly what its roles allow. The calls of the
 //! Auth service tell which user had which rights at which time (see [`facts`]).
 //!
-//! - A call is answered only if its user had the right to it at some moment of the call. A call without a token has no
-//!   rights, nor has one with a token that a change of users had withdrawn before.
+//! - A call is answered only if its user had the right to it at some moment of the call. A call has no rights if it has
+//!   no token, or if an earlier change of users has invalidated its token.
 //! - No call is refused with "permission denied" if its user had the right to it during the whole call.
 //! - A watch gets no event of a key that its user could not read at any moment since the event's revision. It is
 //!   neither refused nor cancelled if its user could read all its keys.
 //! - A write carries the auth revision of the member that proposed it. It takes effect only if no user or role has
-//!   changed since. So these revisions never go back in the order of the writes.
-//! - The Auth service tells the truth about users, roles and permissions, takes no wrong password, and counts each
-//!   change once.
+//!   changed since. So auth revisions never decrease in the order of the writes.
+//! - The Auth service tells the truth about users, roles and permissions, accepts no wrong password, and raises the
+//!   auth revision once for each change.
 //!
 //! Some calls are answered from the member's own state, however far behind that is. They are judged by the revision in
 //! their answer: the member knew all changes that were made before that revision. Without a revision, they are judged
@@ -118,8 +118,8 @@ impl RightsJudge<'_> {
         }
     }
 
-    /// Returns a time such that the member that answered knew all earlier changes of users. `None` if the answer does
-    /// not tell.
+    /// The member that answered knew all changes of users from before the returned time. `None` if the answer implies
+    /// no such time.
     fn decided_after(&self, access: &Access, revision: i64) -> Option<SimTime> {
         match self.truth {
             _ if !access.is_local => Some(access.start),
@@ -203,7 +203,8 @@ impl RightsJudge<'_> {
         let decided_after = truth.existence.begun(revision_of(created.header.as_ref()));
         let first_key = if watch.request.key.is_empty() { ZERO.into() } else { watch.request.key.clone() };
         let watched = Need::Read(KeyRange::new(&first_key, &watch.request.range_end));
-        // A watch belongs to no user if authentication was off when it was created. It ends when authentication is on.
+        // A watch belongs to no user if authentication was off when it was created. Such a watch ends when
+        // authentication is switched on.
         let has_user = created.canceled || self.rights.enabled.must_hold(decided_after, *created_at);
         for (at, response) in watch.responses.iter().filter(|(_, response)| response.canceled) {
             if has_user && is_denied(&response.cancel_reason) && self.must(caller, &watched, decided_after, *at) {
@@ -319,7 +320,7 @@ impl RightsJudge<'_> {
         }
     }
 
-    /// True if the reason of a refused call of the Auth service was false during the whole call.
+    /// True if the Auth service refused the call for a reason that was false during the whole call.
     fn is_groundless(&self, call: &AuthCall, message: &str) -> bool {
         let rights = &self.rights;
         let may = |fact: Option<&Fact>| fact.is_some_and(|fact| fact.may_hold(call.start, call.end));

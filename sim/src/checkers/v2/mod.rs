@@ -3,16 +3,17 @@
 //! Members report each request that they apply, with the index of the store before it. A slow model (`model::v2`)
 //! replays these requests. Then:
 //!
-//! - *Each answer is true.* It equals what the model has at the index that the answer names. That also holds for
-//!   errors, and for reads of a member's own state.
-//! - *Writes and quorum reads are linearizable.* They have no lower index than any answer that came before them, and a
-//!   write has a higher one.
+//! - *Each answer is true.* It matches the model's state at the index in the answer. That also holds for errors, and
+//!   for reads of a member's own state.
+//! - *Writes and quorum reads are linearizable.* Their index is at least that of every answer that arrived before they
+//!   began. A write's index is strictly higher.
 //! - *A member's own state never goes back*, as long as its process lives.
 //! - *Watches* (`watches`) get every event of their keys once and in order, or end. A watch is refused only if it
 //!   starts before the oldest index of the history.
-//! - *Times to live* (`times`) count by the leader's clock, and no clock that is set has an influence on them.
+//! - *Times to live* (`times`) count by the leader's clock, and setting a wall clock does not affect them.
 //!
-//! After a declared loss nothing is judged, because the reports before it are gone.
+//! A run with a declared loss (of a majority of the members) is not judged, because the members' earlier reports are
+//! gone.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -91,7 +92,7 @@ fn replay(evidence: &Evidence) -> Result<Changes, String> {
             return Err(format!("the index goes back from {before} to {after} at entry {entry}"));
         }
         judge(&model, &changes, applied.index)?;
-        // Changes of members take an index, too.
+        // Membership changes also use up an index of the v2 store.
         model.index = applied.index;
         let request = Request::decode(&applied.request[..]).map_err(|error| error.to_string())?;
         if request.path != READERS_PATH

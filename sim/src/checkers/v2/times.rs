@@ -1,5 +1,5 @@
-//! The part of the checker `v2` that judges times to live. A key lives for its time after the request, by the leader's
-//! monotonic clock.
+//! The part of the checker `v2` that judges times to live. A key's time to live starts with the request, and is counted
+//! by the leader's monotonic clock.
 //!
 //! The member that gets a request knows the leader's time only from the log, so small deviations are allowed. A member
 //! that has just started knows that time less exactly. So only periods in which no process was started are judged.
@@ -49,8 +49,8 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             if node.expiration.is_none() {
                 continue;
             }
-            // The last change is looked up by key, not by the index that the node names: a directory keeps its old one
-            // when it gets another time to live.
+            // The last change is looked up by key, not by the index that the node names: a directory keeps its old
+            // index when it gets another time to live.
             let change = changes.range(..=index).rev().find(|(_, change)| change.key == node.key);
             let Some((write, ttl)) = change.and_then(|(index, _)| writes.get(index)) else { continue };
             let age = call.start.since(write.end);

@@ -1,5 +1,5 @@
-//! The events that one revision must send to a watch, and the comparison with those that it sent. The checker `watch`
-//! calls it for each watch.
+//! Works out the events that a watch must receive for each revision, and compares them with the events that it
+//! received. The checker `watch` calls this module for each watch.
 
 use std::ops::RangeInclusive;
 
@@ -33,6 +33,7 @@ pub(super) struct ToldEvent {
 }
 
 impl ToldEvent {
+    /// The revision of the event.
     pub(super) fn revision(&self) -> i64 {
         self.row.mod_revision
     }
@@ -48,7 +49,7 @@ pub(super) fn decode(events: &[Event]) -> Result<Vec<ToldEvent>, String> {
     events.iter().map(decode).collect()
 }
 
-/// Everything that `watch` must get of the revisions in `among`.
+/// The events that `watch` must receive for the revisions in `among`.
 pub(super) fn expected<'a>(
     watch: &WatchHistory,
     replay: &'a Replay<'a>,

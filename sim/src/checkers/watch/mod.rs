@@ -3,13 +3,13 @@
 //!
 //! A watch gets every change to its keys from its start revision on: each once, in the order of revisions, all changes
 //! of one revision together, with the exact rows, and nothing else (etcd calls this *ordered, unique, reliable,
-//! atomic*). It can be resumed from any revision: then it gets everything since, or it is cancelled because that was
-//! compacted (*resumable*). A response without events means that everything up to its revision was sent
-//! (*bookmarkable*). In detail:
+//! atomic*). It can be resumed from any revision: then it gets all events from that revision on, or it is cancelled
+//! because they were compacted (*resumable*). A response without events means that everything up to its revision was
+//! sent (*bookmarkable*). In detail:
 //!
 //! - The first response says that the watch was created, with the id that was asked for. If the start revision is 0,
-//!   the watch begins after some revision that the member had reached by then. It may miss revisions up to the one in
-//!   that response, but nothing after its first event.
+//!   the watch begins after some revision that the member had reached by then. It may miss revisions up to and
+//!   including the header revision of that response, but nothing after its first event.
 //! - No event and no progress comes from below the start revision.
 //! - Events come in the order in which the transaction made them, where that order is known. Filters leave out puts or
 //!   deletions.
@@ -296,7 +296,8 @@ impl<'a> WatchJudge<'a> {
         if self.id.is_none() || self.canceled {
             return Ok(());
         }
-        // If the start revision was 0, earlier revisions lie before the beginning of the watch.
+        // If the start revision was 0, the revisions before `begun` precede the watch, so their events are not
+        // required.
         let begun = self.expected.iter().position(|expected| expected.told_at.is_some()).unwrap_or(self.next);
         for expected in &self.expected[begun..] {
             let due = due(self.truth.existence.by(expected.revision));
@@ -309,7 +310,7 @@ impl<'a> WatchJudge<'a> {
 }
 
 /// For a watch with start revision 0: the lowest revision from which it may begin. That is the revision in its first
-/// response, or the one of its first event if that is lower.
+/// response, or the revision of its first event if that is lower.
 fn begun_at_or_after(watch: &WatchHistory) -> i64 {
     let created = watch.responses.iter().find_map(|(_, response)| Some(response.header.as_ref()?.revision));
     let told = watch.events().next().and_then(|(_, event)| event_revision(event));
