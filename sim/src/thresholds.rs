@@ -1,10 +1,10 @@
-//! The thresholds of the product that a run may change, by name. With the few small rows of a run, the code beyond a
-//! threshold of production would hardly ever be reached.
+//! The thresholds of the product that a run may change, by name. A run has only a few small rows, so it would hardly
+//! ever cross a threshold at its production value, and the code for that case would not be tested.
 //!
 //! The product asks for a threshold with `tunable!("name", …)` where it uses it (see `quorate_runtime::tunable`), and
 //! [`ALL`] has a line for it. In two of five runs all thresholds have their production value. In the other runs some of
-//! them differ, and each member has its own value, because members that do the same work in different steps must reach
-//! the same result.
+//! them differ, and each member has its own value. This tests that members reach the same result even if they split the
+//! same work into different steps.
 //!
 //! The plan of a run calls [`draw`], a scenario can set values with [`ThresholdOverride::new`], and the run applies
 //! them with [`switch_to`].
@@ -111,7 +111,7 @@ pub const ALL: &[Threshold] = &[
     of_member("watch-shared-bytes", 100, 4 << 10),
 ];
 
-/// The odds, in percent, that a threshold differs from production. Each run draws one of them.
+/// The odds, in percent, that a threshold differs from production. Each run picks one entry of this list.
 const CHANGED_PERCENT: &[u64] = &[0, 0, 20, 50, 100];
 
 /// The number of members that have values of their own. Further members use these values again, in turn.

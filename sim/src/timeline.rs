@@ -46,7 +46,7 @@ pub struct TimelineLine {
 /// When a line happens: at a fixed time, or at a random time between the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// A time since the beginning. If the line before ends later, this one follows it at once.
+    /// A time since the beginning. If the previous line ends after that time, this line follows it at once.
     At(Duration, Duration),
     /// A time since the end of the line before.
     After(Duration, Duration),
@@ -86,7 +86,7 @@ pub enum Deed {
     OneOf(Vec<Vec<TimelineLine>>),
     /// Gives machines a name.
     LetWho(String, MachineSelector),
-    /// Gives a name to a number that a member has.
+    /// Gives a name to the current value of a quantity of a member, such as its term.
     LetNumber(String, Quantity, MachineSelector),
     /// Does something to the world.
     Act(Action<MachineSelector>),
@@ -101,7 +101,7 @@ pub enum Deed {
     },
     /// Cuts all links to the other members.
     Isolate(MachineSelector),
-    /// Cuts the power inside one of the next disk calls, at most this many ahead.
+    /// Cuts the power inside a disk call, which is chosen at random among the next so many calls.
     CrashInCall(MachineSelector, u64),
     /// Asks the member to stop (SIGTERM), and waits until it has.
     Stop(MachineSelector),
@@ -112,9 +112,9 @@ pub enum Deed {
     /// Lets the member run on outside the cluster: only the timeline still calls it, and the checkers do not judge its
     /// answers.
     SetApart(MachineSelector),
-    /// Declares all data lost that this member lacks. The checkers then do not ask for it.
+    /// Declares that all data which this member lacks is lost. The checkers then do not demand that data.
     DeclareLost(MachineSelector),
-    /// Flips a bit in the log of a stopped member, in a record that other records follow.
+    /// Flips a bit in the log of a stopped member, in a record that is not the last.
     FlipBit(MachineSelector),
     /// Replaces the data of a machine by the last backup.
     RestoreBackup(MachineSelector),
@@ -146,7 +146,7 @@ pub enum TimelineCall {
     Get {
         /// The key.
         key: String,
-        /// Reads serializably, from what the called member has.
+        /// True for a serializable read, which the called member answers from its own state.
         local: bool,
         /// The value that the scenario demands, if any; an inner `None` demands that the key does not exist.
         is: Option<Option<String>>,
@@ -175,7 +175,7 @@ pub enum TimelineCall {
     Start(MachineSelector, Vec<Setting>),
 }
 
-/// A change of users, roles or permissions. A text of keys is a key, or a range as in `b..d` or `b..`.
+/// A change of users, roles or permissions. A field `keys` holds a key, or a range as in `b..d` or `b..`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserChange {
     /// Adds `root`, and turns authentication on.
@@ -255,11 +255,11 @@ pub enum Quantity {
     Revision,
     /// The last applied index.
     Applied,
-    /// The number of members in its list.
+    /// The number of members in the member's list of members.
     Members,
     /// The number of members that do not vote.
     Learners,
-    /// The number of its leases.
+    /// The number of leases.
     Leases,
     /// The number of keys that are attached to leases.
     LeasedKeys,
@@ -285,7 +285,7 @@ pub struct NumberExpression {
 /// The events that a watch must deliver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchedEvents {
-    /// This many events, each with another revision.
+    /// This many events, all with different revisions.
     Events(u64),
     /// One put of this value, and nothing else.
     Value(String),
@@ -317,9 +317,9 @@ pub enum Condition {
     Serves(MachineSelector),
     /// The process has ended by itself, with these words if they are given.
     Ended(MachineSelector, Option<String>),
-    /// The member's log contains these words, or lacks them if false.
+    /// The member's log output contains these words. If the `bool` is false, it must lack them.
     Logged(MachineSelector, String, bool),
-    /// A member's number compares to another number.
+    /// A quantity of each of these members compares to a number in the given way.
     Number(Quantity, MachineSelector, Comparison, NumberExpression),
     /// A new watch delivers certain events.
     Watch {
@@ -334,9 +334,9 @@ pub enum Condition {
         /// The events that the watch must deliver until it has caught up.
         sees: WatchedEvents,
     },
-    /// All these members have the same number.
+    /// The quantity has the same value on all these members.
     Same(Quantity, MachineSelector),
-    /// These members accept the last token of this user, or refuse it if false.
+    /// These members accept the last token of this user. If the `bool` is false, they must refuse it.
     Token(String, MachineSelector, bool),
 }
 

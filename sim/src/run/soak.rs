@@ -20,7 +20,7 @@ pub struct Tally {
     pub runs: u64,
     /// The simulated seconds.
     pub seconds: f64,
-    /// For each depth the simulated seconds, and the seconds of a processor that they took.
+    /// For each depth: the simulated seconds, and the real seconds that they took on one thread.
     pub by_depth: BTreeMap<&'static str, (f64, f64)>,
     /// Answered calls.
     pub acked: u64,
@@ -40,7 +40,7 @@ pub struct Tally {
     pub ruled_out: &'static [&'static str],
     /// The number of kinds of faults in each run, added up.
     pub kinds: u64,
-    /// How often each mark was reached.
+    /// How often each mark (a named point in the code that runs should cover) was reached.
     pub marks: BTreeMap<&'static str, u64>,
     /// How often members logged each message, by level and text.
     pub log_counts: BTreeMap<String, u64>,
@@ -82,7 +82,7 @@ impl Tally {
         }
     }
 
-    /// For each depth the simulated seconds in one second of a processor.
+    /// For each depth: the simulated seconds per real second on one thread.
     pub fn speeds(&self) -> impl Iterator<Item = (&'static str, f64)> {
         self.by_depth.iter().map(|(depth, (simulated, real))| (*depth, simulated / real.max(f64::MIN_POSITIVE)))
     }
@@ -152,7 +152,7 @@ fn kind_of(mark: &str) -> &'static str {
 }
 
 /// Plays `options` with each of `seeds` on `jobs` threads, and passes each report to `take`. Seeds are begun in order.
-/// When `take` breaks, no further seed is begun, but the runs under way are finished and passed on.
+/// When `take` returns `Break`, no further seed is begun, but the runs under way are finished and passed on.
 pub fn each(
     seeds: std::ops::Range<u64>,
     jobs: usize,
@@ -178,8 +178,8 @@ pub fn each(
     });
 }
 
-/// Plays `options` with each of `seeds` on `jobs` threads until `on_report` breaks. `on_report` gets each report as
-/// soon as a run ends, in any order.
+/// Plays `options` with each of `seeds` on `jobs` threads until `on_report` returns `Break`. `on_report` gets each
+/// report as soon as a run ends, in any order.
 pub fn soak(
     seeds: std::ops::Range<u64>,
     jobs: usize,

@@ -23,7 +23,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const LOOKS_MAX: u64 = 100;
 
 /// The answers of all members at a moment when all of them have applied the same entries, at least up to `at_least`.
-/// Also returns the last of these entries. Waits without limit for a member that does not run.
+/// Also returns that applied index. Waits without limit for a member that does not run.
 pub async fn of_all(cluster: &Cluster, at_least: LogIndex) -> (LogIndex, Vec<Telling>) {
     let mut looks = 0;
     loop {
@@ -43,7 +43,7 @@ pub async fn of_all(cluster: &Cluster, at_least: LogIndex) -> (LogIndex, Vec<Tel
     }
 }
 
-/// The last entry that every member has applied. `None` if they differ, or if one does not run.
+/// The applied index of all members. `None` if their applied indexes differ, or if a member does not run.
 fn applied_by_all(cluster: &Cluster) -> Option<LogIndex> {
     let applied = cluster.members().into_iter().map(|machine| Some(machine.member()?.view().applied().0));
     let applied: Vec<_> = applied.collect::<Option<_>>()?;
@@ -73,7 +73,7 @@ async fn of(machine: &MemberMachine) -> Result<Option<Telling>, Status> {
         id: member.id().0,
         client_urls: member.config().advertise_client_urls.clone(),
         members,
-        // The service would write into the log, so the member's state is read directly.
+        // Listing alarms through the service would append to the log, so the member's state is read directly.
         alarms: member.view().alarms().to_vec(),
         cluster_version: member.view().cluster_version().map(str::to_owned),
         leases,

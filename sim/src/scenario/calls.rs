@@ -93,7 +93,7 @@ impl TimelineCaller {
         result
     }
 
-    /// Lets the client call as `user`. Returns the user as whom it called before.
+    /// Lets the client call as `user`. Returns the client's previous user.
     fn become_user(&mut self, user: Option<&str>) -> Result<Option<UserLogin>, String> {
         let Some(user) = user else { return Ok(None) };
         let login = self.users.get(user).ok_or_else(|| format!("the timeline has not added the user {user}"))?;
@@ -112,7 +112,7 @@ impl TimelineCaller {
         let login = self.users.get(user).filter(|login| login.token().is_some());
         let login = login.ok_or_else(|| format!("{user} has not logged in"))?.clone();
         let root = self.client.act_as(login);
-        // Any answer will do, also that the user may not read the key.
+        // Any answer shows that the token is valid, even "permission denied".
         let get = TimelineCall::Get { key: "k000".to_owned(), local: true, is: None };
         let result = self.call_once(&get, None, Some(machine)).await;
         // The token is kept, because other members may still accept it.
@@ -124,9 +124,9 @@ impl TimelineCaller {
         }
     }
 
-    /// Makes a call to the member `at`, or to any member. `about` is the machine whose member is added, removed,
-    /// promoted, or becomes the leader. With `must_work` a failed call is tried again for a while. The error is the
-    /// reason of the last failure.
+    /// Makes a call to the member `at`, or to any member. `about` is the machine that the call refers to, such as that
+    /// of the member to add, remove, promote or make the leader. With `must_work` a failed call is tried again for a
+    /// while. The error is the reason of the last failure.
     pub async fn call(
         &mut self,
         call: &TimelineCall,
@@ -301,7 +301,7 @@ impl TimelineCaller {
         Ok(())
     }
 
-    /// Grants a lease, and puts a key of its own that is attached to it.
+    /// Grants a lease, and attaches a new key to it.
     async fn grant(&mut self, secs: u64, at: Option<MachineId>) -> Result<(), String> {
         let client = self.client_for(at);
         let ttl = i64::try_from(secs).unwrap_or(i64::MAX);
@@ -407,7 +407,7 @@ impl TimelineCaller {
         at: Option<MachineId>,
     ) -> Result<(), String> {
         let mut members = self.list(at).await?;
-        // An earlier attempt may have added it, if its answer was lost.
+        // An earlier attempt may have added the member, if its answer was lost.
         let is_there = members.iter().any(|member| member.peer_ur_ls.contains(&machine.peer_url));
         if !is_there {
             let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
@@ -470,12 +470,12 @@ impl TimelineCaller {
     }
 }
 
-/// True if a call failed only because users or roles have changed since its client has logged in.
+/// True if a call failed only because users or roles have changed since its client logged in.
 fn needs_new_token(message: &str) -> bool {
     [Error::InvalidAuthToken, Error::AuthOldRevision].iter().any(|error| error.message() == message)
 }
 
-/// The keys that a text of the timeline means: a key, a range such as `b..d`, or everything from a key on, as in `b..`.
+/// Parses the keys in a line of the timeline: a key, a range such as `b..d`, or everything from a key on, as in `b..`.
 fn range(keys: &str) -> KeyRange {
     let bytes = |text: &str| Bytes::from(text.to_owned());
     match keys.split_once("..") {

@@ -18,10 +18,11 @@
 //! ```
 //!
 //! A file has a header and a timeline ([`crate::timeline`]). Each line of the timeline says when something happens and
-//! what. [`When`] counts from the start of the members, or from the end of the line before. The seed decides what is
-//! left open (`at some time in`, `a member`, `one of`), so one file covers many seeds. A plain call must succeed, a
-//! call after `try` need not, and `expect` demands a condition. The workloads in `load` run all the time. After the
-//! timeline the world is repaired, every member that should live is started, and all checkers judge the run.
+//! what. [`When`] counts from the start of the members, or from the end of the line before. The seed makes the choices
+//! that the file leaves open (`at some time in`, `a member`, `one of`), so one file covers many seeds. A plain call
+//! must succeed, a call after `try` need not, and `expect` demands a condition. The workloads in `load` run all the
+//! time. After the timeline the world is repaired, every member that should live is started, and all checkers judge the
+//! run.
 //!
 //! [`parse`] reads a file, [`play`] plays it, and [`std::fmt::Display`] writes it so that it can be read again.
 
@@ -57,7 +58,7 @@ pub struct Scenario {
     pub source: String,
     /// What went wrong in the incident: the text after `then:` in the header.
     pub then: String,
-    /// The number of members that found the cluster.
+    /// The number of founders: the initial members of the cluster.
     pub founders: u64,
     /// The number of further machines, on which members can be added.
     pub spares: u64,
@@ -71,7 +72,7 @@ pub struct Scenario {
     pub settings: Vec<Setting>,
     /// The thresholds of the product that differ from production.
     pub thresholds: Vec<ThresholdOverride>,
-    /// The number of reactors that each process believes to have.
+    /// The number of reactors that the runtime reports to each process.
     pub reactors: usize,
     /// The percentage of time in which processors are busy with other work.
     pub busy_percent: u64,
@@ -81,7 +82,7 @@ pub struct Scenario {
     pub load: Load,
     /// The first seed to play.
     pub seed: u64,
-    /// The bugs with which the scenario must fail.
+    /// The seeded bugs that this scenario must detect: it must fail if one of them is switched on.
     pub bugs: Vec<SeededBug>,
     /// The timeline.
     pub lines: Vec<TimelineLine>,
@@ -133,7 +134,7 @@ impl Default for Load {
     }
 }
 
-/// Stands in a `load` for a client that does not exist, so that the others keep their numbers.
+/// The placeholder in a `load` for an absent client, so that the other clients keep their numbers.
 pub const NOBODY: &str = "nobody";
 
 /// A seeded bug, and the checker or line that must notice it in this scenario.
@@ -148,7 +149,7 @@ pub struct SeededBug {
 /// The features that a line may name as needed.
 pub const NEEDS: &[&str] = &["auth", "v2"];
 
-/// Those of [`NEEDS`] that the product lacks. Lines that need them are skipped.
+/// The features in [`NEEDS`] that the product lacks. Lines that need them are skipped.
 const MISSING: &[&str] = &[];
 
 /// True if `line` waits for a feature that the product lacks.

@@ -29,7 +29,8 @@ use crate::{bugs, checkers, workloads};
 pub fn parse(path: &str, source: &str) -> Result<Scenario, ScenarioError> {
     let mut scenario = Scenario { path: path.to_owned(), ..Scenario::default() };
     let mut lines = source.lines().enumerate().map(|(index, text)| (index + 1, text)).peekable();
-    // Names after `caught by` that are no checkers. Each must be the text of a line of the timeline, or it is an error.
+    // The texts after `caught by` that name no checker. Each must be the text of a line of the timeline, or it is an
+    // error.
     let mut unknown_catchers = Vec::new();
     let mut last_text: Option<&'static str> = None;
     let mut seen = Vec::new();
@@ -89,7 +90,7 @@ pub fn parse(path: &str, source: &str) -> Result<Scenario, ScenarioError> {
     }
 }
 
-/// True if a line of the timeline does what `text` says.
+/// True if the deed of some line of the timeline prints as `text`.
 fn has_deed(lines: &[TimelineLine], text: &str) -> bool {
     lines.iter().any(|line| match &line.deed {
         Deed::Repeat(_, inner) => has_deed(inner, text),
@@ -223,7 +224,7 @@ enum BlockEnd {
     File,
 }
 
-/// Reads the lines up to the end of the block that `opener` began, or up to the end of the file. The flag of `opener`
+/// Reads the lines up to the end of the block that `opener` began, or up to the end of the file. The `bool` in `opener`
 /// is true if the block may contain `or`.
 fn block(
     numbered: &mut impl Iterator<Item = (usize, LineWords)>,

@@ -65,7 +65,7 @@ impl Player {
         }
     }
 
-    /// Plays all lines, or up to the first that fails. Returns that line and the reason.
+    /// Plays the lines until one fails. Returns that line and the reason, or `None` if no line fails.
     pub async fn play(mut self, lines: &[TimelineLine]) -> Option<String> {
         let failure = self.play_all(lines).await.err();
         for fuse in self.fuses {
@@ -100,7 +100,8 @@ impl Player {
         Ok(())
     }
 
-    /// Adds a line to the story before it is played. Actions add themselves when they happen.
+    /// Adds `deed` to the story, which a failing run prints, before it is played. Actions are skipped here, because
+    /// they add themselves when they happen.
     fn tell_if_call(&self, deed: &Deed) {
         if !matches!(deed, Deed::Wait | Deed::Later(_) | Deed::Act(_) | Deed::Isolate(_) | Deed::Partition { .. }) {
             self.stage.world.tell(deed.to_string());
@@ -184,7 +185,7 @@ impl Player {
                 let survivor = self.stage.cluster.machine(survivor);
                 let kept = survivor.kept_when_forced();
                 let kept = kept.ok_or_else(|| format!("{} was not started with --force-new-cluster", survivor.name))?;
-                // The survivor goes on with another history than the lost members.
+                // From here on, the survivor's history differs from that of the lost members.
                 witness::forget();
                 self.stage.recorder.declare_lost(kept);
             }
@@ -247,7 +248,7 @@ impl Player {
         }
     }
 
-    /// Lights a fuse, and does not wait until it cuts the power.
+    /// Lights a fuse, which cuts the power inside a later disk call (see `world::disk`). Does not wait for that call.
     fn light_fuse(&mut self, fuse: &Action, number: MachineId) {
         if self.stage.act(fuse) {
             let (stage, machine) = (Arc::clone(&self.stage), Arc::clone(self.stage.cluster.machine(number)));
@@ -542,7 +543,7 @@ impl Player {
     }
 }
 
-/// The number of keys that are attached to leases, as this member has them.
+/// The number of keys in this member's store that are attached to leases.
 fn leased_keys(member: &Member) -> Result<u64, String> {
     let zero = Bytes::from_static(b"\0");
     let all = RangeRequest { key: zero.clone(), range_end: zero, ..Default::default() };

@@ -130,7 +130,7 @@ impl LineWords {
         is_there
     }
 
-    /// Takes the words of `phrase`. It is an error if others come next.
+    /// Takes the words of `phrase`. It is an error if other words come next.
     pub fn need(&mut self, phrase: &str) -> Result<(), ScenarioError> {
         if self.take(phrase) {
             return Ok(());
@@ -146,7 +146,7 @@ impl LineWords {
         Err(self.expected(format!("`{}`", rest.join(" ")), rest.first().copied()))
     }
 
-    /// Takes the next word, as `read` understands it.
+    /// Takes the next word and parses it with `read`. If that fails, the error says that `what` was expected.
     pub fn value<T>(&mut self, what: &str, read: impl FnOnce(&str) -> Option<T>) -> Result<T, ScenarioError> {
         match self.peek().and_then(read) {
             Some(value) => {

@@ -18,8 +18,8 @@ const END_BYTES: usize = 1024;
 /// The records at the beginning of every segment lie within this many bytes.
 const HEAD_BYTES: usize = 128;
 
-/// Flips a bit in the log of `machine`, in the newest segment that is long enough for records to follow the bit. No
-/// process may run on the machine. Returns a sentence for the story.
+/// Flips a bit in the log of `machine`, in the newest segment that is long enough: other records must follow the
+/// damaged record. No process may run on the machine. Returns a sentence for the story.
 pub fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::Result<String> {
     let disk = machine.disk.begin_process();
     let mut segments: Vec<_> =

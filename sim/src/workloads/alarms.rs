@@ -2,9 +2,10 @@
 //! must fail while an alarm stands. The checker `alarms` judges the calls. `workloads::ALL` lists the workload for
 //! plans and scenarios.
 //!
-//! The alarms name members that do not exist ([`ACCUSED`]), because members take care of their own alarms. At the end
-//! each client takes back all of these alarms, whichever client raised them, until no request that raises one can still
-//! be on its way. Otherwise the healed cluster would refuse all writes.
+//! The alarms name members that do not exist ([`ACCUSED`]), because a real member may raise and take back its own alarm
+//! by itself. At the end each client takes back all of these alarms, whichever client raised them. It repeats this
+//! until none of its own requests to raise an alarm can still be in flight. Otherwise the healed cluster would refuse
+//! all writes.
 
 use std::time::Duration;
 
@@ -22,10 +23,11 @@ use crate::world::dice::Dice;
 /// The member ids in the alarms of this workload. No member has them.
 pub const ACCUSED: [u64; 2] = [0xa1a1, 0xa1a2];
 
-/// At the end of the stage: the pause before the alarms are taken back once more.
+/// The pause between two rounds of taking the alarms back, after the faults have ended.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Draws between raising alarms, listing them, and puts. The fields are percentages of the actions; the rest are puts.
+/// Chooses at random between raising alarms, listing them, and puts. The fields are percentages of the actions; the
+/// rest are puts.
 pub struct Alarms {
     raises: u64,
     asks: u64,

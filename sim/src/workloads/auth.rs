@@ -1,5 +1,5 @@
 //! The workload `auth`: an operator adds and deletes users and roles, grants and revokes them, and changes passwords,
-//! while users with narrow rights try what they may do and what they may not. The checker `rights` judges the calls.
+//! while users with narrow rights make both permitted and forbidden calls. The checker `rights` judges the calls.
 //! `workloads::ALL` lists the workload for plans and scenarios. In every run with users, `run` also calls `found` to
 //! make the shared users.
 //!
@@ -35,10 +35,11 @@ use crate::world::dice::Dice;
 /// The name of the workload in [`super::ALL`].
 pub const NAME: &str = "auth";
 
-/// The passwords of all users that the workload makes begin with this text, which occurs nowhere else.
+/// The passwords of all users that the workload makes begin with this text, which occurs nowhere else. So `run` can
+/// search the members' disks for it.
 pub const PASSWORD: &str = "password";
 
-/// The pause before the shared users are made once more.
+/// The pause before a failed request of `found` is sent again.
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// A client remembers this many tokens that members must refuse.
@@ -50,10 +51,10 @@ const LEASES_MAX: usize = 4;
 /// A client has at most this many watch streams of users.
 const STREAMS_MAX: usize = 3;
 
-/// Odds, in percent, that a user's stream of watches ends with a step.
+/// Odds, in percent, that the client closes a user's watch stream after a step.
 const STREAM_ENDS: u64 = 5;
 
-/// Makes the shared users and enables authentication, as long as the stage goes on.
+/// Makes the shared users and enables authentication. Retries each request until it succeeds or the faults have ended.
 pub async fn found(client: &mut SimClient) {
     let exists = [Error::UserAlreadyExist, Error::RoleAlreadyExist];
     for request in users::founding() {
@@ -67,8 +68,8 @@ pub async fn found(client: &mut SimClient) {
     }
 }
 
-/// Draws between changes of rights and calls that need them. The fields without a comment are percentages of the steps;
-/// the rest are calls of users.
+/// Chooses at random between changes of rights and calls that need them. The fields without a comment are percentages
+/// of the steps; the rest are calls of users.
 pub struct Auth {
     changes: u64,
     questions: u64,
@@ -195,7 +196,7 @@ impl Auth {
         }
     }
 
-    /// Makes a call that the client's user may or may not make.
+    /// Makes a random call, for which the client's user may lack the rights.
     async fn attempt(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
         let (mark, serializable) = (client.mark(), client.dice.percent(30));
         let lease = match staff.leases.is_empty() {
@@ -337,7 +338,7 @@ impl UsersAndRoles {
         self.users.swap_remove(index)
     }
 
-    /// Remembers a user whose token and password members must refuse from now on.
+    /// Remembers a former login. From now on, members must refuse its token and its password.
     fn part_with(&mut self, login: UserLogin) {
         self.former.push(login);
         if self.former.len() > FORMER_MAX {
@@ -435,7 +436,7 @@ impl UsersAndRoles {
         }
     }
 
-    /// Reads what the watches of users were told, and closes broken streams and some others.
+    /// Reads the responses on the users' watch streams. Closes the broken streams, and a few others at random.
     async fn listen(&mut self, client: &mut SimClient) {
         for mut open in std::mem::take(&mut self.streams) {
             let goes_on = open.listen(client, Duration::from_millis(1)).await;

@@ -1,6 +1,6 @@
-//! The workload `batches`: a transaction puts values with the same mark under several keys, and other calls read all
-//! keys at once. A read must see all puts of a transaction or none. `workloads::ALL` lists the workload for plans and
-//! scenarios.
+//! The workload `batches`: a transaction puts values under several keys, all with the same unique prefix (its mark),
+//! and other calls read all keys at once. A read must see all puts of a transaction or none (checker `whole_txns`).
+//! `workloads::ALL` lists the workload for plans and scenarios.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
@@ -11,7 +11,7 @@ use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::dice::Dice;
 
-/// Draws between transactions that write several keys and reads of all keys.
+/// Chooses at random between transactions that write several keys and reads of all keys.
 pub struct Batches {
     keys_max: u64,
     reads: u64,

@@ -1,9 +1,9 @@
 //! The workload `bursts`: a client makes many calls at once on one connection, which also carries a watch, and often
 //! gives up soon. `workloads::ALL` lists it for plans and scenarios.
 //!
-//! If the member is paused or its answers are slow, the client gives up all the calls, and the member then sees their
-//! beginnings and their ends together. At other times the member answers them all, and some clients end their requests
-//! only after the answer.
+//! If the member is paused or its answers are slow, the client gives up all the calls, and the member then receives the
+//! calls and their cancellations together. At other times the member answers them all, and some clients end their
+//! requests only after the answer.
 //!
 //! None of this may harm more than the calls themselves. The connection must stay open (checker `connections`), and the
 //! watch must miss no event (checker `watch`).
@@ -24,14 +24,14 @@ use crate::history::{KvAnswer, KvRequest};
 use crate::world::cluster::Depth;
 use crate::world::dice::Dice;
 
-/// The percentage of steps that are bursts; the others are puts. Core depth has few, because other calls travel without
-/// gRPC there, and bursts do not.
+/// The percentage of steps that are bursts; the others are puts. Core depth has fewer bursts, because a burst always
+/// uses gRPC, which the other calls skip in that depth.
 const BURSTS_PERCENT: [(Depth, u64); 2] = [(Depth::Full, 3), (Depth::Core, 1)];
 
 /// The percentage of bursts in which the client waits for all answers.
 const PATIENT_PERCENT: u64 = 30;
 
-/// Draws between bursts of reads on one connection and single puts.
+/// Chooses at random between bursts of reads on one connection and single puts.
 pub struct Bursts {
     calls_max: u64,
     patience_ms_max: u64,

@@ -55,13 +55,13 @@ pub struct Knowledge {
     pub compacted: i64,
     /// The number of values written so far.
     values: u64,
-    /// The number of the value in which a bit is flipped, counted from 1.
+    /// Which of the written values, counted from 1, gets a flipped bit.
     flip_value: Option<u64>,
 }
 
 impl Knowledge {
-    /// Starts without knowledge. With `flip_value`, a bit is flipped in the value with this number (from 1), which must
-    /// change the trace hash.
+    /// Starts without knowledge. If `flip_value` is `Some(n)`, the n-th written value (from 1) gets a flipped bit. That
+    /// must change the trace hash.
     pub fn new(flip_value: Option<u64>) -> Self {
         Self { flip_value, ..Self::default() }
     }
@@ -85,7 +85,7 @@ pub struct SimClient {
     /// The connection of the newest watch stream. It is kept open here.
     watched: Option<Connection>,
     pinned: Option<Address>,
-    /// True if the client chooses another member when the pinned one cannot be reached.
+    /// True if the client chooses another member when the pinned member cannot be reached.
     is_free_to_go: bool,
     /// True if the client compresses its calls of the KV service.
     packs: bool,
@@ -153,13 +153,13 @@ impl SimClient {
         self.is_free_to_go = true;
     }
 
-    /// From now on the client calls as this user. Returns the user as whom it has called so far.
+    /// From now on the client calls as this user. Returns the client's previous user.
     pub fn act_as(&mut self, login: UserLogin) -> UserLogin {
         self.token.set(login.token());
         std::mem::replace(&mut self.login, login)
     }
 
-    /// The token of the client's user. Connections that share it use the newest one.
+    /// The token of the client's user. Connections that hold a clone always send the newest token.
     pub fn token(&self) -> SharedToken {
         self.token.clone()
     }
@@ -170,8 +170,8 @@ impl SimClient {
         needs_none || self.login.token().is_some() || self.log_in().await
     }
 
-    /// Asks a member for a token for the client's user, and records the call. False if there is none: the password is
-    /// wrong, or no answer came.
+    /// Asks a member for a token for the client's user, and records the call. False if the login failed: the password
+    /// is wrong, or no answer came.
     pub async fn log_in(&mut self) -> bool {
         let link = self.reach().await;
         self.log_in_over(link).await
@@ -201,12 +201,12 @@ impl SimClient {
         outcome
     }
 
-    /// False once the stage is over.
+    /// False once the stage is over. The stage is the part of a run in which faults strike and workloads run.
     pub fn goes_on(&self) -> bool {
         !self.stage.is_over()
     }
 
-    /// Pauses for about the thinking time, or until the stage is over.
+    /// Pauses for a random time around `options.think`, or until the stage is over.
     pub async fn think(&mut self) {
         let mean_ns = self.options.think.as_nanos() as u64;
         let pause = Duration::from_nanos(self.dice.between(mean_ns / 4, mean_ns * 7 / 4));
@@ -218,7 +218,8 @@ impl SimClient {
         key_name(self.dice.below(self.options.keys))
     }
 
-    /// Makes a mark that no other operation has. All values that one operation writes begin with its mark.
+    /// Makes a mark: a text such as `c3.17` that identifies one operation. All values that one operation writes begin
+    /// with its mark.
     pub fn mark(&mut self) -> String {
         self.marks += 1;
         format!("c{}.{}", self.number, self.marks)
@@ -264,7 +265,8 @@ impl SimClient {
         self.call(KvRequest::Put(pb::PutRequest { key, value, ..Default::default() })).await
     }
 
-    /// Compacts at `revision`. The revisions that this hides must be explained first; see [`super::tap`].
+    /// Compacts at `revision`. The caller must first record the changes of the revisions that this hides; see
+    /// [`super::tap`].
     pub async fn compact(&mut self, revision: i64, physical: bool) -> Outcome {
         // This is noted before the call, because the compaction may happen although no answer comes. A compaction at a
         // future revision is refused, so it is not noted.
@@ -294,7 +296,8 @@ impl SimClient {
         };
         let outcome = self.finish(ticket, result);
         self.end_access(access, &outcome, |answer| match answer {
-            // The member checked the rights before it had the revision in this answer.
+            // The member checked the rights before it reached the revision in this answer, so that revision is not
+            // recorded.
             KvAnswer::Compact(_) => 0,
             answer => answer.revision(),
         });
@@ -389,8 +392,8 @@ impl SimClient {
         outcome
     }
 
-    /// Calls the v2 functions of a drawn member, and records the request and its outcome. `limit` is the time that a
-    /// call may take, or for which a watch goes on.
+    /// Calls the v2 functions of a random member, and records the request and its outcome. `limit` is the time limit of
+    /// a call, or the duration of a watch.
     pub async fn v2(&mut self, request: V2Request, limit: Duration) -> Outcome<V2Answer> {
         let to = Arc::clone(self.dice.pick(&self.stage.cluster.members()));
         let reads_slowly = matches!(request, V2Request::Watch { .. }) && self.dice.percent(20);
@@ -430,15 +433,15 @@ impl SimClient {
         self.recorder.access(Access { end: clock::now(), verdict, ..access });
     }
 
-    /// Records the client's user as the one of the watch stream `number`, which it has just opened.
+    /// Records that the watch stream `number`, which the client has just opened, belongs to the client's user.
     pub(super) fn watches_as(&self, number: u64) {
         if let Some(caller) = self.login.caller() {
             self.recorder.watches_as(number, caller);
         }
     }
 
-    /// How long a proposal with unknown outcome may still be on its way to the log. Its member holds it for the time of
-    /// a request, and so does a leader to which it is forwarded.
+    /// How long a proposal with unknown outcome may still be on its way to the log. The member that received it may
+    /// hold it for one request timeout, and so may a leader to which it is forwarded.
     pub fn proposals_live(&self) -> Duration {
         3 * self.stage.cluster.machines[0].request_timeout()
     }
@@ -491,7 +494,7 @@ impl SimClient {
         connection
     }
 
-    /// Opens another connection, to a drawn member. The client's own connection stays as it is.
+    /// Opens another connection, to a random member. The client's own connection stays as it is.
     pub(super) async fn connection_to_any(&mut self) -> Option<Connection> {
         let address = self.dice.pick(&self.stage.cluster.members()).client_address();
         self.connection_to(address).await
@@ -520,7 +523,7 @@ impl SimClient {
         Some((leader.client_address(), members))
     }
 
-    /// Draws a running member that is far behind, as an operator would see it on a dashboard. Returns its client
+    /// Picks a random running member that is far behind, as an operator would see it on a dashboard. Returns its client
     /// address.
     pub(super) fn address_of_one_far_behind(&mut self) -> Option<Address> {
         let mut behind = self.addresses_far_behind();
@@ -626,7 +629,7 @@ impl SimClient {
         }
     }
 
-    /// The link to a member, over which the client can call as its user. Tries until a member accepts it.
+    /// Returns a link to a member, after logging in if the client needs a new token. Retries until both have succeeded.
     async fn connect(&mut self) -> MemberLink {
         loop {
             let link = self.reach().await;
@@ -643,7 +646,7 @@ impl SimClient {
         }
     }
 
-    /// The link to a member. Opens a new one if the last is closed, and tries until a member accepts it.
+    /// The link to a member. If the current link is closed, opens a new link, and retries until a member accepts it.
     async fn reach(&mut self) -> MemberLink {
         loop {
             if let Some(link) = self.link.as_ref().filter(|link| !link.is_closed()) {

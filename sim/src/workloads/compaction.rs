@@ -1,9 +1,9 @@
 //! The workload `compaction`: clients compact, logically and physically, while others read at old revisions. Before a
-//! compaction the client explains the revisions that it will hide (see [`super::tap`]). `workloads::ALL` lists the
-//! workload for plans and scenarios.
+//! compaction the client records the changes of the revisions that it will hide (see [`super::tap`]). The checker
+//! `linearizable` judges the calls. `workloads::ALL` lists the workload for plans and scenarios.
 //!
-//! Some compactions come right after the client has opened a watch that begins before them. If the member is slow, the
-//! watch is still reading these revisions.
+//! Some compactions come right after the client has opened a watch at an older revision. If the member is slow, the
+//! watch is still reading the revisions that are being compacted.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::world::lock;
 pub struct Compaction {
     /// A compaction keeps at most about this many revisions.
     kept: u64,
-    /// The number of thinking times between two compactions.
+    /// The number of pauses (`SimClient::think`) between two compactions.
     rests: u64,
 }
 

@@ -106,7 +106,7 @@ impl Elections {
         Some(lease)
     }
 
-    /// Observes the election `name` for a while, and records what the member tells.
+    /// Observes the election `name` for a while, and records the member's responses.
     async fn observe(&self, client: &mut SimClient, name: Bytes) {
         let Some(connection) = client.connection().await else { return };
         let patience = self.patience(client);
@@ -120,7 +120,7 @@ impl Elections {
                 recorder.observed(observation, told);
             }
         };
-        // The observation ends with the member's process, or when the observer's patience is over.
+        // The observation ends with the member's process, or after the time `patience`.
         within(patience, listening).await;
     }
 

@@ -18,15 +18,15 @@ use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
 use crate::world::dice::Dice;
 
-/// Ids that clients choose themselves are at most this high, so that several clients choose the same id.
+/// The highest lease id that a client chooses itself. It is small, so that several clients choose the same id.
 const CHOSEN_IDS: u64 = 40;
 
-/// Odds, in percent, that a client that needs a lease asks for as many as it may have, like a fleet of services that
-/// starts.
+/// Odds, in percent, that a client asks for its maximum number of leases instead of one more, as when a fleet of
+/// services starts.
 const FLEETS_PERCENT: u64 = 15;
 
-/// Draws between the calls of the lease service. The fields without a comment are percentages of the actions; the rest
-/// are renewals.
+/// Chooses at random between the calls of the lease service. The fields without a comment are percentages of the
+/// actions; the rest are renewals.
 pub struct Leases {
     /// The highest number of leases that a client has.
     leases_max: u64,

@@ -3,7 +3,7 @@
 //!
 //! In core depth a request travels as a value. It takes the latency of the network there and back, and waits while the
 //! network between the two machines is cut. It is lost if the network breaks a connection, or if the member's process
-//! dies, because the handler runs there.
+//! dies, because the handler runs in that process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,12 +54,12 @@ pub struct DirectLink {
     token: SharedToken,
 }
 
-/// How long after its message a late request ends. That is shorter than a round trip. So a member may have answered a
-/// read before the end arrives, but the client has not got the answer yet.
+/// With `ends_late`: the delay between a request's message and the end of its stream. It is shorter than a round trip.
+/// So a member may answer a read before the end arrives, but the client sends the end before it gets that answer.
 const ENDS_AFTER: Duration = Duration::from_micros(100);
 
-/// Opens a connection to `address`, on which each call has the `token`. With `ends_late` each request ends after its
-/// message, as with clients made with tonic, so the answer may come before the end of the request.
+/// Opens a connection to `address`, on which each call has the `token`. With `ends_late`, the stream of each request
+/// ends a moment after its message, as with tonic's clients. The member may then answer before the request has ended.
 pub async fn connect(
     rt: &Rt,
     address: Address,
@@ -72,8 +72,8 @@ pub async fn connect(
 }
 
 impl MemberLink {
-    /// Opens a link from the machine `from`, on which the process of `rt` runs, to a member. `None` if no process
-    /// serves there. Calls have the `token`. For `ends_late` see [`connect`].
+    /// Opens a link from the machine `from` to the member on `to`. `rt` belongs to a process on `from`. `None` if no
+    /// process serves on `to`. Calls have the `token`. For `ends_late` see [`connect`].
     pub async fn open(
         rt: &Rt,
         net: &Arc<SimNet>,

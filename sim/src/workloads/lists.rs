@@ -60,7 +60,7 @@ impl Workload for Lists {
 
     fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            // The numbers of the lists that grow now. A full list is replaced by a new one at the same position.
+            // The numbers of the lists that grow now. A full list is replaced by a new list at the same position.
             let mut growing: Vec<u64> = (0..self.open).collect();
             while client.goes_on() {
                 if client.dice.percent(10) {
@@ -106,7 +106,7 @@ impl Lists {
             client.think().await;
         }
         // If another client was faster, the transaction reads the lists as they are now. The client tries once more
-        // with these.
+        // with the lists that it got.
         for _ in 0..2 {
             let Some(txn) = self.draw_append(client, &keys, &seen) else { return };
             match client.call(KvRequest::Txn(txn)).await {

@@ -2,8 +2,8 @@
 //! checker `locks` judges the calls. `workloads::ALL` lists the workload for plans and scenarios.
 //!
 //! A client queues with a lease of its own. Each write of an owner is a transaction that requires the owner's key in
-//! the queue of the lock, as etcd advises. Clients also misbehave: they let leases end, unlock what they no longer own,
-//! and give up while they wait.
+//! the queue of the lock, as etcd advises. Clients also misbehave: they let leases end, release locks that they no
+//! longer own, and give up while they wait.
 
 use std::time::Duration;
 

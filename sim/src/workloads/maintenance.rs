@@ -2,8 +2,8 @@
 //! `workloads::ALL` lists it for plans and scenarios.
 //!
 //! A saved snapshot contains all keys at one revision, as one member holds them. It is recorded as a serializable range
-//! over all keys, so the checkers demand the same of it. Whether the snapshot is complete (its sizes, its digest, a
-//! readable file) is checked here, and a defect fails the run as a complaint.
+//! over all keys, so the checker `linearizable` judges it like such a read. Whether the snapshot is complete (its
+//! sizes, its digest, a readable file) is checked here, and a defect fails the run as a complaint.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,8 +42,8 @@ const AGAIN: Duration = Duration::from_millis(5);
 /// tests them.
 const CORE_TIMES: u64 = 20;
 
-/// Draws between maintenance calls and puts. The fields without a comment are percentages of the actions; the rest are
-/// puts.
+/// Chooses at random between maintenance calls and puts. The fields without a comment are percentages of the actions;
+/// the rest are puts.
 pub struct Maintenance {
     defragments: u64,
     insists: u64,
@@ -130,7 +130,7 @@ impl Maintenance {
         }
     }
 
-    /// Receives a snapshot. Returns the file, or what is wrong with the messages.
+    /// Receives a snapshot. Returns the file, or an inner error that describes a defect in the messages.
     async fn receive(
         &self,
         client: &mut SimClient,
@@ -182,8 +182,8 @@ async fn insist(client: &mut SimClient) {
     }
 }
 
-/// Calls the maintenance service of a drawn member. Operators maintain every member, so the drawn one may be unable to
-/// serve clients now. The answer is ignored: it contains nothing that could be checked.
+/// Calls the maintenance service of a random member. Operators maintain every member, so this may be a member that
+/// cannot serve clients now. The answer is ignored: it contains nothing that could be checked.
 async fn ask(client: &mut SimClient, call: impl AsyncFnOnce(&mut MaintenanceClient<Connection>) -> Result<(), Status>) {
     if let Some(connection) = client.connection_to_any().await {
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());

@@ -15,7 +15,8 @@ use crate::world::dice::Dice;
 /// In core depth hashes are this many times rarer, because a hash reads a whole database.
 const CORE_TIMES: u64 = 20;
 
-/// Draws between the calls of operators. The fields are percentages of the actions; most of the rest are puts.
+/// Chooses at random between the calls of operators. The fields are percentages of the actions; most of the rest are
+/// puts.
 pub struct Operators {
     asks: u64,
     lists: u64,
@@ -95,7 +96,7 @@ impl Operators {
     }
 }
 
-/// Asks the leader, as far as the client can see, to transfer the leadership to a drawn member.
+/// Asks the member that currently appears to lead to transfer the leadership to a random member.
 async fn move_the_lead(client: &mut SimClient) {
     let Some((leader, members)) = client.leader_and_members() else { return };
     client.prefer(leader);

@@ -3,8 +3,8 @@
 //! compact, defragment each member, and take the alarms back. `workloads::ALL` lists the workload for plans and
 //! scenarios.
 //!
-//! After the stage the run continues to do this with [`keep_room`], so that all clients are served again. If these
-//! steps do not make room, the cluster refuses all writes, and the run fails.
+//! After the faults have ended, `run` continues these steps with [`keep_room`], so that all clients are served again.
+//! If the steps do not make room, the cluster refuses all writes, and the run fails.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub const NAME: &str = "quota";
 /// The longest time that a member may take to copy its database.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The pause between two looks for alarms after the stage.
+/// The pause between two checks for alarms in `keep_room`.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Draws a quota, in bytes, for a run with this workload.
@@ -35,7 +35,7 @@ pub fn draw_bytes(dice: &mut Dice) -> u64 {
     *dice.pick(&[40 << 10, 60 << 10, 100 << 10])
 }
 
-/// Draws between puts and looks for an alarm.
+/// Chooses at random between putting a key and checking for an alarm.
 pub struct Quota {
     /// Odds, in percent, that a client looks for an alarm and makes room. Otherwise it puts a key.
     looks: u64,
@@ -79,7 +79,7 @@ pub async fn keep_room(client: &mut SimClient) {
     }
 }
 
-/// If a NOSPACE alarm stands, makes room and takes the alarm back, as far as members answer.
+/// If a NOSPACE alarm stands, makes room and takes the alarm back. Steps that fail are not retried.
 async fn make_room(client: &mut SimClient) {
     let Outcome::Answered(list) = client.alarm(pb::AlarmRequest::default()).await else { return };
     let no_space: Vec<_> = list.alarms.into_iter().filter(|alarm| alarm.alarm == AlarmType::Nospace as i32).collect();

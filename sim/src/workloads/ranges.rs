@@ -1,6 +1,6 @@
-//! The workload `ranges`: clients read ranges of every shape. They draw bounds, revisions (kept, compacted and future
-//! ones), limits, orders and filters, ask for keys or counts only, and read some ranges as streams. `workloads::ALL`
-//! lists the workload for plans and scenarios.
+//! The workload `ranges`: clients read ranges of every shape. They choose random bounds, revisions (kept, compacted and
+//! future ones), limits, orders and filters, ask for keys or counts only, and read some ranges as streams. The checker
+//! `linearizable` judges the answers. `workloads::ALL` lists the workload for plans and scenarios.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
@@ -12,7 +12,7 @@ use crate::history::KvRequest;
 use crate::world::dice::Dice;
 use crate::world::lock;
 
-/// Reads drawn ranges.
+/// Reads random ranges.
 pub struct Ranges {
     /// The percentage of calls that use RangeStream, among the ranges that it supports.
     streamed: u64,

@@ -1,6 +1,6 @@
 //! The workload `register`: clients use single keys as registers. They put, delete, read linearizably or serializably,
-//! and put on the condition that the key has not changed since they read it. `workloads::ALL` lists the workload first,
-//! and the first client of every drawn plan plays it.
+//! and put on the condition that the key has not changed since they read it. The checker `linearizable` judges the
+//! calls. `workloads::ALL` lists the workload first, and the first client of every random plan plays it.
 
 use bytes::Bytes;
 use prost::Message;
@@ -14,7 +14,8 @@ use super::{SimClient, Workload};
 use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::world::dice::Dice;
 
-/// Draws between the calls on one key. The fields are percentages of the calls; the rest are linearizable reads.
+/// Chooses at random between the calls on one key. The fields are percentages of the calls; the rest are linearizable
+/// reads.
 pub struct Register {
     puts: u64,
     deletes: u64,
@@ -74,7 +75,7 @@ impl Register {
     }
 }
 
-/// Reads the key, thinks, and puts a value only if no other client has changed the key meanwhile. Otherwise the same
+/// Reads the key, pauses, and puts a value only if no other client has changed the key meanwhile. Otherwise the same
 /// transaction reads the key again.
 async fn compare_and_put(client: &mut SimClient, key: Bytes) {
     let Outcome::Answered(KvAnswer::Range(read)) = client.read(key.clone(), Bytes::new()).await else { return };

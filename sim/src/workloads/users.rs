@@ -1,8 +1,8 @@
-//! The users as whom simulated clients call, and the calls of the Auth service. The client of the workloads, the
+//! The users that simulated clients log in as, and the calls of the Auth service. The client of the workloads, the
 //! workload `auth`, scenarios and the operator of `faults::membership` use them.
 //!
-//! A run with users has two that all clients share: `root`, and `everyone`, who may read and write all keys. Clients
-//! log in only when a member demands it, so they need not know whether authentication is on.
+//! In a run with authentication, all clients share two users: `root`, and `everyone`, who may read and write all keys.
+//! Clients log in only when a member demands it, so they need not know whether authentication is on.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ impl UserLogin {
         self.token.as_ref().map(|(token, _)| Arc::clone(token))
     }
 
-    /// The user, as calls with the token are recorded. `None` without a token.
+    /// The caller to record for calls that carry the token. `None` without a token.
     pub fn caller(&self) -> Option<Caller> {
         let (_, since) = self.token.as_ref()?;
         Some(Caller { user: Arc::clone(&self.user), since: *since })
@@ -84,8 +84,8 @@ impl UserLogin {
         AuthRequest::Authenticate(pb::AuthenticateRequest { name, password })
     }
 
-    /// Notes the answer to [`UserLogin::request`]. While authentication is off, calls need no token. False if the
-    /// client still needs one.
+    /// Notes the answer to [`UserLogin::request`]. While authentication is off, calls need no token. False if the login
+    /// failed and the client still needs a token.
     pub fn answered(&mut self, answer: Result<&AuthAnswer, &str>) -> bool {
         match answer {
             Ok(AuthAnswer::Token(token)) => self.token = Some((token.as_str().into(), clock::now())),

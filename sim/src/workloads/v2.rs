@@ -3,7 +3,7 @@
 //!
 //! They write with and without comparisons, let keys expire and renew them, read through the log and from a member's
 //! own state, and watch: once or as a stream, from an index that they know, and sometimes without reading for a while.
-//! Calls go to the member's v2 functions, as from its HTTP API.
+//! The clients skip HTTP, and call the member's v2 functions that its HTTP API uses.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -200,7 +200,7 @@ async fn handle(rt: &Rt, member: &Member, request: V2Request) -> Result<V2Told, 
     }
 }
 
-/// The index at which a watch began or its error, its events, and whether the member has ended it.
+/// The progress of a watch: its start index (or its error), its events, and whether the member has ended it.
 type WatchProgress = (Option<Result<u64, quorate_store::v2::Error>>, Vec<(SimTime, Event)>, bool);
 
 /// Watches for the time `limit`. Each event goes to `watched` at once, so that it is not lost if the member dies.

@@ -1,6 +1,6 @@
-//! The workload `watch`: clients have many watches on one stream, with all options, which start now, in the past or in
-//! the future. If the stream breaks, a client resumes its watches on another member, from the revision after the last
-//! one that it was told. The checker `watch` judges the events. `workloads::ALL` lists the workload for plans and
+//! The workload `watch`: clients have many watches on one stream. The watches use all options, and start now, in the
+//! past or in the future. If the stream breaks, a client resumes its watches on another member, right after the last
+//! revision that it received. The checker `watch` judges the events. `workloads::ALL` lists the workload for plans and
 //! scenarios. Other workloads record their watches with its `OpenStream`.
 //!
 //! At times a client is slow and stops reading for a while. Clients also make bad requests: they ask for ids that are
@@ -23,13 +23,13 @@ use crate::world::clock;
 use crate::world::dice::Dice;
 use crate::world::lock;
 
-/// Opens watch streams, one after another, with drawn watches on them.
+/// Opens watch streams, one after another, with random watches on them.
 pub struct Watch {
     /// The highest number of watches on a stream.
     watches_max: u64,
     /// The highest number of actions on one stream. Then the client opens another one.
     actions_max: u64,
-    /// Odds, in percent, that a client reads nothing for a while instead of another action.
+    /// Odds, in percent, that a client's next action is to stop reading for a while.
     stalls_percent: u64,
     /// Odds, in percent, that a stream requires a leader.
     leader_percent: u64,
@@ -151,15 +151,15 @@ pub(super) struct OpenStream {
 struct RequestedWatch {
     ticket: WatchTicket,
     request: pb::WatchCreateRequest,
-    /// The ids that the client has cancelled since this request. The server may give such an id to this watch if the
-    /// watch that had it ended before the cancellation arrived. The cancellation then ends this watch.
+    /// The ids that the client has cancelled since this request. If the previous watch with such an id has already
+    /// ended, the server may reuse the id for this watch. The cancellation then ends this watch.
     cancelled_ids: Vec<i64>,
 }
 
 struct CreatedWatch {
     ticket: WatchTicket,
     request: pb::WatchCreateRequest,
-    /// The first revision of which the client was not told yet, or 0 if that is not known.
+    /// The first revision that the client has not received yet, or 0 if that is not known.
     next_revision: i64,
     ended: bool,
 }
@@ -182,7 +182,7 @@ impl OpenStream {
         self.requested.push_back(RequestedWatch { ticket, request, cancelled_ids: Vec::new() });
     }
 
-    /// Cancels one of the watches, or one that does not exist.
+    /// Cancels a random watch of the stream, or an id that no watch has.
     fn cancel(&mut self, client: &mut SimClient) {
         let ids: Vec<i64> = self.watches.keys().copied().chain([99]).collect();
         let id = *client.dice.pick(&ids);

@@ -10,7 +10,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_types::ClusterId;
 
-/// Where the snapshot is while it is on a machine.
+/// The path of the snapshot file on a machine's disk, while a backup is taken or restored.
 const SNAPSHOT: &str = "/backup.db";
 
 /// A backup that the operator keeps outside all machines.

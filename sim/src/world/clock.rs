@@ -1,7 +1,7 @@
 //! Simulated time, the clocks of machines, and timers.
 //!
-//! There is one true time, [`now`], which the product never sees. A [`MachineClock`] shows it at a wrong rate, and its
-//! wall clock also with an offset that may jump.
+//! There is one true time, [`now`], which the product never sees. A [`MachineClock`] may run faster or slower than the
+//! true time. Its wall clock also has an offset, which may jump.
 //!
 //! The runtime of a process (`runtime`) gives the product the clock of its machine. The rest of the simulator reads and
 //! sleeps by the true time.
@@ -273,7 +273,7 @@ impl MachineClock {
         let state = lock(&self.state);
         let wait_ns = deadline.as_nanos().saturating_sub(state.mono_ns);
         if state.rate_ppm == 0 {
-            // Most clocks are correct, and every poll of a timer calls this.
+            // A fast path: most clocks are correct, and every poll of a timer calls this function.
             return SimTime(state.since.0.saturating_add(wait_ns));
         }
         let rate = (1_000_000 + state.rate_ppm) as u128;

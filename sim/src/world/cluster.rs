@@ -92,8 +92,8 @@ pub struct Limits {
     pub depth: Depth,
     /// The number of reactors that the runtime reports to a process.
     pub reactors: usize,
-    /// How busy processors are with other work, in percent. These are the odds that a job takes longer than its disk
-    /// calls, and that a task which yields has to wait for others. Any other woken task also has to wait at times.
+    /// How busy processors are with other work, in percent. With these odds, a worker's job takes longer than its disk
+    /// calls, and a task that yields has to wait for other tasks. Any other woken task also has to wait at times.
     pub busy_percent: u64,
     /// True if clients and members connect to members with TLS. Only possible in full depth.
     pub has_tls: bool,
@@ -162,7 +162,7 @@ enum MachineRole {
 
 struct MachineState {
     role: MachineRole,
-    /// True if a founder on this machine begins with what [`restored`](crate::world::restored) makes.
+    /// True if a founder on this machine begins with the files that [`restored`](crate::world::restored) writes.
     is_restored: bool,
     /// The backup from which the next process makes its data directory.
     backup: Option<KeptBackup>,
@@ -336,9 +336,9 @@ impl Cluster {
         views.max_by_key(|view| view.applied())
     }
 
-    /// Returns the machines for which a member was added that does not run there, each with the peer URLs of all
-    /// members. These are spare machines whose addition got no answer, and machines whose process asked a follower that
-    /// lagged behind and so believed that its member was removed.
+    /// Returns the machines whose member has been added to the cluster but does not run, each with the peer URLs of all
+    /// members. This happens in two cases. The request to add the member got no answer, so the machine is still spare.
+    /// Or the new process asked a lagging follower, and wrongly concluded that its member was removed.
     ///
     /// The newest view may lag behind, too, and still name the machine's previous member. That member does not count.
     pub fn awaited(&self) -> Vec<(Arc<MemberMachine>, Vec<Vec<String>>)> {
@@ -385,7 +385,8 @@ impl Cluster {
         machine.disk.replace();
     }
 
-    /// Makes `machine` spare, because its member was removed. A process that still runs there must find out by itself.
+    /// Makes `machine` spare, because its member was removed. A process that still runs there is not told, and must
+    /// learn of the removal by itself.
     pub fn retire(&self, machine: &MemberMachine) {
         lock(&machine.state).role = MachineRole::Spare;
         lock(&self.installed).push(Installed { at: clock::now(), machine: machine.machine, release: None });
@@ -393,8 +394,8 @@ impl Cluster {
     }
 
     /// Returns the settings for the next start of the member on `machine`. A joining member is told the current
-    /// members, as an operator would do it. If no running member knows them, it is told those in the answer to its
-    /// addition.
+    /// members, as an operator would do it. If the newest view of the running members does not list it, it is told the
+    /// members in the answer to its addition.
     fn settings(&self, machine: &MemberMachine, flags: &[Setting]) -> MemberConfig {
         let mut settings = machine.limits.settings.clone();
         let role = {
@@ -424,7 +425,7 @@ impl Cluster {
     }
 
     /// Starts the member on `machine` with `flags` in addition to its settings, even if the member was removed. False
-    /// if it runs already. If it `may_refuse`, a failed start is no complaint, and [`MemberMachine::last_words`] has
+    /// if it runs already. With `may_refuse`, a failed start causes no complaint, and [`MemberMachine::last_words`] has
     /// the reason.
     pub fn start_with(self: &Arc<Self>, machine: &Arc<MemberMachine>, flags: Vec<Setting>, may_refuse: bool) -> bool {
         let release = self.release_for(machine, &flags);
@@ -530,7 +531,7 @@ impl Cluster {
         }
         let handle = Handle::current();
         if process.paused_since.is_some() {
-            // Otherwise tasks that were set aside would be dropped inside the executor's lock.
+            // Without this, the tasks of the paused process would be dropped inside the executor's lock.
             handle.resume(process.node.id());
         }
         handle.kill(process.node.id());
@@ -543,7 +544,7 @@ impl Cluster {
     }
 
     /// Stops the member on `machine` as SIGTERM does: it hands leadership over while it still serves, and then ends. If
-    /// it does not end in time, it is killed, which is a complaint. False if it had to be killed.
+    /// it does not end in time, it is killed, and a complaint is recorded. False if it had to be killed.
     pub async fn stop(&self, machine: &MemberMachine) -> bool {
         let end = self.stop_within(machine, STOPS_WITHIN).await;
         if end == StopOutcome::Hung {
@@ -552,7 +553,7 @@ impl Cluster {
         end != StopOutcome::Hung
     }
 
-    /// Stops the member on `machine` as SIGTERM does, or kills it after `limit`, which is no complaint.
+    /// Stops the member on `machine` as SIGTERM does, or kills it after `limit` without recording a complaint.
     pub async fn stop_within(&self, machine: &MemberMachine, limit: Duration) -> StopOutcome {
         let (number, member, shutdown) = match &mut lock(&machine.state).process {
             Some(process) => (process.number, process.member.clone(), process.shutdown.take()),
@@ -611,7 +612,7 @@ impl Cluster {
         true
     }
 
-    /// Records that a member did what it must not do. Any complaint makes the run fail.
+    /// Records that a member has misbehaved. Any complaint makes the run fail.
     pub fn complain(&self, complaint: String) {
         self.world.tell(format!("COMPLAINT: {complaint}"));
         lock(&self.complaints).push(complaint);
@@ -627,7 +628,7 @@ impl Cluster {
         lock(&self.crashes).clone()
     }
 
-    /// Handles a process that ended by itself. This is a complaint, and the member stays down, because the run has
+    /// Handles a process that ended by itself. A complaint is recorded and the member stays down, because the run has
     /// found a bug. But if the simulator had injected errors into its disk, the process is started again after a pause.
     async fn exited(self: &Arc<Self>, machine: &Arc<MemberMachine>, number: u64, how: String) {
         let excused = machine.is_excused() || machine.is_spare();
@@ -653,7 +654,7 @@ impl Cluster {
                 state.last_words = Some(how.to_owned());
             }
         }
-        // The task that waits for the fuse ends this process and starts the next one.
+        // If a fuse has cut the power, the task that waits for the fuse ends this process and starts the next process.
         if !excused || machine.disk.is_fuse_blown() {
             return;
         }
@@ -689,8 +690,8 @@ impl MemberMachine {
         }
     }
 
-    /// The revision that the member kept when it was last started with `--force-new-cluster`, and when it became ready.
-    /// `None` until it is ready after that start.
+    /// The time at which the member became ready after its last start with `--force-new-cluster`, and its revision
+    /// then. `None` until it is ready after that start.
     pub fn kept_when_forced(&self) -> Option<DeclaredLoss> {
         match lock(&self.state).forced {
             ForcedStart::Done(kept) => Some(kept),
@@ -761,7 +762,7 @@ impl MemberMachine {
     }
 
     /// True if a start with `--force-new-cluster` was cut off, and the running process was started without this flag.
-    /// It refuses to start until a start with the flag has succeeded.
+    /// The member refuses to start until a start with the flag has succeeded.
     fn is_halfway(&self) -> bool {
         let state = lock(&self.state);
         state.forced == ForcedStart::Asked && state.process.as_ref().is_some_and(|process| !process.forces)

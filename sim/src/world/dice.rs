@@ -16,8 +16,8 @@ impl Dice {
     pub fn new(seed: u64, stream: &str) -> Self {
         let mut key = [0; 32];
         key[..8].copy_from_slice(&seed.to_le_bytes());
-        // FNV-1a with three different starting values. There are few names and they are short, so this only has to tell
-        // them apart.
+        // FNV-1a with three different starting values. There are few names and they are short, and the hash only has to
+        // tell them apart.
         for (lane, chunk) in key[8..].chunks_mut(8).enumerate() {
             let mut hash = 0xcbf2_9ce4_8422_2325_u64 ^ (lane as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             for byte in stream.bytes() {

@@ -4,8 +4,8 @@
 
 use crate::world::clock::SimTime;
 
-/// The end of the history that is still valid: the survivor holds everything up to `revision`, and what came
-/// after it is given up.
+/// The end of the history that is still valid: the survivor holds everything up to `revision`, and all later revisions
+/// are given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeclaredLoss {
     /// When the survivor began to serve alone.
@@ -15,8 +15,8 @@ pub struct DeclaredLoss {
 }
 
 impl DeclaredLoss {
-    /// True if a member may have told a client of `revision` at the time `at`, and that revision is now lost. A later
-    /// revision with the same number has other contents.
+    /// True if a member may have told a client of `revision` at the time `at`, and that revision is now lost. The
+    /// survivor will reuse the number for a revision with other contents.
     pub fn may_have_lost(&self, at: SimTime, revision: i64) -> bool {
         at < self.at && revision > self.revision
     }

@@ -58,7 +58,8 @@ pub struct World {
 }
 
 impl World {
-    /// A world that `seed` decides, with a network and without machines. Call it only inside a simulation.
+    /// Makes a world with a network and without machines. All its random numbers follow from `seed`. Call it only
+    /// inside a simulation.
     pub fn new(seed: u64) -> Arc<Self> {
         let trace = Trace::default();
         let net = SimNet::new(Dice::new(seed, "net"), trace.clone());

@@ -13,7 +13,8 @@ pub const ALL: &[&str] = &["3.6.12", quorate_member::SERVER_VERSION, "3.8.0"];
 pub struct Minor(u64, u64);
 
 impl Minor {
-    /// Reads the first two numbers of a version such as `3.7.1`, `3.7.0` or `3.7`. `None` if there are no two.
+    /// Reads the first two numbers of a version such as `3.7.1`, `3.7.0` or `3.7`. `None` if it does not begin with two
+    /// numbers.
     pub fn of(text: &str) -> Option<Self> {
         let mut numbers = text.split('.').map(|part| part.parse().ok());
         Some(Self(numbers.next()??, numbers.next()??))

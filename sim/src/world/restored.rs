@@ -63,7 +63,7 @@ pub fn prepare(rt: &Rt, config: &MemberConfig) -> Result<(), String> {
     let options = WalOptions { segment_bytes: config.wal_segment_bytes, unsafe_no_fsync: config.unsafe_no_fsync };
     let mut wal =
         Wal::create_with(rt.clone(), &wal_path, metadata, &batch, options).map_err(|error| error.to_string())?;
-    // The database holds more than these entries say, so a member that joins needs a snapshot.
+    // The database holds state that replaying these entries would not produce, so a member that joins needs a snapshot.
     let voters = founders.iter().map(|founder| founder.id.0).collect();
     let conf_state = Some(raftpb::ConfState { voters, auto_leave: Some(false), ..raftpb::ConfState::default() });
     let record = walpb::Snapshot { index: Some(applied), term: Some(1), conf_state };

@@ -46,7 +46,7 @@ pub struct SimRuntime {
     pub net: Arc<SimNet>,
     /// Makes the process's TLS connections, once it is set.
     pub tls: OnceLock<Arc<dyn TlsClient>>,
-    /// True for a client of members with TLS. All its connections then use TLS.
+    /// True for a client in a run with TLS. All its connections then use TLS.
     pub secures_all: bool,
     /// The order in which its tasks are woken.
     pub wakes: Arc<WakeOrder>,
@@ -60,7 +60,7 @@ pub struct SimRuntime {
     pub busy_percent: u64,
 }
 
-/// Draws how long other work keeps the processor now.
+/// Draws how long other work occupies the processor now.
 fn busy_for(dice: &Mutex<Dice>, busy_percent: u64) -> Duration {
     // A processor that is never busy draws nothing, so that runs without this fault keep their random numbers.
     if busy_percent == 0 {
@@ -172,7 +172,7 @@ impl Drop for DropJobs {
     }
 }
 
-/// How often a long job notices that the disk has another speed.
+/// How often a long job checks whether the speed of the disk has changed.
 const SPEED_CHECK: Duration = Duration::from_millis(500);
 
 /// Sleeps for the duration of a job, which is `left` at the present speed of `disk`. If the speed changes, so does the

@@ -1,4 +1,4 @@
-//! A machine for a process that is no member, such as a discovery server or a proxy. `discovery` and the tests of
+//! A machine for a process that is not a member, such as a discovery server or a proxy. `discovery` and the tests of
 //! proxies (`sim/tests/proxies.rs`) use it.
 
 use std::sync::{Arc, Mutex, OnceLock};

@@ -123,7 +123,7 @@ const ALL: &[(&str, SetField, GetField)] = &[
             _ => "0s".to_owned(),
         },
     ),
-    // The number of revisions to keep, then a slash, then how often the leader looks.
+    // The number of revisions to keep, then a slash, then the interval at which the leader checks whether to compact.
     (
         "auto-compaction-revisions",
         |c, v| {

@@ -4,8 +4,8 @@
 //! A seed must always give the same bytes. So rustls takes its random numbers and its keys from the run, and the
 //! certificate has a fixed Ed25519 key: an ECDSA signature would draw a random number of its own, and vary in length.
 //!
-//! All members have the same certificate, which has signed itself. They verify each other by it, and clients verify
-//! them.
+//! All members have the same certificate, which is self-signed. Members use it to verify each other, and clients use it
+//! to verify members.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -69,7 +69,7 @@ impl MemberTls {
     }
 }
 
-/// Lets a client's process verify members. It has no certificate.
+/// Lets a client's process verify members. The client has no certificate of its own.
 pub fn prepare_client(rt: &Rt) -> Result<(), String> {
     install(rt)?;
     let settings =
@@ -79,7 +79,7 @@ pub fn prepare_client(rt: &Rt) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes the files that are not there yet. After a crash they may be incomplete.
+/// Writes the certificate and the key, unless their files are intact. A crash may have left the files incomplete.
 fn install(rt: &Rt) -> Result<(), String> {
     static FILES: OnceLock<[(&str, String); 2]> = OnceLock::new();
     let files = FILES.get_or_init(|| {

@@ -62,7 +62,8 @@ const UNLUCKY_PERCENT: u64 = 5;
 /// An unlucky task waits this many times as often, up to [`UNLUCKY_PER_MILLION_MAX`].
 const UNLUCKY_TIMES: u64 = 20;
 
-/// Upper limit for unlucky tasks. Beyond it such a task would hardly make progress.
+/// The highest odds, per million wakes, to which bad luck raises a task's odds of waiting. Beyond that such a task
+/// would hardly make progress.
 const UNLUCKY_PER_MILLION_MAX: u64 = 20_000;
 
 /// The longest time that one job loses to other work.
@@ -88,7 +89,7 @@ thread_local! {
 
 /// Runs `work` with `wakes` as the source of wakes.
 fn while_wakes_are<T>(wakes: WakeSource, work: impl FnOnce() -> T) -> T {
-    /// Restores the previous source, also if `work` panics, as a member may: the thread goes on with the next run.
+    /// Restores the previous source, even if `work` panics, which the code of a member may do.
     struct RestoreSource(WakeSource);
     impl Drop for RestoreSource {
         fn drop(&mut self) {
@@ -104,7 +105,7 @@ pub fn by_timer(waiter: Waker) {
     while_wakes_are(WakeSource::Timer, || waiter.wake());
 }
 
-/// Draws how long other work keeps a processor.
+/// Draws how long other work occupies a processor.
 pub fn busy_for(dice: &mut Dice) -> Duration {
     lost(dice, BUSY_MAX)
 }
@@ -114,8 +115,8 @@ fn lost(dice: &mut Dice, max: Duration) -> Duration {
 }
 
 impl WakeOrder {
-    /// An order without any wakes. Delayed wakes and the dispatcher run on `node`, which must live as long as the
-    /// world.
+    /// Makes a `WakeOrder` without pending wakes. Delayed wakes and the dispatcher run on `node`, which must live as
+    /// long as the world.
     pub fn new(node: NodeHandle) -> Arc<Self> {
         let order = Arc::new(Self { state: Mutex::default(), node });
         order.node.spawn(Arc::clone(&order).dispatch());
@@ -194,7 +195,7 @@ impl WakeOrder {
         }
     }
 
-    /// Wakes the tasks that the harness wakes, for ever.
+    /// The dispatcher: passes on the wakes that were collected outside the poll of a simulated task. Never returns.
     async fn dispatch(self: Arc<Self>) {
         poll_fn(|context| {
             lock(&self.state).dispatcher = Some(context.waker().clone());

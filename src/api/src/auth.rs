@@ -1,7 +1,7 @@
 //! The Auth service: logins, users, roles and permissions.
 //!
 //! All requests go through the log, also those that only read. So the store enforces the rules (`quorate_store`,
-//! `auth`). This file only hashes passwords, so that none gets into the log.
+//! `auth`). This file only hashes passwords, so that no plain password gets into the log.
 //!
 //! `dispatch` calls these handlers.
 

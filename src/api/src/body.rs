@@ -129,7 +129,7 @@ impl Body for ApiBody {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            // hyper makes a `content-length` header of an exact size.
+            // hyper turns an exact size into a `content-length` header.
             ApiBody::Plain(text) => SizeHint::with_exact(text.len() as u64),
             ApiBody::Empty => SizeHint::with_exact(0),
             ApiBody::Message(_) | ApiBody::WentWell | ApiBody::Stream(_) | ApiBody::Lines(_) | ApiBody::Packed(_) => {

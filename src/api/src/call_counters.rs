@@ -1,8 +1,8 @@
 //! Counts the calls of each gRPC method, and how they ended.
 //!
-//! The counters are plain numbers, and become metrics only when `/metrics` is read. There is one for each method and
-//! each status code, and most of them stay 0. As counters of the metrics library they would cost a member more memory
-//! and time at its start than all its other metrics together.
+//! The counters are plain numbers, and become metrics only when `/metrics` is read. There is a counter for each pair of
+//! a method and a status code, and most of them stay 0. As counters of the metrics library they would cost a member
+//! more memory and time at its start than all its other metrics together.
 //!
 //! `metrics` owns the counters, and updates them for each call.
 
@@ -45,7 +45,7 @@ const SENT: (&str, &str) = ("grpc_server_msg_sent_total", "Total number of gRPC 
 const HANDLED: (&str, &str) =
     ("grpc_server_handled_total", "Total number of RPCs completed on the server, regardless of success or failure.");
 
-/// The labels of all counters. Those of [`HANDLED`] also have [`CODE`].
+/// The labels of all counters. The counters of [`HANDLED`] also have the label [`CODE`].
 pub const BY_METHOD: [&str; 3] = ["grpc_type", "grpc_service", "grpc_method"];
 const CODE: &str = "grpc_code";
 

@@ -18,8 +18,8 @@ use crate::errors;
 
 /// How deep transactions may be nested.
 ///
-/// A decoder refuses more than 100 levels of messages. Each transaction takes two, and the log adds one. Every later
-/// version must be able to read a proposed entry, so this limit stays well below.
+/// A decoder refuses more than 100 levels of messages. Each nested transaction takes two levels, and the log entry adds
+/// one level. Every later version must be able to read a proposed entry, so this limit stays well below.
 const TXN_DEPTH_MAX: usize = 32;
 
 /// Checks a Range request.
@@ -80,7 +80,7 @@ pub fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
 
 fn txn_ops(request: &TxnRequest, ops_max: usize, depth_left: usize) -> Result<(), Error> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
-    // A nested transaction may only use what its parents have left of the limit.
+    // A nested transaction shares the limit with its parents: their operations are subtracted from it.
     let Some(left) = ops_max.checked_sub(ops) else { return Err(Error::TooManyOps) };
     let Some(depth_left) = depth_left.checked_sub(1) else { return Err(Error::TooManyOps) };
     if request.compare.iter().any(|compare| compare.key.is_empty()) {

@@ -79,8 +79,8 @@ pub fn clean(path: &str) -> Cow<'_, str> {
     format!("/{}{end}", segments.join("/")).into()
 }
 
-/// Escapes a path for a URL as Go does. Paths outside of the v2 API are escaped already, and Go escapes each `%` once
-/// more.
+/// Escapes a path for a URL as Go does. Paths outside of the v2 API arrive here already escaped. As in Go, each `%` in
+/// them is escaped once more.
 fn escape(path: &str) -> String {
     let mut escaped = String::with_capacity(path.len());
     for byte in path.bytes() {

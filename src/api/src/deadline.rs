@@ -2,11 +2,11 @@
 //!
 //! The client tells its time limit when it begins the call. It also measures the time itself, and cancels the call at
 //! the limit. That cancellation usually arrives at the moment when the server's deadline passes. In both cases the call
-//! took too long, and the metrics count it as too slow. If they counted it as cancelled, an outage would look as if
-//! clients had changed their minds, and alerts on failing calls would stay silent.
+//! took too long, and the metrics count it as too slow. If the metrics counted it as cancelled, an outage would look as
+//! if clients had changed their minds, and alerts on failing calls would stay silent.
 //!
-//! etcd counts whichever comes first. If clients are close to the server, it counts three of four such calls as
-//! `Canceled`.
+//! etcd counts whichever comes first, the cancellation or the deadline. If clients are close to the server, etcd counts
+//! three of four such calls as `Canceled`.
 //!
 //! `dispatch` and the JSON gateway read the time limit, `call` enforces it, and `metrics` asks which status code to
 //! count.
@@ -30,8 +30,8 @@ const LONGEST_BYTES: usize = 9;
 /// A cancellation that arrives at most this long before the deadline counts as a client that has waited until its
 /// limit.
 ///
-/// The client's clock starts earlier than the server's, by the time that the request travels. The cancellation travels
-/// as long, but timers are not exact.
+/// The client's clock starts earlier than the server's, by the time that the request travels. The cancellation takes
+/// just as long to travel, so it should arrive at the deadline. But timers are not exact.
 const TOLERANCE: Duration = Duration::from_millis(10);
 
 /// The time limit in the headers of a gRPC call, if there is one.

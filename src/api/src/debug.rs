@@ -28,7 +28,7 @@ pub fn variables(api: &Api) -> Response<ApiBody> {
     response::respond(StatusCode::OK, VARS_CONTENT_TYPE, Bytes::from(Value::from(variables).to_string()))
 }
 
-/// Raft's status with the names of etcd's raft. Values that only the raft loop knows are missing.
+/// Raft's status with the names of etcd's raft. Values that only the raft loop knows are left out.
 fn raft_status(api: &Api) -> Value {
     let (id, raft) = (api.member.id(), api.member.raft_status());
     let is_leader = raft.leader == Some(id);

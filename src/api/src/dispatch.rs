@@ -111,7 +111,7 @@ fn answer_method(mut call: GrpcCall) -> ResponseFuture {
     }
 }
 
-/// Says that a learner must not answer any request of a method.
+/// The `learner_may` argument for methods that a learner must never answer.
 fn never<Q>(_: &Q) -> bool {
     false
 }

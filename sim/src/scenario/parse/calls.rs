@@ -73,6 +73,7 @@ pub(super) fn user_change(words: &mut LineWords) -> Result<Option<UserChange>, S
     }))
 }
 
+/// Reads a call. `None` if the next words do not begin a call.
 pub(super) fn call(words: &mut LineWords) -> Result<Option<TimelineCall>, ScenarioError> {
     if let Some(change) = user_change(words)? {
         return Ok(Some(TimelineCall::Users(change)));
@@ -161,6 +162,7 @@ pub(super) fn called(words: &mut LineWords, call: TimelineCall, wanted: WantedRe
     Ok(Deed::Call { call, at, user: user(words)?, wanted })
 }
 
+/// Reads `as` and the user who calls. `None` if the next word is not `as`.
 pub(super) fn user(words: &mut LineWords) -> Result<Option<String>, ScenarioError> {
     if words.take("as") { words.text("a user").map(Some) } else { Ok(None) }
 }

@@ -7,6 +7,7 @@ use crate::scenario::{
     Comparison, Condition, Deed, NumberExpression, Patience, Quantity, TimelineCall, WantedResult, WatchedEvents,
 };
 
+/// Reads the rest of a line after `expect`: a call with the result that it must have, or a condition.
 pub(super) fn expectation(words: &mut LineWords) -> Result<Deed, ScenarioError> {
     if let Some(call) = call(words)? {
         let Deed::Call { call, at, user, .. } = called(words, call, WantedResult::Success)? else {
@@ -105,7 +106,7 @@ pub(super) fn condition(words: &mut LineWords) -> Result<Condition, ScenarioErro
     })
 }
 
-/// Reads a number, or the name of one, perhaps with a number added.
+/// Reads a number such as `5`, a name that `let` gave to a number such as `R`, or a sum such as `R + 5`.
 pub(super) fn figure(words: &mut LineWords) -> Result<NumberExpression, ScenarioError> {
     match words.peek().and_then(read_name) {
         Some(name) => {
@@ -131,6 +132,7 @@ pub(super) const QUANTITIES: [&str; 11] = [
     "v2-index",
 ];
 
+/// Takes the name of a quantity, such as `term`. `None` if the next word names no quantity.
 pub(super) fn quantity(words: &mut LineWords) -> Option<Quantity> {
     use Quantity::{
         Applied, AuthRevision, Learners, LeasedKeys, Leases, Members, Revision, Roles, Term, Users, V2Index,

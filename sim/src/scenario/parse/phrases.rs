@@ -8,6 +8,7 @@ use crate::scenario::read::{LineWords, ScenarioError};
 use crate::world::cluster::machine_number;
 use crate::world::units::{Share, Span};
 
+/// Reads a duration such as `1.5s` or `200ms`.
 pub(super) fn span(words: &mut LineWords) -> Result<Duration, ScenarioError> {
     words.value("a time, as in 1.5s or 200ms", read_span)
 }
@@ -25,6 +26,7 @@ pub(super) fn range(words: &mut LineWords) -> Result<(Duration, Duration), Scena
     })
 }
 
+/// Reads one selector of machines, such as `m1` or `a follower`, or several that are joined by `,` or `and`.
 pub(super) fn who(words: &mut LineWords) -> Result<MachineSelector, ScenarioError> {
     let first = one(words)?;
     let mut all = vec![first];
@@ -61,10 +63,12 @@ pub(super) fn one(words: &mut LineWords) -> Result<MachineSelector, ScenarioErro
         .map_err(|error| ScenarioError { suggestion: words.expected("", known).suggestion, ..error })
 }
 
+/// Reads the name that a `let` line defines.
 pub(super) fn name(words: &mut LineWords) -> Result<String, ScenarioError> {
     words.value("a name that begins with a capital", read_name)
 }
 
+/// Returns `word` if it is a name: an ASCII capital, followed by ASCII letters and digits.
 pub(super) fn read_name(word: &str) -> Option<String> {
     let is_name = word.starts_with(|c: char| c.is_ascii_uppercase()) && word.chars().all(|c| c.is_ascii_alphanumeric());
     is_name.then(|| word.to_owned())
@@ -75,6 +79,7 @@ pub(super) fn share(words: &mut LineWords) -> Result<u64, ScenarioError> {
     words.value("a share, as in 5% or 200ppm", Share::read).map(|Share(ppm)| ppm)
 }
 
+/// Reads a whole percentage such as `300%`.
 pub(super) fn percent(words: &mut LineWords) -> Result<u64, ScenarioError> {
     words.value("a percentage, as in 300%", |text| text.strip_suffix('%')?.parse().ok())
 }

@@ -59,9 +59,9 @@ pub(super) async fn live(cluster: Arc<Cluster>, machine: Arc<MemberMachine>, rt:
             return cluster.removed(&machine, number, &format!("cannot start: {error}")).await;
         }
         // A joining member needs a running member that tells it the members and their versions. If none answers, the
-        // supervisor tries again, as with etcd. The new member's list of members may also be outdated, because a
-        // removal whose answer got lost came in between; the next start gets the new list. In the end the member must
-        // join, because the operator waits until every added member serves.
+        // supervisor tries again, as with etcd. The new member's list of members may also be outdated, because another
+        // member was removed meanwhile and the answer to that removal was lost; the next start gets the new list. In
+        // the end the member must join, because the operator waits until every added member serves.
         Err(error @ (StartError::NoClusterInfo(_) | StartError::Incompatible | StartError::MembersDiffer { .. })) => {
             return cluster.ended(&machine, number, &format!("cannot start: {error}"), true).await;
         }

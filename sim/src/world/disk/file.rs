@@ -97,7 +97,8 @@ impl CachedFile {
         }
     }
 
-    /// Handles a power failure at `at`. Synced changes survive, and any subset of the other sectors.
+    /// Handles a power failure at `at`. Synced changes survive. Of the sectors with unsynced changes, any subset
+    /// survives.
     pub fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> CrashLoss {
         self.settle(at);
         if self.pending.is_empty() && !self.cache_lies {
@@ -159,11 +160,11 @@ impl SurvivingImage {
     }
 }
 
-/// Draws what a power failure leaves of `begun`, which are changes on top of `durable`.
+/// Draws the contents of the file after a power failure. `begun` holds the unsynced changes on top of `durable`.
 ///
 /// The new length is the one after some prefix of the changes. Each sector independently holds the result of some
-/// prefix of the writes to it, and perhaps a part of the next write. A truncation counts for the sectors if and only if
-/// it counts for the length.
+/// prefix of the writes to it, and perhaps a part of the next write. A truncation takes effect on the sectors if and
+/// only if it takes effect on the length.
 fn survive(durable: &FileImage, begun: &[FileChange], pattern: CrashPattern, dice: &mut Dice) -> SurvivingImage {
     let mut lens = vec![durable.len_bytes()];
     let mut touching: BTreeMap<u64, Vec<usize>> = BTreeMap::new();

@@ -9,7 +9,7 @@ const PAGE_BYTES: usize = 4096;
 /// The unit that a disk writes completely or not at all, unless a crash tears it.
 pub const SECTOR_BYTES: u64 = 512;
 
-/// The contents of a page without memory. Comparing with it is many times faster than looking at each byte.
+/// A page of zeros. Comparing data with it is many times faster than looking at each byte.
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
 #[derive(Clone)]
@@ -25,7 +25,7 @@ enum ImagePage {
 pub struct FileImage {
     len_bytes: u64,
     pages: Vec<ImagePage>,
-    /// The number of pages that are no holes.
+    /// The number of pages that are not holes.
     occupied_pages: u64,
 }
 

@@ -10,9 +10,9 @@
 //! - Outside a job, as in the recovery at a start, a call takes no time.
 //!
 //! **What survives a power failure**: bytes and lengths that were written before a `sync_data` that has returned, and
-//! names that were changed before such a `sync_dir`. **What may be lost**: of everything else, each 512-byte sector is
-//! kept, lost or torn independently (`file`), and each change of a name is kept or lost (`names`). If only the process
-//! dies, everything that it has written survives.
+//! names that were changed before a `sync_dir` that has returned. **What may be lost**: of everything else, each
+//! 512-byte sector is kept, lost or torn independently (`file`), and each change of a name is kept or lost (`names`).
+//! If only the process dies, everything that it has written survives.
 //!
 //! After a kill every call of the dead process fails, and this begins *before* its tasks are dropped. Otherwise a
 //! destructor that commits would turn the crash into a clean shutdown.
@@ -157,7 +157,7 @@ enum Inode {
 }
 
 enum Fuse {
-    /// This many further changing calls succeed.
+    /// This many further calls that change the disk will succeed.
     Burning(u64),
     /// The power fails at this time.
     Blown(SimTime),
@@ -288,7 +288,7 @@ impl SimDisk {
         end.map_or(Duration::ZERO, |end| end.since(clock::now()))
     }
 
-    /// Cuts the power inside the next changing call after `calls` others.
+    /// Lets `calls` calls that change the disk succeed, and cuts the power inside the next such call.
     pub fn light_fuse(&self, calls: u64) {
         self.state().fuse = Some(Fuse::Burning(calls));
     }

@@ -27,9 +27,9 @@ pub fn speed_up<C>(pending: &mut [PendingChange<C>], now: SimTime, from: u64, to
     }
 }
 
-/// Returns for each change if it is durable at `at`. A change is durable if it was complete when a later sync began,
-/// and that sync has ended. So a change that another thread was still making is not covered. Ended syncs count as
-/// durable, because they need not be kept.
+/// Returns for each change whether it is durable at `at`. A change is durable if it was complete when a later sync
+/// began, and that sync has ended. So a change that another thread was still making is not covered. Ended syncs count
+/// as durable, because they need not be kept.
 pub fn durable_by<C>(pending: &[PendingChange<C>], at: SimTime, is_sync: impl Fn(&C) -> bool) -> Vec<bool> {
     // Going backwards, this is the latest start of an ended sync that follows the change.
     let mut covered_until = None;
@@ -65,7 +65,8 @@ pub fn take_durable<C>(
     }
 }
 
-/// How a crash treats unsynced changes. It is drawn for each file or directory, so that the extremes are frequent, too.
+/// How a crash treats unsynced changes. One pattern is drawn for a whole file or directory, so that the extremes (all
+/// kept, all lost) are frequent, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashPattern {
     /// All changes reached the medium.

@@ -1,6 +1,5 @@
 //! Notes two ways in which a member can mistreat a connection of a client or another member: it hangs up without cause,
-//! or it reads too much before other tasks get their turn. The checkers `connections` and `turns` judge what is noted
-//! here.
+//! or it reads too much before other tasks get their turn. The checkers `connections` and `turns` judge these notes.
 
 use std::net::SocketAddr;
 
@@ -13,7 +12,7 @@ use crate::world::clock::{self, SimTime};
 /// The highest number of events of each kind that are noted. One is enough for a failure.
 const NOTED_MAX: usize = 10;
 
-/// What servers did wrong with connections.
+/// The cases in which servers mistreated connections.
 #[derive(Clone, Debug, Default)]
 pub struct Conduct {
     /// Connections that a server ended by itself while it continued to accept others.
@@ -67,14 +66,15 @@ impl SimNet {
         }
     }
 
-    /// What servers did wrong with connections so far.
+    /// The cases so far in which servers mistreated connections.
     pub fn conduct(&self) -> Conduct {
         self.state().conduct.clone()
     }
 }
 
 impl NetState {
-    /// Notes a hang-up, if it is one, when the accepting side drops its end of connection `id`.
+    /// Called when the accepting side drops its end of connection `id`. Notes a hang-up unless the drop has a cause:
+    /// the listener is gone, a clock leap may have timed out the handshake, or the connection was over already.
     pub(super) fn note_drop(&mut self, id: u64) {
         let connection = &self.connections[&id];
         let listens = self.listeners.iter().find(|(_, backlog)| backlog.listener == connection.listener());

@@ -42,8 +42,8 @@ pub struct TcpConnection {
     /// The number of the listener that has accepted the connection.
     listener: u64,
     opened: SimTime,
-    /// True if the clock of the accepting machine leapt while the connection was so new that a time limit of its
-    /// handshake could end with the leap.
+    /// True if the clock of the accepting machine leapt within `HANDSHAKE_LIMIT` after the connection was opened. The
+    /// leap may have made the handshake time out.
     pub(super) may_time_out: bool,
     /// `pipes[end]` carries the bytes *to* that end.
     pipes: [Pipe; 2],
@@ -112,8 +112,8 @@ impl Pipe {
             self.reader = None;
         } else if next < SimTime::NEVER {
             *lock(&self.alarm.reader) = Some(reader.clone());
-            // An alarm that rings too early does no harm, because the reader polls again. Setting one at each poll
-            // would make too many.
+            // An alarm that rings too early does no harm, because the reader polls again. Setting a new alarm at each
+            // poll would create too many timers.
             if self.rings <= clock::now() || self.rings > next {
                 self.rings = next;
                 clock::wake_at(next, &Waker::from(Arc::clone(&self.alarm)));

@@ -5,8 +5,8 @@
 //! same links as byte streams:
 //!
 //! - A frame takes the latency of the link, and frames arrive in order. A loss only delays them.
-//! - A link that is cut holds its frames. When it is mended, it drops the frames that are older than a stream would
-//!   live.
+//! - A link that is cut holds its frames. When it is mended, it drops the frames that have waited so long that a real
+//!   stream would have timed out.
 //! - A reset loses the frames that are under way, and their sender is told.
 //!
 //! Each process has an *office* where its frames arrive. One task of the process, the *postman*, hands them to the
@@ -27,7 +27,7 @@ use super::{MachineId, NetState, SimNet};
 use crate::world::clock::{self, SimTime};
 use crate::world::trace::TraceEvent;
 
-/// A stream that carries nothing for this long is given up, together with the frames that it holds.
+/// A cut link holds a frame at most this long. After that, a real stream would be given up, together with its frames.
 const HELD_AT_MOST: Duration = Duration::from_secs(5);
 
 /// The offices of all running processes, and the frames that links hold.
@@ -41,7 +41,7 @@ pub(super) struct FrameTraffic {
 
 /// The place where frames arrive for one process.
 struct Office {
-    /// The parcels by time of arrival. The number keeps those with the same time in order.
+    /// The parcels by time of arrival. The second part of the key keeps parcels with the same time in order.
     parcels: BTreeMap<(SimTime, u64), Parcel>,
     /// The time for which the postman's alarm is set. A time in the past means that it is not set.
     rings: SimTime,

@@ -19,8 +19,8 @@ use crate::world::clock::{self, SimTime};
 /// `read-turn-bytes`. Equal to `quorate_http::TURN_BYTES`.
 const TURN_BYTES: usize = 64 << 10;
 
-/// A server may hold back up to this many bytes of a turn if they are the beginning of a header. It may then read as
-/// many bytes beyond its threshold.
+/// A server may hold back up to this many bytes of a turn if they are the beginning of a header. It may then exceed its
+/// threshold by that many bytes.
 const HELD_BYTES_MAX: usize = 1 << 10;
 
 /// A listener whose connections are measured.
@@ -29,7 +29,7 @@ pub struct MeteredListener {
     meter: Meter,
 }
 
-/// The network that notes long turns, and the machine of the measured server.
+/// The network, where long turns are noted, and the machine of the measured server.
 #[derive(Clone)]
 struct Meter {
     net: Arc<SimNet>,

@@ -2,11 +2,11 @@
 //! and faults change it.
 //!
 //! A connection consists of two directed pipes of bytes (see [`connection`]). The bytes that a writer gives to a pipe
-//! travel in segments. Each segment has a drawn arrival time, and segments arrive in order.
+//! travel in segments. Each segment has a random arrival time, and segments arrive in order.
 //!
 //! Between two machines there is a *link* for each direction, and each link can be cut. Segments then wait until the
-//! link is mended, as if TCP sent them again and again. So a partition may affect one direction only, and a short one
-//! only delays.
+//! link is mended, as if TCP sent them again and again. So a partition may affect one direction only, and a short
+//! partition only delays segments.
 //!
 //! Lost segments are sent again, or the connection is reset. Bytes are never missing. If a process dies, its machine
 //! closes its connections, and the other end sees an end of the stream or a reset after the latency. If a machine loses
@@ -123,8 +123,8 @@ enum ListenKey {
 }
 
 struct Backlog {
-    /// Tells this listener from an earlier one at the same address. When the earlier one is dropped, this one must
-    /// stay.
+    /// The number of the listener. It distinguishes listeners at the same address, so that dropping an earlier listener
+    /// does not remove this backlog.
     listener: u64,
     machine: MachineId,
     arrived: VecDeque<u64>,
@@ -221,7 +221,7 @@ impl SimNet {
         }
     }
 
-    /// Breaks a drawn connection of `machine`, whatever it carries at the moment. False if the machine has no
+    /// Breaks a random connection of `machine`, whatever it carries at the moment. False if the machine has no
     /// connection.
     pub fn reset_one(&self, machine: MachineId) -> bool {
         let mut state = self.state();
@@ -370,7 +370,7 @@ impl SimNet {
     /// message is lost, because a connection breaks or the receiving machine has no power.
     pub async fn travel(&self, from: MachineId, to: MachineId) -> bool {
         loop {
-            // This comes before the check, so that no mending is missed.
+            // Subscribe before the check, so that a link that is mended in between is not missed.
             let mended = self.mended.notified();
             if !self.state().cut.contains_key(&(from, to)) {
                 break;
@@ -401,7 +401,7 @@ impl SimNet {
     }
 }
 
-/// When the other end hears from a machine about a connection that no process holds there any more. `NEVER` while the
+/// The time at which machine `to` learns that no process on `from` holds their connection any more. `NEVER` while the
 /// link is cut.
 fn news_arrive(
     cut: &BTreeMap<(MachineId, MachineId), SimTime>,

@@ -39,7 +39,8 @@ use crate::state::Api;
 /// The TTL of the lease that a caller without a lease gets.
 const SESSION_TTL_SECS: i64 = 60;
 
-/// How many answers are taken from the hub at once, and how many bytes they may have before the last one.
+/// The limits for one batch of answers from the store's watch hub. The batch ends with the answer that reaches either
+/// limit.
 const ANSWERS_PER_TURN: usize = 64;
 const BYTES_PER_TURN: usize = 64 << 10;
 
@@ -145,7 +146,7 @@ impl Api {
         Ok(Arc::clone(self).lease_grant(grant).await.map_err(client_error)?.id)
     }
 
-    /// Completes when the server ends calls that wait. Returns the reason.
+    /// Completes when the server drains or the member stops, with the error that waiting calls then return.
     fn end_of_waiting(self: &Arc<Self>) -> BoxFuture<'static, Error> {
         let api = Arc::clone(self);
         Box::pin(async move {
@@ -172,7 +173,7 @@ impl Api {
 
 /// An event of a watched key.
 enum KeyEvent {
-    /// The key was put. `revision` is that of the hub's answer.
+    /// The key was put. `revision` is the revision of the watch answer that contained the event.
     Put { revision: i64, mod_revision: i64, kv: Bytes },
     /// The key was deleted.
     Deleted,
