@@ -1,7 +1,7 @@
 //! gRPC's health service. As in etcd, it knows only the server as a whole, which has the empty name.
 //!
-//! `dispatch` calls these handlers. If the operator wants it, `maintenance` makes them report "not serving" during a
-//! defragmentation.
+//! `dispatch` calls these handlers. If the feature gate `StopGRPCServiceOnDefrag` is on, `maintenance` makes them
+//! report "not serving" during a defragmentation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ fn status_of(unwell: usize) -> ServingStatus {
 pub struct NotServing(Arc<watch::Sender<usize>>);
 
 impl NotServing {
-    /// Reports from now on that the server does not serve. `unwell` counts the reasons for that.
+    /// Reports from now on that the server does not serve. `unwell` counts the `NotServing` guards that exist.
     pub fn begin(unwell: &Arc<watch::Sender<usize>>) -> Self {
         unwell.send_modify(|count| *count += 1);
         Self(Arc::clone(unwell))

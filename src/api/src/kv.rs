@@ -2,11 +2,14 @@
 //!
 //! - *A write* is checked against the quota, validated, and proposed. The client gets the response once this member has
 //!   applied it.
-//! - *A read* is validated. Unless it is serializable, the member then agrees with the cluster on the newest revision.
-//!   It reads a view in the task of the connection. A transaction that only reads is a read.
+//! - *A read* is validated. Unless it is serializable, the member then waits until it has applied every acknowledged
+//!   write. The handler reads a view of the store in the task of the connection. A transaction that only reads is a
+//!   read.
 //!
 //! As in etcd, the quota comes first: an invalid put that also exceeds the quota gets the error for the quota. A write
 //! that passes this check can still exceed the quota when it is applied, and is refused then.
+//!
+//! `dispatch` calls these handlers. Locks and elections (`concurrency`) read and write their keys through them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -38,8 +41,8 @@ use crate::timed_read::TimedRead;
 /// How many keys the first piece of a streamed range has.
 const FIRST_CHUNK_KEYS: i64 = 10;
 
-/// How long a streamed range uses the same view. Then it takes a newer one and reads it at the same revision. While a
-/// view exists, the database cannot reuse its pages.
+/// How long a streamed range uses the same view. After this time the range takes a newer view and reads it at the same
+/// revision, because the database cannot reuse the pages of a view that still exists.
 const VIEW_HELD_MAX: Duration = Duration::from_secs(1);
 
 impl Api {
@@ -166,8 +169,8 @@ fn range_detail(request: &RangeRequest, response: Option<&RangeResponse>) -> Str
 /// A streamed range, before its next piece.
 struct StreamedRange {
     api: Arc<Api>,
-    /// The request for the next piece. Its key moves on with each piece. Its limit is set before the first one, and its
-    /// revision when the view is replaced.
+    /// The request for the next piece. Its key and its limit change with each piece. If it names no revision, it gets
+    /// one when the view is first replaced.
     request: RangeRequest,
     keys_left: i64,
     keys_sent: i64,
@@ -179,7 +182,7 @@ struct HeldView {
     view: Arc<View>,
     give_back_at: MonoTime,
     /// The store's revision when the first piece was read. The last piece reports it. If the request names no revision,
-    /// later views are read at this one.
+    /// later views are read at this revision.
     revision: Revision,
 }
 
@@ -246,7 +249,7 @@ impl StreamedRange {
         Ok(HeldView { view, give_back_at: now + tunable!("range-view-time", VIEW_HELD_MAX), revision })
     }
 
-    /// The last piece. Only this one has a header, and the values for the whole range.
+    /// The last piece. No other piece has a header, or the fields `more` and `count`, which describe the whole range.
     fn last(&self, held: &HeldView, kvs: Vec<Bytes>, more: bool, count: i64) -> RangeResponse {
         let mut header = ResponseHeader { revision: held.revision.0, ..Default::default() };
         self.api.fill_without_revision(&mut header);
@@ -254,8 +257,8 @@ impl StreamedRange {
     }
 }
 
-/// Adapts the limit so that pieces approach `target_bytes`: doubles it below half of that, and halves it above twice of
-/// that.
+/// Adapts the limit on keys so that pieces approach `target_bytes`. The limit doubles after a piece of less than half
+/// the target, and halves after a piece of more than twice the target.
 fn next_limit(limit: i64, piece_bytes: usize, target_bytes: usize) -> i64 {
     if piece_bytes < target_bytes / 2 {
         limit.saturating_mul(2)

@@ -1,5 +1,5 @@
-//! Ends streams whose clients require a leader (header `hasleader`), once there has been none for three election
-//! timeouts.
+//! Ends streams whose clients require a leader (header `hasleader`), once the member has had no leader for three
+//! election timeouts.
 //!
 //! A client loses more when an open stream ends than when a new call is refused. So a stream survives a short time
 //! without a leader, such as an election. One task checks for all streams, once per election timeout.
@@ -10,7 +10,7 @@ use quorate_member::Member;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug, select};
 
-/// After so many checks in a row without a leader, streams end (etcd `server/etcdserver/api/v3rpc/interceptor.go`).
+/// After this many checks in a row without a leader, streams end (etcd `server/etcdserver/api/v3rpc/interceptor.go`).
 const LOOKS_WITHOUT_LEADER_MAX: u32 = 3;
 
 /// Checks whether there is a leader.
@@ -45,8 +45,8 @@ impl LeaderWatch {
     /// Returns the signal that ends a stream that begins now. It never fires unless the client requires a leader
     /// (`is_wanted`).
     ///
-    /// Only checks from now on count. The stream began with a leader, so the last check may have seen an election that
-    /// is over.
+    /// Only checks from now on count. The member has a leader when the stream begins, so any loss that an earlier check
+    /// has seen is over.
     pub fn lost(&self, is_wanted: bool) -> LeaderLost {
         let losses_before = if bug!("streams-end-for-a-loss-before-them") { 0 } else { *self.losses.borrow() };
         LeaderLost { losses: is_wanted.then(|| (self.losses.clone(), losses_before)) }
@@ -67,7 +67,8 @@ impl LeaderLost {
         {
             return;
         }
-        // The checks have ended because the member stops. Its streams end for that reason.
+        // Either the client needs no leader, or the checks have ended because the member stops. A stop ends the stream
+        // in another way.
         std::future::pending().await
     }
 }

@@ -4,7 +4,8 @@
 //! so other members ask the leader ([`quorate_member::Member::renew_lease`]).
 //!
 //! A keep-alive stream answers each request in order with the TTL of the lease, or with 0 if the lease does not exist.
-//! Requests that have arrived together are renewed together, so that a client with many leases waits for one quorum.
+//! Requests that have arrived together are renewed together, so that a client with many leases waits for a quorum only
+//! once.
 //!
 //! `dispatch` calls these handlers. Locks and elections (`concurrency`) grant leases through them.
 
@@ -35,11 +36,11 @@ use crate::state::Api;
 /// The most requests of a stream that are renewed together.
 const RENEWALS_PER_TURN: usize = 1024;
 
-/// The most requests of a stream that are received before the earlier ones are renewed.
+/// The most requests of a stream that may be queued for renewal.
 const WAITING_MAX: usize = 64 << 10;
 
 impl Api {
-    /// Lease.LeaseGrant. For the id 0 this member chooses one.
+    /// Lease.LeaseGrant. If the request has the id 0, this member chooses an id.
     pub async fn lease_grant(self: Arc<Self>, mut request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
         if request.id == 0 {
             request.id = self.member.new_lease_id().0;
@@ -94,7 +95,8 @@ impl Api {
         if auth.revision() != checked_at {
             return Err(status(Error::AuthOldRevision));
         }
-        // A signed token may be older than the last change of users. The present rights count.
+        // A signed token may be older than the last change of users. The keys are checked against the user's current
+        // rights.
         let caller = AuthInfo { revision: checked_at, ..caller };
         if bug!("names-of-lease-keys-unchecked") {
             return Ok(());
@@ -149,11 +151,11 @@ impl Api {
     }
 }
 
-/// Receives requests even while the client does not read responses, because a client may send many before it reads the
-/// first one.
+/// Receives requests even while the client does not read responses, because a client may send many requests before it
+/// reads the first response.
 ///
-/// If many small requests stayed unread in the HTTP/2 library (h2), it would end the whole connection. An error is the
-/// last item that `requests` gets.
+/// If many small requests stayed unread in the HTTP/2 library (h2), h2 would end the whole connection. After an error,
+/// nothing more is sent to `requests`.
 async fn read_ahead(
     api: Arc<Api>,
     mut incoming: RequestStream,

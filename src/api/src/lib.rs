@@ -4,7 +4,7 @@
 //!
 //! - [`server`](serve) accepts connections and speaks HTTP/1.1 or HTTP/2 on them. `after_http` goes on with a
 //!   connection that switches to another protocol.
-//! - `service` is the HTTP service of a listener. `peer` is that of the port for other members.
+//! - `service` is the HTTP service of a listener. `peer` is the HTTP service of the port for other members.
 //! - `router` finds the page for a path of plain HTTP. `access` checks the request's host and origin first, and
 //!   `clean_path` redirects paths such as `//health`.
 //! - `gateway` offers the gRPC methods as JSON. `v2` is etcd's older API, which has keys of its own.
@@ -16,14 +16,15 @@
 //! - The pages are in `health`, `probes`, `scrape` (`/metrics`), `version`, `debug`, `pprof` and `recent_calls`.
 //! - `response`, `body`, `messages` and `errors` build responses. `grpc` is gRPC's framing and compression.
 //!
-//! Imports go the same way: a handler never uses `dispatch` or `router`, and `state` uses no handler.
+//! Imports follow the same order, from top to bottom: a handler never uses `dispatch` or `router`, and `state` uses no
+//! handler.
 //!
 //! Beside this path:
 //!
-//! - `login` finds out in whose name a call is made, and what only some users may do.
+//! - `login` identifies the caller, and refuses calls that need a login or the role `root`.
 //! - `method` lists the gRPC methods, and `descriptors` describes their messages.
-//! - `deadline` ends calls whose clients stop waiting. `leader_watch` ends streams whose clients want a leader when
-//!   there is none.
+//! - `deadline` ends calls whose clients stop waiting. If there is no leader, `leader_watch` ends the streams whose
+//!   clients require one.
 //! - `memory_budget` limits the memory for large messages. `request_body` and `whole_body` read requests to their end.
 //! - `metrics` and `call_counters` count calls. `timed_read` and `request_stats` log slow ones.
 //!

@@ -63,13 +63,14 @@ impl Api {
         is_named.then(|| response::error(StatusCode::BAD_REQUEST, TEXT))
     }
 
-    /// The user in whose name the call is made. The name is empty if clients need not log in, or if this one has not.
+    /// The user in whose name the call is made. The name is empty if authentication is off, or if the client has not
+    /// logged in.
     pub(crate) async fn caller(&self) -> Result<AuthInfo, Status> {
         let info = self.member.auth_info(&self.credentials).await.map_err(status)?;
         Ok(info.unwrap_or_default())
     }
 
-    /// Refuses the call if clients must log in and this one has not.
+    /// Refuses the call if authentication is on and the client has not logged in.
     pub(crate) async fn require_login(&self) -> Result<(), Status> {
         if !self.member.auth().is_enabled() || bug!("calls-without-a-login") {
             return Ok(());

@@ -45,7 +45,7 @@ impl Api {
             db_size_in_use: clamped(view.db_size_in_use_bytes()),
             is_learner: raft.is_learner,
             storage_version: storage_version(view.cluster_version()).unwrap_or_default().to_owned(),
-            // etcd reports the value of the flag, which is negative if there is no quota.
+            // etcd reports the value of `--quota-backend-bytes`, which is negative if there is no quota.
             db_size_quota: self.member.config().quota_bytes.map_or(-1, clamped),
             downgrade_info: Some(DowngradeInfo {
                 enabled: view.downgrade_target().is_some(),
@@ -74,7 +74,8 @@ impl Api {
         self.propose(InternalRaftRequest { alarm: Some(request), ..Default::default() }).await
     }
 
-    /// Maintenance.HashKV. Hashes the keys of this member, so that members and operators can compare members.
+    /// Maintenance.HashKV. Hashes the keys of this member, so that other members and operators can compare the data of
+    /// members.
     pub async fn hash_kv(self: Arc<Self>, request: HashKvRequest) -> Result<HashKvResponse, Status> {
         self.require_admin().await?;
         let hashed = self.member.hash_kv(Revision(request.revision)).await;

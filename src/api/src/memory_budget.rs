@@ -2,8 +2,8 @@
 //!
 //! A hundred clients may ask for all keys at once, or send a megabyte each. Without a limit, the member would need
 //! memory for all of that. So each large message reserves its size in a [`MemoryBudget`]; there is one for requests and
-//! one for responses. A call that finds too little free memory waits. Calls are served in their order, and get an error
-//! after the time that a request may take. Small messages are not counted.
+//! one for responses. A call that finds too little free memory waits. Waiting calls are served first come, first
+//! served, and get an error after the request timeout. Small messages are not counted.
 //!
 //! - *A request* reserves its size once its prefix tells the length, before the rest is received. While it waits,
 //!   HTTP/2's flow control stops the client. The request keeps its reservation until the call is answered.
@@ -11,8 +11,8 @@
 //!   too little, it drops the result and its reservation, reserves more, and reads again. A call never waits while it
 //!   holds a reservation, because two such calls could wait for each other for ever. A response larger than the budget
 //!   reserves all of it.
-//! - *A write* that was applied must be answered. Its response reserves what is free, and is sent even if that is too
-//!   little.
+//! - *A write* that was applied must be answered. Its response reserves its size if that much is free. Otherwise it is
+//!   sent without a reservation.
 //! - *A response* keeps its reservation until its last byte is handed to the connection, or the connection ends. So a
 //!   client that does not read only blocks the memory of its own response.
 //!
@@ -32,7 +32,7 @@ use tonic::Status;
 use crate::errors::status;
 use crate::grpc::frame;
 
-/// Messages up to this size, and up to this fraction of the budget, are not counted.
+/// A message is not counted if it has at most this size, and at most the budget divided by `SMALL_PART`.
 const SMALL_BYTES: usize = 64 << 10;
 const SMALL_PART: usize = 16;
 
@@ -147,8 +147,8 @@ impl MemoryBudget {
 
     /// Encodes a response with its prefix. The bytes hold the reservation.
     ///
-    /// If the response has no reservation yet, it reserves what is free and does not wait, because it may belong to a
-    /// write that was applied.
+    /// If the response has no reservation yet, it gets one only if enough memory is free. This function does not wait,
+    /// because the response may belong to a write that was applied.
     pub fn encode(&self, reserved: Reserved<impl Message>) -> Result<Bytes, Status> {
         let Reserved { answer, mut reservation } = reserved;
         if reservation.0.is_none() {

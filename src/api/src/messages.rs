@@ -1,7 +1,7 @@
 //! The responses of a streaming call: a stream of encoded messages. It ends early if the deadline passes or the leader
 //! is lost.
 //!
-//! Streaming handlers return such a stream, `call` adds the two early ends, and `body` sends it.
+//! Streaming handlers return such a stream, `call` wraps it in these two checks, and `body` sends it.
 
 use std::pin::Pin;
 

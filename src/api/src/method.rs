@@ -133,7 +133,7 @@ methods! {
 
 impl Method {
     /// True if calls of the method propose an entry to the log and wait until it is applied. False for locks and
-    /// elections, although their handlers call such methods.
+    /// elections, although their handlers call methods that propose.
     pub fn proposes(self) -> bool {
         let writes_keys_or_members = matches!(
             self,

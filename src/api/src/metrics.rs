@@ -1,7 +1,7 @@
 //! The metrics of the API. They are registered once, so that a call only changes counters.
 //!
-//! The names are those of etcd and of grpc-go. As there, a call counts only once its request is valid: not if the
-//! method is unknown, or the request too large or not protobuf.
+//! The names are those of etcd and of grpc-go. As in etcd, a call is counted only if its request is valid. It is not
+//! counted if the method is unknown, or if the request is too large or not protobuf.
 //!
 //! `state` registers them, `call` counts each gRPC call, and `scrape` shows them at `/metrics`.
 
@@ -91,8 +91,7 @@ impl ScrapeMetrics {
         Ok(Self { in_flight, good, failed })
     }
 
-    /// Counts a request that `serve` answers. The response itself does not include this request among the finished
-    /// ones.
+    /// Counts a request that `serve` answers. In the metrics that `serve` returns, this request is still in flight.
     pub(crate) fn count<T, E>(&self, serve: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.in_flight.inc();
         let served = serve();
@@ -144,10 +143,10 @@ impl WatchMetrics {
 /// Counts requests by the API version that the client names in the header `client-api-version`.
 struct ClientVersions {
     requests: IntCounterVec,
-    /// The known versions, in the order in which they first appeared. Most calls compare only one or two, and never
-    /// wait for a lock.
+    /// The known versions, in the order in which they first appeared. Most calls find their version after one or two
+    /// comparisons, and never wait for a lock.
     known: [OnceLock<ClientVersion>; ClientVersions::MOST],
-    /// The counters for clients that name no version, and for those that name a new one when the list is full.
+    /// The counters for clients that name no version, and for clients that name a new version when `known` is full.
     unknown: OnceLock<[IntCounter; 2]>,
 }
 

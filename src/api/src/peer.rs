@@ -36,7 +36,7 @@ use crate::{ApiBody, ApiService, BoxError, clean_path, whole_body};
 /// The largest request that another member may send to these pages.
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 
-/// Paths that continue with an id.
+/// The path prefixes that are followed by an id.
 const FOLDERS: [&str; 2] = [members::PROMOTE, "/raft/stream/"];
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
@@ -83,7 +83,7 @@ pub struct PeerPort {
 }
 
 impl PeerPort {
-    /// Answers for `member`. `api` answers the pages that the client port has, too.
+    /// Answers for `member`. `api` answers the pages that this port shares with the client port.
     pub fn new(api: ApiService, member: Member) -> Self {
         PeerPort { api, member }
     }
@@ -173,7 +173,7 @@ where
             if let ReadError::Damaged(damage) = failure {
                 member.fail(format!("a hash found damage: {damage}"));
             }
-            // At this point etcd's own errors have no prefix yet.
+            // On this page etcd sends its errors without the prefix `etcdserver: `.
             return error(StatusCode::BAD_REQUEST, text.trim_start_matches("etcdserver: "));
         }
     };

@@ -1,8 +1,8 @@
 //! `/debug/pprof/`: profiles of the process's CPU time and memory, for `go tool pprof` and compatible tools.
 //!
 //! Paths, headers and errors are those of Go's `net/http/pprof`, which etcd uses. The program that embeds the API takes
-//! the profiles ([`Profiler`]); without it these paths do not exist. Profiles of goroutines and of Go's scheduler are
-//! refused, because there are none.
+//! the profiles ([`Profiler`]); without a profiler these paths do not exist. Profiles of goroutines and of Go's
+//! scheduler are refused, because this is not a Go program.
 //!
 //! `router` calls it, and so does the gRPC proxy (`quorate_proxy`).
 
@@ -118,8 +118,8 @@ async fn cpu(
     on_thread(rt, move || samples.finish()).await
 }
 
-/// The names of functions, one line for each address that belongs to one. `go tool pprof` sends the addresses in a
-/// POST; they may also be the query of a GET, for `curl`.
+/// Answers `symbol`: one line with the function's name for each given address that lies in a function. `go tool pprof`
+/// sends the addresses in a POST; they may also be the query of a GET, for `curl`.
 async fn functions<B>(rt: &Rt, profiler: Arc<dyn Profiler>, parts: &Parts, body: B) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,

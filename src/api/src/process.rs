@@ -13,7 +13,7 @@ pub type TellVariables = Arc<dyn Fn() -> Map<String, Value> + Send + Sync>;
 /// Sets the lowest level that is logged. Returns false if the level does not exist.
 pub type SetLogLevel = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// The functions of the program around the member. Each one may be missing.
+/// The hooks that the embedding program supplies. Each hook is optional.
 #[derive(Clone, Default)]
 pub struct Process {
     /// Returns the variables for `/debug/vars`.

@@ -21,6 +21,7 @@ pub trait ProposalResponse: Sized {
     /// If `response` belongs to another kind of proposal. That would be a bug.
     fn from_store(response: Response) -> Result<Self, Status>;
 
+    /// The header of the response, which the proposing member completes.
     fn header_mut(&mut self) -> &mut Option<ResponseHeader>;
 }
 

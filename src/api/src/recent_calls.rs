@@ -1,8 +1,9 @@
 //! Keeps the gRPC calls in flight and the last ones that have ended, for the page `/debug/requests`.
 //!
-//! The page imitates Go's `golang.org/x/net/trace`, which etcd serves while its log shows the level debug. It has a row
-//! for each service, and columns for durations and errors. A call that has ended is in the column of each duration that
-//! it reached, and among the errors if it failed. Each column keeps the last ten calls. Requests are not shown.
+//! The page imitates Go's `golang.org/x/net/trace`, which etcd serves while its log level is debug. It has a row for
+//! each service, and columns for durations and errors. A call that has ended appears in each column whose minimum
+//! duration it reached, and in the column of errors if it failed. Each column keeps the last ten calls. The content of
+//! requests is not shown.
 //!
 //! `metrics` records each call here, and `page` shows the record.
 

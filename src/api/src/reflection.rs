@@ -1,6 +1,6 @@
 //! gRPC reflection: lists the services and the `.proto` files that describe them.
 //!
-//! etcd does not have it. Tools such as grpcurl and Postman use it, and otherwise need etcd's files.
+//! etcd has no reflection. Tools such as grpcurl and Postman use it; without it they need etcd's `.proto` files.
 //!
 //! `dispatch` calls the handler, for versions `v1` and `v1alpha` of the protocol.
 
@@ -77,7 +77,7 @@ fn error(code: Code, error_message: String) -> MessageResponse {
     MessageResponse::ErrorResponse(ErrorResponse { error_code: code as i32, error_message })
 }
 
-/// The services that this server has. The files describe more.
+/// The services that this server has. The `.proto` files also describe services that it does not have.
 fn services() -> ListServiceResponse {
     let names: BTreeSet<&str> = Method::ALL.iter().map(|method| method.service()).collect();
     let service = names.into_iter().map(|name| ServiceResponse { name: name.to_owned() }).collect();

@@ -2,8 +2,8 @@
 //!
 //! Some clients, such as all that are made with tonic, end a request in a frame of its own. The response may leave
 //! before that frame has come. If the handler has dropped the body by then, the HTTP library resets the stream, and
-//! takes the late frame for an error. It remembers only a few streams that it has reset, and after a thousand errors it
-//! ends the connection with all its calls.
+//! counts the late frame as an error, because it remembers only a few of the streams that it has reset. After a
+//! thousand errors it ends the connection with all its calls.
 //!
 //! So when a handler drops a body before its end, a task goes on reading. The client has its response, and the stream
 //! ends normally. A client that sends too much, or never ends its request, is still reset.
@@ -28,7 +28,8 @@ use crate::state::Api;
 /// reaches this limit.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How much a client may still send. For more than this, a reset is cheaper.
+/// How much a client may still send after the handler has dropped the body. Beyond this, a reset is cheaper than
+/// reading on.
 const REST_BYTES_MAX: usize = 1 << 20;
 
 /// A body of any type, whose errors are texts.
@@ -48,7 +49,7 @@ impl RequestBody {
         Self { body: Some(Box::pin(body.map_err(|error| error.to_string()))), api: None }
     }
 
-    /// Wraps the body of a client's `request`. Over HTTP/2 it is read to its end when it is dropped.
+    /// Wraps the body of a client's `request`. If an HTTP/2 body is dropped early, a task reads it to its end.
     pub fn of<B>(api: &Arc<Api>, request: Request<B>) -> Request<Self>
     where
         B: Body<Data = Bytes, Error: Display> + Send + 'static,

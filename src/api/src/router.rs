@@ -31,8 +31,8 @@ const VARIABLES: &str = "/debug/vars";
 
 /// Answers a request that is not gRPC. `certificate` tells whether it came over TLS, and from whom.
 ///
-/// Each request copies this future, which is as large as its largest branch. So the futures of the large branches are
-/// boxed.
+/// This future is as large as its largest branch, and it is copied for each request. So the futures of the large
+/// branches are boxed.
 pub async fn answer(
     api: Arc<Api>,
     remote: ClientAddress,
@@ -41,7 +41,7 @@ pub async fn answer(
 ) -> Result<Response<ApiBody>, Infallible> {
     let (mut parts, body) = request.into_parts();
     gateway::rename_old_path(&mut parts);
-    // With TLS the browser has verified that this server belongs to the host.
+    // Over TLS the host needs no check: the browser has verified the server's certificate for that host.
     let refused = if !certificate.is_secure() {
         api.access.refuse_host(&parts)
     } else if gateway::is_its_path(parts.uri.path()) {
@@ -78,7 +78,7 @@ pub async fn answer(
     } else {
         Box::pin(answer_page(&api, &parts.method, &parts.uri)).await
     };
-    // A response that switches to a WebSocket gets no headers for origins.
+    // A response that switches to a WebSocket gets no CORS headers.
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         api.access.tell_origin(origin.as_ref(), response.headers_mut());
     }

@@ -1,7 +1,8 @@
 //! The HTTP server that all ports use.
 //!
-//! 1. [`serve`] accepts connections and gives each one to a reactor, which makes its stream. So a connection and its
-//!    requests live on one reactor, and their tasks wake each other without a system call.
+//! 1. [`serve`] accepts connections and gives each one to a reactor (a thread with an event loop), which creates the
+//!    connection's byte stream. So a connection and its requests live on one reactor, and their tasks wake each other
+//!    without a system call.
 //! 2. The first bytes of a connection tell its protocol: HTTP/2 (gRPC with prior knowledge) or HTTP/1.1. Both use the
 //!    same service. The layers below it come from `quorate-http`: [`AuthorityFilter`] accepts invalid authorities of
 //!    old etcd clients, [`PingLimit`] ends connections with too many pings, and [`HalfClose`] answers clients that
@@ -59,12 +60,12 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// The largest size of request headers. They may contain a signed token of several kilobytes.
 const HEADERS_BYTES_MAX: u32 = 64 << 10;
 
-/// How many calls a client may begin and cancel again before the server accepts them, within one turn of reading
-/// (`TURN_BYTES`). Go's server counts such calls, too.
+/// How many calls of a connection may be cancelled by the client before the server has accepted them. The server
+/// accepts calls after each turn of reading, which takes at most `TURN_BYTES`. Go's server counts such calls, too.
 ///
-/// After a pause of the machine there may be hundreds, and they are harmless. But a call takes at least 41 bytes
-/// (headers, a message and the reset, each with its frame header). More calls than fit into one turn are therefore a
-/// flood of resets (CVE-2023-44487).
+/// After a pause of the machine there may be hundreds of such calls, and they are harmless. But a call takes at least
+/// 41 bytes (headers, a message and the reset, each with its frame header). More calls than fit into one turn are
+/// therefore a flood of resets (CVE-2023-44487).
 const RESETS_IN_TURN_MAX: usize = TURN_BYTES / 41;
 
 /// How many errors of single streams the HTTP library accepts before it ends the connection.
@@ -172,8 +173,8 @@ pub async fn serve_clients<S, B>(
 
 /// Serves other members with HTTP/1.1 only, as etcd's peer port does.
 ///
-/// A connection ends if the peer does not take a write within `limits`, or sends no request for so long. Otherwise a
-/// peer that vanished silently would keep resources.
+/// A connection ends if the peer does not take a write within `limits.write`, or sends no request within `limits.read`.
+/// Otherwise a peer that vanished silently would keep resources.
 pub async fn serve_peers<S, B>(
     rt: Rt,
     listener: Box<dyn net::Listener>,
@@ -266,9 +267,9 @@ struct AcceptedConnection {
 
 /// Chooses the reactor for the next connection.
 ///
-/// Reactor 0 runs the raft loop and the apply loop. A single connection lives there, too, because its requests then
-/// need not wake another thread twice, which is a large part of the time for a put. Further connections take turns on
-/// the other reactors.
+/// Reactor 0 runs the raft loop and the apply loop. If no other connection is open, a new connection goes there, too.
+/// That saves each of its requests two wake-ups of another thread, which are a large part of the time for a put.
+/// Further connections go round-robin to the other reactors.
 struct ReactorTurns {
     reactor_count: usize,
     turn: usize,
@@ -303,8 +304,9 @@ fn connection_builder(rt: &Rt, options: &ServerOptions) -> auto::Builder<Executo
     // By default the HTTP library accepts 20.
     let resets_max = if bug!("given-up-calls-end-their-connection") { 20 } else { RESETS_IN_TURN_MAX };
     let mut builder = auto::Builder::new(Executor::new(rt.clone())).title_case_headers(true);
-    // hyper would take the date from the host's clock, so there is no date header. As in etcd, the time between two
-    // HTTP/1 requests has no limit, and the names of headers are written like `X-Etcd-Index`, as scripts expect them.
+    // The date header is off, because hyper would take it from the host's clock instead of the runtime's. As in etcd,
+    // the time between two HTTP/1 requests has no limit, and the names of headers are written like `X-Etcd-Index`, as
+    // scripts expect them.
     builder.http1().timer(timer.clone()).header_read_timeout(None).half_close(true).auto_date_header(false);
     builder
         .http2()

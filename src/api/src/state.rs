@@ -37,8 +37,8 @@ const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 pub struct ApiOptions {
     /// Further metrics for `/metrics`, such as those of the process.
     pub registries: Vec<Registry>,
-    /// A watch that asks for progress notifications gets one after this time without an event. Each stream adds a
-    /// random part of up to a tenth.
+    /// A watch that asks for progress notifications gets one after this time without an event. Each stream lengthens
+    /// the interval by a random amount of up to 10%.
     pub watch_progress_interval: Duration,
     /// Serves gRPC methods as JSON, too (`--enable-grpc-gateway`).
     pub has_gateway: bool,
@@ -49,7 +49,7 @@ pub struct ApiOptions {
     pub has_v2: bool,
     /// The hosts and origins that plain HTTP allows.
     pub access: Access,
-    /// A gRPC client with a certificate is the user whom its common name names, unless it sends a token
+    /// The common name in a gRPC client's certificate counts as its user name, unless the client sends a token
     /// (`--client-cert-auth`).
     pub has_certificate_users: bool,
     /// Makes gRPC's health service report that the server does not serve while the database is defragmented, so that
@@ -86,7 +86,8 @@ impl Default for ApiOptions {
 
 /// The handlers of all gRPC methods, for one member and for one caller.
 ///
-/// Clones for further callers share everything else. See [`Api::with_credentials`].
+/// Instances for different callers differ only in their credentials, and share all other state. See
+/// [`Api::with_credentials`].
 pub struct Api {
     server: Arc<ApiState>,
     /// The caller's token, and the name in its certificate.
@@ -114,7 +115,7 @@ pub struct ApiState {
     /// Limits the calls over JSON that are in flight.
     pub(crate) gateway_places: Arc<Semaphore>,
     pub(crate) has_v2: bool,
-    /// The id of the cluster, as each response of the v2 API has it.
+    /// The id of the cluster, as the header value for responses of the v2 API.
     pub(crate) cluster_id_header: http::HeaderValue,
     /// True once the directories for users and roles of the v2 API exist.
     pub(crate) v2_directories_made: AtomicBool,
@@ -228,8 +229,8 @@ impl Api {
         Deadline::after(&self.rt, &self.member, method, limit)
     }
 
-    /// The gRPC status for a failed read. If the read found damaged data, the member stops, and the status names the
-    /// damage: etcd has no error that tells which file it is.
+    /// The gRPC status for a failed read. If the read found damaged data, the member stops, and the status describes
+    /// the damage, because none of etcd's errors could name the damaged file.
     pub(crate) fn read_failed(&self, failure: ReadError) -> Status {
         match failure {
             ReadError::Refused(error) => errors::status(error),

@@ -1,7 +1,7 @@
 //! Runs a read of keys, measures it for the metrics, and logs it if it was slow. The handlers of `kv` read through it.
 //!
-//! It reads the clock when the read begins, when the member has agreed with the cluster on the newest revision, and
-//! when the keys are read.
+//! It reads the clock when the read begins, when the member has applied all acknowledged writes (unless the read is
+//! serializable), and when the keys have been read.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ impl<'a> TimedRead<'a> {
     }
 }
 
-/// Returns an error if the caller has logged in at another auth revision than that of `view`. If the view is behind the
+/// Returns an error if the caller's auth revision differs from the auth revision of `view`. If the view is behind the
 /// login, the member cannot know the caller's present rights.
 fn still_valid(view: &View, caller: &AuthInfo) -> Result<(), Error> {
     let is_known = !view.auth().is_enabled() || [0, view.auth().revision()].contains(&caller.revision);

@@ -9,7 +9,7 @@ pub fn version_json(server: &str, cluster: Option<&str>) -> String {
     format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}","storage":"{storage}"}}"#)
 }
 
-/// The version of the stored data, which is that of the cluster.
+/// The version of the stored data. It follows the cluster version.
 ///
 /// etcd stores it only since 3.6, and reports 3.5.0 for older cluster versions. This also applies while a new cluster
 /// has version 3.0 because not all members have answered yet.

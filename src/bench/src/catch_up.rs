@@ -187,7 +187,7 @@ async fn status(address: SocketAddr) -> anyhow::Result<StatusResponse> {
     tokio::time::timeout(Duration::from_secs(5), asking).await.context("no answer within 5 s")?
 }
 
-/// Finds the leader: the index in `addresses` of the member whose status names itself.
+/// Finds the leader: the index in `addresses` of the member that reports itself as the leader.
 async fn leader(addresses: &[SocketAddr]) -> anyhow::Result<usize> {
     for (member, address) in addresses.iter().enumerate() {
         let status = status(*address).await?;

@@ -40,7 +40,7 @@ pub enum Subcommand {
     },
     /// Compares several servers.
     Compare(compare::CompareOptions),
-    /// Measures what a follower that catches up costs.
+    /// Measures how much a follower's catch-up slows down the leader.
     CatchUp(catch_up::CatchUpOptions),
 }
 
@@ -320,7 +320,7 @@ fn run(matches: &ArgMatches, workload: Workload, extent: Extent, rate_hz: Option
     Ok(Subcommand::Run { spec, tls: tls(matches, &endpoints)?, json })
 }
 
-/// The user to log in as, if one is given. As in etcdctl, the password stands behind a colon in `--user`, or in
+/// The user to log in as, if one is given. As in etcdctl, the password follows a colon in `--user`, or is given with
 /// `--password`.
 fn login(matches: &ArgMatches) -> anyhow::Result<Option<Login>> {
     let (user, password) = (get::<String>(matches, "user")?, get::<String>(matches, "password")?);
@@ -335,8 +335,7 @@ fn login(matches: &ArgMatches) -> anyhow::Result<Option<Login>> {
     Ok(Some(Login { name: name.to_owned(), password: password.to_owned() }))
 }
 
-/// The settings for TLS, and the hosts of the endpoints. As in etcdctl, an `https` URL or any option for TLS enables
-/// it.
+/// The settings for TLS, and the hosts of the endpoints. As in etcdctl, an `https` URL or any TLS option enables TLS.
 fn tls(matches: &ArgMatches, endpoints: &[&String]) -> anyhow::Result<Option<(Box<TlsSettings>, Vec<String>)>> {
     let settings = TlsSettings {
         trusted_ca_file: get::<String>(matches, "cacert")?.clone(),

@@ -4,9 +4,9 @@
 //!   running server. `load` fills it first.
 //! - `server echo` and `server floor` are reference servers. They show what the wire and the disk cost without a store.
 //! - `compare` measures quorate, the reference servers and etcd in alternating rounds, and checks the project's goals.
-//! - `catch-up` measures what a follower that catches up costs the clients of the leader.
+//! - `catch-up` measures how much a follower's catch-up slows down the clients of the leader.
 //!
-//! [`generator`] makes the load, [`process`] reads what the server process used, and [`report`] prints the result.
+//! [`generator`] makes the load, [`process`] reads the server's CPU time and memory, and [`report`] prints the result.
 
 mod catch_up;
 mod cli;

@@ -32,7 +32,8 @@ impl RunProgress {
         Self { bar, extent, last: Cell::new((Duration::ZERO, 0)) }
     }
 
-    /// Moves the bar. `elapsed` is the time since the run began, `operations` the number that has ended since then.
+    /// Moves the bar. `elapsed` is the time since the run began, and `operations` counts the operations that have ended
+    /// since then.
     pub fn show(&self, elapsed: Duration, operations: u64) {
         let (last_elapsed, last_operations) = self.last.get();
         let since = elapsed.saturating_sub(last_elapsed);

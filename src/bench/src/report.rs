@@ -79,8 +79,8 @@ pub struct ServerUse {
     pub memory: Memory,
 }
 
-/// Makes a table with one row for each run. Each run comes with the name of its server, which is empty if there is only
-/// one.
+/// Makes a table with one row for each run. Each run comes with the name of its server, which is empty if only one
+/// server was measured.
 pub fn table<'a>(runs: impl IntoIterator<Item = (&'a str, &'a RunResult)>) -> String {
     let mut table = new_table();
     table.set_header([

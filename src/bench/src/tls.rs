@@ -1,4 +1,5 @@
-//! Load over TLS, with the meaning of etcdctl's flags.
+//! Runs the load generator over TLS. The TLS flags mean the same as in etcdctl. `main` calls `run` if the command line
+//! asks for TLS, and `compare` builds a `SecureClient` of its own.
 
 use std::fmt;
 use std::sync::Arc;

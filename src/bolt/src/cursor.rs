@@ -5,7 +5,8 @@
 //!
 //! - A page is inside the file, has its own number in its header, and is a branch or a leaf.
 //! - The elements of a page fit into it. Their keys and values come after the elements, in order and without overlap.
-//! - Keys rise through the whole bucket. No child has a key below the first key that its branch has for it.
+//! - Keys rise through the whole bucket. No key in a child is below the key that the parent branch stores for that
+//!   child.
 //! - A walk visits at most as many pages as the file has, and its depth is limited.
 
 use std::sync::Arc;
@@ -19,8 +20,9 @@ use crate::reader::BoltFile;
 /// The greatest depth of a tree that is read. A branch of bbolt has at least two children, so real trees are far less
 /// deep.
 const DEPTH_MAX: usize = 64;
-/// The limit for a page with its overflow, because it must fit into memory. bbolt never splits a page with four values,
-/// and with a raised `--max-request-bytes` each value may have half a gigabyte.
+/// The largest size of a page with its overflow pages. There is a limit because they are read into memory together. It
+/// is this high because bbolt never splits a page with four values, and with a raised `--max-request-bytes` each value
+/// may have half a gigabyte.
 const RUN_BYTES_MAX: u64 = (4 * 512 + 1) << 20;
 /// The number of bytes to read at once when pages are read in sequence.
 const AHEAD_BYTES: u64 = 128 << 10;
@@ -90,6 +92,7 @@ struct TreePage {
 }
 
 impl Entries {
+    /// Iterates over the pairs that `cursor` walks through.
     pub(crate) fn new(cursor: BucketCursor) -> Self {
         Self { cursor, failed: false }
     }
@@ -116,6 +119,7 @@ impl Iterator for Entries {
 }
 
 impl BucketCursor {
+    /// A cursor before the first element of the tree at `root`. It reads nothing yet.
     pub(crate) fn new(opened: &Arc<BoltFile>, root: &BucketRoot) -> Self {
         let pages = PageReader { opened: opened.clone(), window_at: 0, window: Bytes::new(), next_at: 0 };
         Self { pages, frames: Vec::new(), root: Some(root.clone()), pages_left: opened.pages, bound: None }

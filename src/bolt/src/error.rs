@@ -29,6 +29,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    /// The error for invalid content in `page` of `file`. `what` describes the defect.
     pub(crate) fn invalid(file: &Path, page: u64, what: impl Into<String>) -> Self {
         Self::Invalid { file: file.to_path_buf(), page, what: what.into() }
     }
@@ -53,7 +54,7 @@ pub enum WriteError {
         /// The length of the value.
         value_bytes: usize,
     },
-    /// The writer got data with other lengths than the planner.
+    /// The lengths of the writer's data differ from the lengths that the planner got.
     #[error(
         "the plan has {planned_pages} pages with the root in page {planned_root}, but {pages} pages were written with the \
          root in page {root}: both passes must get the same pairs"

@@ -58,6 +58,7 @@ pub(crate) struct PageHeader {
 }
 
 impl PageHeader {
+    /// Parses a page header. The caller must validate its fields.
     pub(crate) fn read(bytes: &[u8; HEADER_BYTES]) -> Self {
         let [.., f0, f1, c0, c1, _, _, _, _] = *bytes;
         Self {
@@ -68,6 +69,7 @@ impl PageHeader {
         }
     }
 
+    /// Encodes the header.
     pub(crate) fn bytes(self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(&self.id.to_le_bytes());

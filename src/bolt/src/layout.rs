@@ -1,9 +1,9 @@
 //! Decides which pair goes on which page. Both passes of `writer` use it.
 //!
 //! A leaf takes pairs until the next one does not fit. A pair that is larger than a page gets a leaf of its own, with
-//! overflow pages. A full leaf gets the next page number and becomes a child of the branch above. A branch that has at
-//! least two children is closed by the same rule. So a branch comes after its children in the file, and their page
-//! numbers are known when it is written.
+//! overflow pages. A full leaf gets the next page number and becomes a child of the branch above. A branch is also
+//! closed when the next child does not fit, but only once it has at least two children. So a branch comes after its
+//! children in the file, and their page numbers are known when it is written.
 //!
 //! The planner knows only the lengths of the pairs, and the writer has their bytes. Both use a [`BucketTree`], so they
 //! always get the same layout.
@@ -88,6 +88,7 @@ impl<K> OpenBranch<K> {
 }
 
 impl<K: FirstKey> BucketTree<K> {
+    /// A tree without pairs.
     pub(crate) fn new() -> Self {
         Self { leaf: OpenLeaf::new(), branches: Vec::new() }
     }

@@ -114,8 +114,8 @@ fn len_bytes(file: &dyn File, name: &Path) -> Result<u64, ReadError> {
 
 /// The valid meta with the higher transaction id, and its page.
 ///
-/// The second meta comes after the first page, and only a valid meta has the page size. So if the first meta is
-/// damaged, all possible page sizes are tried.
+/// The offset of the second meta is the page size, which only a valid meta can tell. So if the first meta is damaged,
+/// all possible page sizes are tried.
 fn newest_meta(file: &dyn File, name: &Path) -> Result<(u64, MetaPage), ReadError> {
     let first = meta_at(file, name, 0, 0)?;
     let second = match &first {
@@ -141,7 +141,7 @@ fn newest_meta(file: &dyn File, name: &Path) -> Result<(u64, MetaPage), ReadErro
     }
 }
 
-/// The meta at an offset, or what is invalid there.
+/// Reads the meta at `offset`. The outer error is an I/O error; the inner error says why the meta is invalid.
 fn meta_at(file: &dyn File, name: &Path, page: u64, offset: u64) -> Result<Result<MetaPage, String>, ReadError> {
     const LEN: usize = HEADER_BYTES + META_BYTES;
     if len_bytes(file, name)? < offset + LEN as u64 {

@@ -44,8 +44,8 @@ pub struct FilePlan {
 
 /// The second pass: gets the same data as the planner, and returns the file in chunks.
 ///
-/// Take the complete chunks after each call. The writer needs memory for one chunk, for one page on each level of a
-/// tree, and for the longest pair.
+/// After each call, take the complete chunks with `pop_chunk`. The writer needs memory for one chunk, for one page on
+/// each level of a tree, and for the longest pair.
 pub struct Writer {
     plan: FilePlan,
     numbering: PageNumbering,
@@ -183,7 +183,7 @@ impl Writer {
         }
     }
 
-    /// Ends the file. Its last chunks are complete then.
+    /// Ends the file. After this, `pop_chunk` returns the remaining chunks.
     pub fn finish(&mut self) -> Result<(), WriteError> {
         self.end_bucket();
         let mut tree = BucketTree::<Box<[u8]>>::new();

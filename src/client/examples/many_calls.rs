@@ -1,11 +1,13 @@
 //! Makes many calls on one connection: `many_calls ADDRESS COUNT`
 //!
 //! Clients made with tonic, such as `etcd-client`, end each request in a frame of its own, which may come after the
-//! response. Here it also leaves in a packet of its own. A server that resets the streams of such calls ends the
-//! connection after some thousand of them.
+//! response. This program also sends that frame in a packet of its own. A server that resets the streams of such calls
+//! ends the connection after some thousand of them.
 //!
 //! Every tenth call is a put. The gets after it must see its value. The program prints `ok NAME` or `FAIL NAME: why`,
 //! and `end` last.
+//!
+//! The interop tests run it against a server (`interop/clients.py`) and against the gRPC proxy (`interop/proxies.py`).
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -31,11 +31,11 @@ use tonic::Status;
 use crate::late_end::{LateEnd, LateEnds};
 use crate::login::TOKEN;
 
-/// The bytes that a server may send in one call before the client reads it. It is large, so that large ranges and
-/// snapshots need not wait for window updates.
+/// The bytes that a server may send in one call before the client reads them. The window is large, so that large ranges
+/// and snapshots need not wait for window updates.
 const STREAM_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The bytes that a server may send in all calls of a connection before the client reads it.
+/// The bytes that a server may send in all calls of a connection before the client reads them.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 
 /// The largest list of headers or trailers. The trailers of a response contain its error message, which may quote a
@@ -63,7 +63,8 @@ pub enum ConnectError {
     },
 }
 
-/// How a client notices that a server has vanished silently: it pings the server during calls without data.
+/// Settings for keep-alive pings. The client pings the server while calls receive no data, and so notices if the server
+/// has vanished silently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pings {
     /// How long a call may be silent before a ping. etcd ends connections that ping more often than every 5 s.
@@ -161,7 +162,7 @@ impl Connection {
         self
     }
 
-    /// Makes each request on this connection end this long after its message. See [`Connection::with_late_ends`].
+    /// Makes each request on this connection end `pause` after its message. See [`Connection::with_late_ends`].
     pub fn with_ends_after(mut self, rt: &Rt, pause: Duration) -> Self {
         self.late_ends = Some(LateEnds { rt: rt.clone(), pause });
         self

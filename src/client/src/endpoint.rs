@@ -21,7 +21,7 @@ pub enum Place {
 pub enum DialError {
     /// The host has no address.
     Lookup(String, io::Error),
-    /// No address accepts connections. This is the last one that was tried.
+    /// No address accepts connections. Holds the last address that was tried, and its error.
     Connect(Address, io::Error),
     /// The TLS handshake failed.
     Handshake(io::Error),

@@ -63,8 +63,9 @@ impl MessageTypes {
 
 /// Prepares the base64 fields of a request, so that `prost_reflect` reads them by Go's rules.
 ///
-/// Go allows line ends, which many tools write, so they are removed. If the length shows that there is no padding, Go
-/// refuses padding. `prost_reflect` itself reads the standard alphabet and the one for URLs.
+/// Go ignores line breaks, which many tools write, so this function removes them. Go also refuses a text that ends with
+/// `=` if its length is not a multiple of 4, so that is an error here. `prost_reflect` itself reads the standard
+/// alphabet and the one for URLs.
 fn read_base64(value: &mut Value, kind: &MessageDescriptor) -> Result<(), Status> {
     let Value::Object(members) = value else { return Ok(()) };
     for (name, value) in members {

@@ -5,7 +5,7 @@
 //! JSON. So the gateway needs no code for individual methods, and behaves like gRPC.
 //!
 //! If a call has many responses, each is a line `{"result": …}`, and an error is a line `{"error": …}` ([`streams`]).
-//! If it has many requests, the body holds one JSON object after the other. Both also work over a WebSocket
+//! If a call has many requests, the body holds one JSON object after the other. Calls also work over a WebSocket
 //! ([`websocket`]). [`openapi`] describes all paths.
 //!
 //! HTTP statuses and the bodies of errors are those of grpc-gateway's second version (`runtime/errors.go`), which etcd
@@ -66,10 +66,11 @@ const RESERVED: [&str; 8] = [
 /// The client's time limit. The gateway accepts some values that gRPC refuses.
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-/// How much longer than its gRPC message a JSON text may be, because of base64, names and numbers as text.
+/// A JSON request may be this many times as long as the limit for gRPC messages. Base64, field names and numbers in
+/// text form make it longer.
 const JSON_LENGTH_FACTOR: usize = 4;
 
-/// True if the gateway answers `path`. The path may still be unknown to it.
+/// True if `path` has the gateway's prefix, whether or not a method has that path.
 pub fn is_its_path(path: &str) -> bool {
     path.starts_with(PREFIX)
 }

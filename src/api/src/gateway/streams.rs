@@ -1,8 +1,8 @@
 //! Converts the messages of streaming calls: JSON objects in a request body to gRPC messages, and gRPC responses to
 //! lines of JSON.
 //!
-//! The first response decides the HTTP status, so the HTTP response begins only when there is one (grpc-gateway,
-//! `runtime/handler.go`).
+//! The first response decides the HTTP status, so the HTTP headers are sent only once that response is ready
+//! (grpc-gateway, `runtime/handler.go`).
 //!
 //! The gateway (the parent module) calls it for each method that is not unary.
 
@@ -25,8 +25,8 @@ use crate::body::ApiBody;
 use crate::grpc::frame;
 use crate::response::{self, JSON};
 
-/// Holds the error if a request body is not valid JSON. The client gets it instead of the error with which the gRPC
-/// call then ends.
+/// Holds the error if a request body is not valid JSON. The gRPC call then fails with an error of its own, but the
+/// client gets the error that is held here.
 pub type RequestFailure = Arc<OnceLock<Status>>;
 
 /// A body of gRPC messages.
@@ -152,7 +152,7 @@ pub async fn answer(
         ResponseReader { body: response.into_body(), buffer: BytesMut::new(), types, failure, refused, _place: place };
     let first = answers.next().await;
     if first.is_none() {
-        // grpc-gateway also sends an empty response then.
+        // The call has succeeded without a message. grpc-gateway sends an empty response in this case, too.
         return Response::new(ApiBody::Empty);
     }
     let (status, is_over) = match &first {

@@ -55,7 +55,7 @@ const VERSION: &str = "13";
 /// The server appends this to the client's key before it hashes the key (RFC 6455, 1.3).
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const KEY_BYTES: usize = 16;
-/// Like Go, this ignores unused bits of the last character.
+/// The base64 of the handshake's key. Like Go's decoder, it ignores unused bits of the last character.
 const KEY_ENCODING: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
@@ -112,7 +112,7 @@ fn refuse(status: StatusCode) -> Response<ApiBody> {
     response
 }
 
-/// True if `token` is in one of the headers `name`, which are lists separated by commas.
+/// True if a header called `name` has `token` in its comma-separated list.
 fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     let mut values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     values.any(|list| list.split(',').any(|word| word.trim().eq_ignore_ascii_case(token)))
@@ -136,8 +136,8 @@ fn post(asked: &Parts) -> Parts {
     request.into_parts().0
 }
 
-/// The token from the cookie, or otherwise from the subprotocols. If there are only other subprotocols, the token is
-/// empty.
+/// The token from the cookie, or otherwise from the subprotocols. If the client lists subprotocols but no
+/// `Bearer, TOKEN`, the token is empty.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let bearer = |token: &str| HeaderValue::try_from(format!("{BEARER} {token}")).ok();
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
@@ -173,8 +173,8 @@ async fn run(api: Arc<Api>, remote: ClientAddress, parts: Parts, upgrade: OnUpgr
         if let Some(code) = code {
             sink.send(Message::Close(Some(CloseFrame { code, reason: "".into() }))).await?;
         }
-        // Reads until the client has closed its side. If data remained unread, the operating system would discard what
-        // the server has sent.
+        // Reads until the client has closed its side. If data remained unread, the operating system would discard the
+        // server's last messages.
         while incoming.next().await.transpose()?.is_some() {}
         Ok::<_, SocketError>(())
     };
@@ -246,8 +246,8 @@ async fn next(incoming: &mut SplitStream<Socket>) -> Result<Bytes, Option<CloseC
     }
 }
 
-/// Passes the client's messages to the call until the client has sent its last one. After the call's body is dropped,
-/// messages are discarded.
+/// Passes the client's messages to the call until the WebSocket is closed or fails. Returns the close code to send, if
+/// any. Once the call has dropped its request body, further messages are discarded.
 async fn receive(incoming: &mut SplitStream<Socket>, mut sender: Option<mpsc::Sender<Bytes>>) -> Option<CloseCode> {
     loop {
         let message = match next(incoming).await {

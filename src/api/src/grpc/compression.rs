@@ -67,13 +67,14 @@ impl Encoding {
         }
     }
 
-    /// How much memory to reserve for a compressed message. A large one may grow up to the limit for messages.
+    /// How much memory to reserve for a compressed message. Unless the message is small, this includes `limit_bytes`
+    /// for its decompressed form.
     pub fn reserved_bytes(budget: &MemoryBudget, packed_bytes: usize, limit_bytes: usize) -> usize {
         if budget.is_small(packed_bytes) { packed_bytes } else { packed_bytes.saturating_add(limit_bytes) }
     }
 
-    /// Decompresses a message to at most `limit_bytes`. Returns it with a reservation of its size. `reservation` is
-    /// that of the compressed message.
+    /// Decompresses a message to at most `limit_bytes`. Returns it with a reservation of its size. The caller passes
+    /// the `reservation` that it made for the compressed message.
     pub async fn unpack_into(
         self,
         budget: &MemoryBudget,

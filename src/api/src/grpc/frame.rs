@@ -2,8 +2,8 @@
 //! the length.
 //!
 //! This crate does not use tonic's server for that. tonic copies each message, takes two 8 KiB buffers and four
-//! allocations for each call, and refuses large messages with another text than etcd. Errors here have the texts of
-//! grpc-go, because etcd's clients may compare them.
+//! allocations for each call, and refuses large messages with an error text that differs from etcd's. Errors here have
+//! the texts of grpc-go, because etcd's clients may compare them.
 //!
 //! `call`, the streaming handlers, the JSON gateway and the gRPC proxy (`quorate_proxy`) encode and decode messages
 //! with it.
@@ -35,8 +35,8 @@ pub fn total_bytes(received: &[u8], limit_bytes: usize) -> Result<Option<(bool, 
     }
 }
 
-/// The length with prefix of the first message in `answers`, which this server has encoded. `None` if the prefix is
-/// incomplete.
+/// The length of the first message in `answers`, including its prefix. This server must have encoded `answers`, because
+/// the prefix is not validated. `None` if the prefix is incomplete.
 pub fn framed_bytes(answers: &[u8]) -> Option<usize> {
     let [_, length @ ..] = *answers.first_chunk::<PREFIX_BYTES>()?;
     Some(PREFIX_BYTES + u32::from_be_bytes(length) as usize)

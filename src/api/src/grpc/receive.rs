@@ -1,8 +1,8 @@
 //! Receives gRPC messages from the bodies of HTTP requests.
 //!
 //! The prefix of a message tells its length. If that exceeds the limit, the message is refused before it takes memory.
-//! Most messages arrive in one HTTP/2 frame and are decoded in place. The frames of other messages are joined in one
-//! buffer.
+//! Most messages arrive in one HTTP/2 frame and are decoded in place. If a message spans several frames, they are
+//! joined in one buffer.
 //!
 //! `call` and the gRPC proxy (`quorate_proxy`) read requests with it.
 

@@ -48,8 +48,8 @@ pub fn answer(members: &[StoredMember]) -> Response<ApiBody> {
     respond(StatusCode::OK, JSON, Bytes::from(format!("{members}\n")))
 }
 
-/// Promotes the learner `id`, which is the rest of the path. If clients must log in, the member that was asked passes
-/// on its client's token.
+/// Promotes the learner `id`, which is the rest of the path. If clients must log in, `token` is the client's token,
+/// forwarded by the member that the client has asked.
 pub async fn promote(member: &Member, token: Option<String>, id: &str) -> Response<ApiBody> {
     // Rust would accept a plus sign, but Go's `ParseUint` does not.
     let Some(id) = id.parse().ok().filter(|_| !id.starts_with('+')).map(MemberId) else {
@@ -77,7 +77,7 @@ pub async fn promote(member: &Member, token: Option<String>, id: &str) -> Respon
     }
 }
 
-/// Returns an error if clients must log in, and these credentials are not of an administrator.
+/// Returns an error if clients must log in and `credentials` do not belong to an administrator.
 async fn check_admin(member: &Member, credentials: &Credentials) -> Result<(), Error> {
     if bug!("promotions-without-a-login") {
         return Ok(());

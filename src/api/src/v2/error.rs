@@ -1,4 +1,5 @@
-//! Errors of the v2 API. Those about keys have a number, a cause and the store's index; the others only a message.
+//! Errors of the v2 API. Errors about keys have a number, a cause and the store's index. All other errors have only a
+//! message.
 //!
 //! All handlers of the v2 API make their error responses with it.
 
@@ -17,7 +18,7 @@ use crate::response::{JSON, respond};
 /// The header with the index of the store.
 pub const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 
-/// An error about a request for keys. A key in its cause lacks the store's prefix `/1`.
+/// An error about a request for keys. If its cause names a key, the store's prefix `/1` is removed from that key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct KeyError(v2::Error);
 

@@ -1,7 +1,7 @@
 //! Reads the parameters of a request: those of the query, and those of a form in the body.
 //!
-//! The rules and the texts of errors are those of Go's `Request.ParseForm`. If a parameter is in both, that of the body
-//! comes first.
+//! The rules and the texts of errors are those of Go's `Request.ParseForm`. If a parameter is in both the query and the
+//! body, the body's value comes first.
 //!
 //! `keys` reads the parameters with it, and `key_request` checks them.
 

@@ -89,8 +89,8 @@ impl Json {
     }
 }
 
-/// True for the first byte of each character that [`Json::string`] escapes, and of a few others. It is never a byte
-/// within a character.
+/// True for the first byte of each character that [`Json::string`] escapes, and of some other characters. Never true
+/// for a UTF-8 continuation byte.
 const fn may_need_escape(byte: u8) -> bool {
     (byte < 0x20) | (byte >= 0xe2) | (byte == b'"') | (byte == b'\\') | (byte == b'<') | (byte == b'>') | (byte == b'&')
 }

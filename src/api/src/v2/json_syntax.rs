@@ -34,7 +34,7 @@ pub fn check(text: &[u8]) -> Result<(), String> {
             first @ (b'-' | b'0'..=b'9') => scanner.number(first)?,
             other => return Err(invalid(other, "looking for beginning of value")),
         }
-        // A value has ended, and perhaps also those around it.
+        // A value has ended. The arrays and objects that contain it may end here, too.
         while let Some(bracket) = open.last() {
             match (scanner.next_visible()?, bracket) {
                 (b',', b'{') => {

@@ -1,4 +1,4 @@
-//! Turns an HTTP request for keys into etcd's v2 request, as it is in the log.
+//! Turns an HTTP request for keys into etcd's v2 `Request`, the message that the Raft log stores.
 //!
 //! The order of the checks and their texts are etcd's. `keys` calls it for each request.
 

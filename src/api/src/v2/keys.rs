@@ -1,7 +1,7 @@
 //! Answers requests for keys: `/v2/keys`.
 //!
-//! Writes and reads with `quorum` go through the log. Other reads and watches use this member's state, which may be
-//! outdated. The v2 API's router (the parent module) calls it.
+//! Writes go through the log, and so do reads with `quorum`. Other reads and watches use this member's state, which may
+//! be outdated. The v2 API's router (the parent module) calls it.
 
 use std::time::Duration;
 

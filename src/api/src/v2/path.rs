@@ -1,7 +1,8 @@
 //! Decides whether a path belongs to the v2 API, and decodes it. `router` asks it before it tries other pages.
 //!
-//! etcd 3.4 decodes a path before it looks at it, and redirects paths that are not in their shortest form with the
-//! status 301. Newer versions, and so all other paths of this server, use 307 ([`clean_path`](crate::clean_path)).
+//! etcd 3.4 decodes a path before it routes the request. If the path is not in its shortest form, it redirects with the
+//! status 301, and so does this module. Newer versions of etcd use 307, as this server does for all other paths
+//! ([`clean_path`](crate::clean_path)).
 
 use std::borrow::Cow;
 

@@ -15,7 +15,7 @@ use crate::body::Lines;
 use crate::state::Api;
 
 /// The events of `watcher`: only the first one, or all if `is_stream`. Ends early if this server stops, or if the
-/// client reads too slowly and the store gives the watcher up.
+/// client reads too slowly and the store drops the watcher.
 pub fn lines(api: &Api, watcher: V2Watcher, is_stream: bool) -> Lines {
     let api = api.with_credentials(api.credentials.clone());
     let next = move |watcher: Option<V2Watcher>| {

@@ -5,8 +5,8 @@
 //! large ones are never copied. Small messages are put together, so that a hundred of them can be sent in one HTTP/2
 //! frame.
 //!
-//! If a client accepts fragments, a large message is divided as in etcd: each fragment is smaller than the largest
-//! request, or has a single event.
+//! If a client accepts fragments, a large message is divided as in etcd: each fragment is smaller than the size limit
+//! for requests, or has a single event.
 //!
 //! Each Watch call (the parent module) has one encoder.
 
@@ -25,7 +25,7 @@ use quorate_types::Error;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::messages::Chunk;
 
-/// Up to this size, messages are put together.
+/// Small messages are combined into chunks of up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// Key-values from this size on are sent without a copy.
@@ -59,6 +59,7 @@ pub struct WatchEncoder {
 }
 
 impl WatchEncoder {
+    /// An empty encoder. A fragment with more than one event is smaller than `fragment_bytes_max`.
     pub fn new(fragment_bytes_max: usize) -> Self {
         Self { fragment_bytes_max, ready: VecDeque::new(), open: BytesMut::new(), open_messages: 0 }
     }

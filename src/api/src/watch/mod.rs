@@ -1,17 +1,17 @@
 //! The Watch service. One call can have many watches.
 //!
-//! The response body is the only task of a call. It runs when the connection can send more data. It then reads a few
-//! requests, passes them to the watch hub of its reactor ([`quorate_member::WatchStream`]), and sends the hub's
-//! answers. While the connection cannot send, the call reads no requests either. The hub then stops queueing events for
-//! it, and its watches catch up later. So a client that does not read costs a limited amount of memory, and does not
-//! delay others.
+//! A call has no task of its own: all work happens when the connection polls the response body for more data. The body
+//! then reads a few requests, passes them to the watch hub of its reactor ([`quorate_member::WatchStream`]), and sends
+//! the hub's answers. While the connection cannot send, the call reads no requests either. The hub then stops queueing
+//! events for it, and its watches catch up later. So a client that does not read costs a limited amount of memory, and
+//! does not delay others.
 //!
-//! A call ends when its client leaves, when the client wants a leader and there is none ([`crate::leader_watch`]), or
-//! when the server drains, so that the client can continue on another member. As in etcd, a client that has sent its
+//! A call ends when its client leaves, when the client requires a leader and there is none ([`crate::leader_watch`]),
+//! or when the server drains, so that the client can continue on another member. As in etcd, a client that has sent its
 //! last request still gets events.
 //!
-//! If clients must log in, a watch is refused unless the user may read all its keys. If the user loses a right later,
-//! watches that would show other keys are cancelled (`rights`).
+//! If clients must log in, a watch is refused unless the user may read all its keys. If the user loses a right later, a
+//! watch is cancelled as soon as it would show a key that the user may no longer read (`rights`).
 //!
 //! `dispatch` calls the handler, and `encode` makes the messages.
 
@@ -41,10 +41,10 @@ use crate::messages::{Chunk, Messages};
 use crate::request_stream::RequestStream;
 use crate::state::Api;
 
-/// How many requests are read between two responses while responses wait.
+/// The most requests that are read before the call takes the hub's next answers.
 const REQUESTS_PER_TURN: usize = 16;
 
-/// How many answers are taken from the hub at once, and how many bytes they may have before the last one.
+/// The most answers that are taken from the hub at once. Taking also stops once their events reach `BYTES_PER_TURN`.
 const ANSWERS_PER_TURN: usize = 256;
 const BYTES_PER_TURN: usize = 64 << 10;
 
@@ -92,8 +92,8 @@ struct ProgressTimer {
 }
 
 impl ProgressTimer {
-    /// Begins the first interval. A random part of up to a tenth is added, so that streams that began together do not
-    /// all send at the same time.
+    /// Begins the first interval. The interval is lengthened by a random amount of up to 10%, so that streams that
+    /// began together do not all send at the same time.
     fn begin(api: &Api) -> Self {
         let interval = api.watch_progress_interval;
         let spread_nanos = u64::try_from(interval.as_nanos() / 10).unwrap_or(u64::MAX).max(1);

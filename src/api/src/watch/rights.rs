@@ -18,10 +18,10 @@ const FIRST_KEY: &[u8] = &[0];
 /// The user of a Watch call, and the state of the checks of that user's rights.
 #[derive(Default)]
 pub struct WatchRights {
-    /// The user who has logged in for this stream. Empty if clients never had to log in when a watch was created.
+    /// The user who has logged in for this stream. Empty if authentication was off each time that a watch was created.
     username: String,
-    /// Whether clients had to log in, and the auth revision, when the first watch was created. As long as both are the
-    /// same, all watches are allowed.
+    /// Whether authentication was on, and the auth revision, when the first watch was created. While neither has
+    /// changed, events need no check.
     allowed_at: Option<(bool, u64)>,
     /// Watches that are being cancelled because the user has lost a right.
     forbidden: BTreeSet<i64>,
@@ -32,7 +32,7 @@ impl WatchRights {
     pub async fn check(&mut self, api: &Api, create: &WatchCreateRequest) -> Result<(), Error> {
         let before_login = bug!("watch-rights-from-before-the-login").then(|| api.member.auth());
         let caller = api.member.auth_info(&api.credentials).await?.unwrap_or_default();
-        // This member may have waited for the caller's login, so the rights are read after that.
+        // `auth_info` may wait until this member has applied the caller's login, so the rights are read after it.
         let auth = before_login.unwrap_or_else(|| api.member.auth());
         let key = if create.key.is_empty() { FIRST_KEY } else { &create.key };
         auth.check_range(&caller, key, &create.range_end)?;
@@ -65,7 +65,8 @@ impl WatchRights {
         });
     }
 
-    /// True if this watch was cancelled because the user had lost a right. Its id may be used again now.
+    /// Forgets a cancelled watch, so that its id can be used again. Returns true if it was cancelled because the user
+    /// had lost a right.
     pub fn forget(&mut self, watch_id: i64) -> bool {
         self.forbidden.remove(&watch_id)
     }

@@ -16,7 +16,7 @@ pub struct Goal {
     pub quorate: f64,
     /// The figure of the other server, or of the quiet case.
     pub other: f64,
-    /// The limit that `measured` must keep, from above or from below.
+    /// The upper or lower bound for `measured`, depending on the goal.
     pub limit: f64,
     /// Quorate's figure divided by the other one, or their difference.
     pub measured: f64,
@@ -35,7 +35,7 @@ enum Bound {
 }
 use Bound::{MoreAtMost, TimesAtLeast, TimesAtMost};
 
-/// The goals for a single member, as far as both sides were measured.
+/// The goals for a single member. A goal is left out unless both of its figures were measured.
 pub fn goals(medians: &Medians) -> Vec<Goal> {
     let rate = |server, workload| medians.of(server, workload).map(|run| run.per_second);
     let cpu = |server, workload| medians.of(server, workload).and_then(|run| run.server_cpu_us_per_op);
@@ -94,7 +94,7 @@ pub fn goals(medians: &Medians) -> Vec<Goal> {
     .collect()
 }
 
-/// The goals for a cluster, as far as both sides were measured.
+/// The goals for a cluster. A goal is left out unless both of its figures were measured.
 pub fn cluster_goals(medians: &Medians) -> Vec<Goal> {
     let rate = |server, workload| medians.of(server, workload).map(|run| run.per_second);
     let put_cpu = |server| medians.of(server, "put").and_then(|run| run.server_cpu_us_per_op);
@@ -108,8 +108,8 @@ pub fn cluster_goals(medians: &Medians) -> Vec<Goal> {
     .collect()
 }
 
-/// The goals for a leader while a follower catches up. Each pair holds the figure of the quiet case and the one during
-/// the catch-up: p99 of puts in µs, and the leader's memory in bytes.
+/// The goals for a leader while a follower catches up. `p99_us` is the p99 latency of puts, and `memory_bytes` is the
+/// leader's memory. Each pair has the figure of the quiet case first, and then the figure during the catch-up.
 pub fn catch_up_goals(p99_us: (f64, f64), memory_bytes: (f64, f64)) -> Vec<Goal> {
     [
         goal("p99 of the leader's puts ≤ 3 × quiet", Some(p99_us.1), Some(p99_us.0), TimesAtMost(3.0)),

@@ -23,7 +23,7 @@ pub struct MemorySample {
     pub has_v2_keys: bool,
     pub round: usize,
     pub key_count: u64,
-    /// The highest memory of two processes: the one that was filled, and the one that was started after it.
+    /// The server's peak memory while it was filled or after its restart, whichever is higher.
     #[serde(flatten)]
     pub memory: Memory,
     pub load_per_second: f64,

@@ -2,15 +2,15 @@
 //! subcommand.
 //!
 //! Absolute figures differ by a factor of two between machines, and between hours on one machine. Ratios hold if both
-//! servers are measured within minutes. So each round measures every server, and each round begins with another one.
-//! The medians of all rounds are printed, and quorate's ratios to the other servers.
+//! servers are measured within minutes. So each round measures every server, and the order of the servers rotates from
+//! round to round. The output has the medians of all rounds, and quorate's ratios to the other servers.
 //!
 //! In a round a server starts on an empty directory, is filled with keys, and then runs one workload after the other.
 //! Only the load generator runs beside it. All servers use the same disk.
 //!
-//! In a *memory round* a server that stores keys is filled with many of them, stopped, and started again. The results
-//! are the highest memory of both processes, and the time from the second start to the first answer to a linearizable
-//! get.
+//! In a *memory round* a server that stores keys is filled with many keys, stopped, and started again. The results are
+//! its peak memory before or after the restart, and the time from the second start to the first answer to a
+//! linearizable get.
 //!
 //! In each round, a server that stores keys is then measured with TLS and users (`secure`), and with the v2 API (`v2`).
 //! The memory for v2 keys is measured in the first memory round only, because it hardly varies.
@@ -153,7 +153,7 @@ fn measure(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<Vec<Run
     Ok(runs)
 }
 
-/// Fills a server with many keys, stops it and starts it again: its memory, and the time of the restart.
+/// Fills a server with many keys, stops it and starts it again. Returns its peak memory and the time of the restart.
 fn measure_memory(kind: ServerKind, round: usize, options: &CompareOptions) -> anyhow::Result<MemorySample> {
     let key_count = options.memory_key_count;
     let server = MeasuredServer::start_empty(kind, options)?;
@@ -200,7 +200,7 @@ fn print(medians: &Medians, goals: &[Goal]) {
         "refused",
     ]);
     let mut runs: Vec<_> = medians.runs.iter().collect();
-    // Sorts by workload, so that the servers stand below each other.
+    // Sorts by workload, so that the servers' results for one workload are in adjacent rows.
     let position = |workload: &str| medians.runs.iter().position(|run| run.workload == workload);
     runs.sort_by_key(|run| (position(&run.workload), run.server));
     for run in runs {

@@ -55,7 +55,7 @@ pub struct CompareOptions {
 }
 
 impl CompareOptions {
-    /// The client addresses of the members of `server`. Each member uses the next port for its peers.
+    /// The client addresses of the members of `server`. Each member's peer port is its client port plus 1.
     pub fn addresses(&self, server: ServerKind) -> Vec<SocketAddr> {
         let members = if server.stores() { self.members } else { 1 };
         (0..members as u16).map(|member| (Ipv4Addr::LOCALHOST, self.base_port + 2 * member).into()).collect()
@@ -67,12 +67,13 @@ impl CompareOptions {
         DialTarget { address, tls: tls.map(|tls| (Arc::clone(&tls.client), tls.hosts[0].clone())) }
     }
 
+    /// The directory in which `server` keeps its data.
     pub fn data_dir(&self, server: ServerKind) -> PathBuf {
         self.dir.join(format!("{}.data", server.name()))
     }
 
-    /// Removes what `server` has written, which can be gigabytes. After a failed measurement the files stay for
-    /// inspection.
+    /// Removes the data directory of `server`, which can hold gigabytes. Callers skip this after a failed measurement,
+    /// so that the files stay for inspection.
     pub fn remove_data(&self, server: ServerKind) -> anyhow::Result<()> {
         let data_dir = self.data_dir(server);
         match fs::remove_dir_all(&data_dir) {

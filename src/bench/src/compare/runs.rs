@@ -12,7 +12,7 @@ use crate::report::RunResult;
 /// The name of a measurement, what the clients do, and the numbers of clients and connections.
 pub type RunPlan = (&'static str, Workload, (usize, usize));
 
-/// Runs one workload after the other. `load` has the server and the keys.
+/// Runs one workload after the other. `load` supplies the endpoints and the key space.
 pub fn run_all(load: &LoadSpec, options: &CompareOptions, plans: &[RunPlan]) -> anyhow::Result<Vec<RunResult>> {
     let run = |&(name, workload, (clients, connections)): &RunPlan| {
         let extent = Extent::Time { warm_up: options.warm_up, measure: options.measure };

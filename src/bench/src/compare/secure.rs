@@ -1,8 +1,9 @@
-//! Measures what a request costs over TLS and with a login. `compare` calls it in each round for each single member
-//! that stores keys.
+//! Measures what a request costs over TLS and with a login. `compare` calls it in each round for quorate and etcd,
+//! unless they run as clusters.
 //!
-//! The certificate is a new one for the curve P-256. Only the server has one, and clients do not verify it: that part
-//! of a handshake is theirs, and the measurement is about the server. Sessions are never resumed, as in Go's clients.
+//! The server gets a new certificate for the curve P-256. Clients have no certificate, and do not verify the server's:
+//! verifying is work for the client, and the measurement is about the server. Sessions are never resumed, as in Go's
+//! clients.
 
 use std::fs;
 use std::path::PathBuf;

@@ -112,13 +112,13 @@ pub struct MeasuredServer {
 }
 
 impl MeasuredServer {
-    /// Empties the directory of `kind`, and starts it.
+    /// Empties the data directory of `kind`, and starts the server.
     pub fn start_empty(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<MeasuredServer> {
         options.remove_data(kind)?;
         Self::start(kind, options, None)
     }
 
-    /// Starts `kind` on the files that are there. If `key` is given, every member must have it.
+    /// Starts `kind` on its existing data directory. If `key` is given, every member must have it.
     pub fn start(kind: ServerKind, options: &CompareOptions, key: Option<&str>) -> anyhow::Result<MeasuredServer> {
         fs::create_dir_all(&options.dir)?;
         let output = options.dir.join(format!("{}.log", kind.name()));

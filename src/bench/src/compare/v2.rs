@@ -1,5 +1,5 @@
 //! Measures the v2 API, which etcd serves up to version 3.5 if `--enable-v2` is set. `compare` calls it in each round
-//! for each single member that stores keys.
+//! for quorate and etcd, unless they run as clusters.
 //!
 //! Gets read the member's own state, as clients of this API usually do. In the memory round the first get after the
 //! restart is a quorum read.

@@ -240,7 +240,7 @@ impl Channel {
         if head.status != http::StatusCode::OK {
             return Err(CallError::Broken(format!("not a gRPC server: HTTP status {}", head.status)));
         }
-        // An error without a message arrives as a single block of headers.
+        // A response that has only an error arrives as a single block of headers (gRPC's "Trailers-Only").
         if body.is_end_stream() {
             check_status(&head.headers)?;
         }

@@ -10,7 +10,7 @@
 //!    error.
 //!
 //! If the server refuses an operation, the error is counted and the client goes on. A broken connection ends the run
-//! with an error, because fewer connections would be another benchmark.
+//! with an error, because results with fewer connections would not be comparable.
 
 pub mod grpc;
 mod pace;

@@ -1,4 +1,5 @@
-//! The times at which operations start. Each client of the load generator asks it before each operation.
+//! The times at which operations start. Before each operation, a client of the load generator asks `Pace` when the
+//! operation is due.
 //!
 //! *Closed loop:* a client starts its next operation when the last one is answered.
 //!
@@ -32,7 +33,7 @@ impl Pace {
     /// The time at which operation number `turn` is due. `None` in a closed loop: as soon as its client is free.
     pub fn due(&self, turn: u64) -> Option<Instant> {
         let rate_hz = self.rate_hz?;
-        // Exact to the nanosecond for the first 2^53 / rate seconds.
+        // The conversion of `turn` is exact up to 2^53, that is, for the first 2^53 / rate seconds.
         Some(self.start + Duration::from_secs_f64(turn as f64 / rate_hz))
     }
 }

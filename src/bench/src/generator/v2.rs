@@ -2,7 +2,7 @@
 //! v2 workloads use it, and `compare` reads a key with it after a restart.
 //!
 //! The client writes its requests itself, and keeps nothing of an answer but its status. It shares the cores with the
-//! server, and a general HTTP client would take nearly as much of them as the server that is measured.
+//! server, and a general HTTP client would take nearly as much CPU time as the server that is measured.
 
 use std::fmt::Display;
 use std::mem::MaybeUninit;

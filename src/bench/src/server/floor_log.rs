@@ -4,8 +4,8 @@
 //! 1. The task of a put queues its record, and waits.
 //! 2. The batcher, a task, takes all queued records and gives them to the log's thread in one buffer.
 //! 3. The thread appends the buffer to the file and syncs it. Meanwhile the next batch gathers.
-//! 4. The batcher sends one message to each reactor that has waiting tasks, and a task there wakes them. To wake a task
-//!    from another reactor costs a system call, on the same reactor next to nothing.
+//! 4. The batcher sends one message to each reactor that has waiting tasks, and a task there wakes them. Waking a task
+//!    from another reactor costs a system call; waking it from its own reactor costs next to nothing.
 //!
 //! The file is filled with zeros first, so that a sync writes no metadata. When it is full, the log begins again at its
 //! start: nothing ever reads it.
@@ -22,10 +22,10 @@ use quorate_runtime::spawn::{Worker, run_on};
 use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{Rt, disk};
 
-/// Length of the file; a segment of quorate's log has the same.
+/// Length of the file; a segment of quorate's log has the same length.
 const LOG_BYTES: u64 = 64_000_000;
 
-/// Highest number of puts in a batch.
+/// Highest number of appends in a batch. The puts of one transaction count as one append.
 const BATCH_PUTS_MAX: usize = 4096;
 
 /// The error of an append after a failed write or sync, or while the server stops.

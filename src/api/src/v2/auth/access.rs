@@ -4,8 +4,8 @@
 //! The v2 API has users of its own, and the rules for them are etcd's: a client logs in with each request, by name and
 //! password (HTTP Basic) or by its certificate. A client without a login has the role `guest`.
 //!
-//! The cluster's members are managed through both APIs. So while the v3 API's users have to log in, requests for
-//! members, and other v2 writes beyond keys, also need a login of a v3 user with the role `root`.
+//! The cluster's members are managed through both APIs. So while v3 authentication is on, some v2 requests also need a
+//! v3 user with the role `root`: all requests for members, and all writes other than those of keys.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +22,7 @@ use crate::v2::request_head::RequestHead;
 
 /// True if the client may read or write a key, as the request's method demands. `key` is the path after `/v2/keys`.
 pub async fn may_use_key(api: &Api, head: &RequestHead, key: &str, is_recursive: bool) -> bool {
-    // The box keeps the future of a request without a login small.
+    // The box keeps this future small, which helps when authentication is off.
     !Directory(api).is_enabled() || Box::pin(has_role_for_key(api, head, key, is_recursive)).await
 }
 
@@ -38,7 +38,7 @@ async fn has_role_for_key(api: &Api, head: &RequestHead, key: &str, is_recursive
         user_of_certificate(api, head).await
     };
     let Some(user) = user else {
-        // As in etcd, a right to a key lets a guest also read what is below it.
+        // As in etcd, a guest's right to a key also covers recursive requests, and so the keys below it.
         let wanted = KeyUse { is_recursive: false, ..wanted };
         return directory.role(GUEST, Freshness::Local).await.is_ok_and(|guest| guest.allows(wanted));
     };
@@ -51,12 +51,13 @@ async fn has_role_for_key(api: &Api, head: &RequestHead, key: &str, is_recursive
     false
 }
 
-/// True if the client may change members, users or roles, or if this is a read.
+/// True if the request is a read, or if the client has the role `root` in each API (v2, v3) that requires logins.
+/// Guards `/v2/auth/enable`.
 pub async fn may_write(api: &Api, head: &RequestHead) -> bool {
     is_read(&head.parts.method) || (is_root(api, head).await && is_v3_root(api, head).await)
 }
 
-/// True if the client may see and change members.
+/// True if the client may see members, and change them if the request is a write.
 pub async fn may_use_members(api: &Api, head: &RequestHead) -> bool {
     (is_read(&head.parts.method) || is_root(api, head).await) && is_v3_root(api, head).await
 }
@@ -70,7 +71,7 @@ fn is_read(method: &Method) -> bool {
     method == Method::GET || method == Method::HEAD
 }
 
-/// True if the client has the v2 API's role `root`, or if no logins are needed there.
+/// True if the client has the v2 API's role `root`, or if v2 authentication is off.
 async fn is_root(api: &Api, head: &RequestHead) -> bool {
     if !Directory(api).is_enabled() {
         return true;
@@ -92,8 +93,8 @@ async fn is_root(api: &Api, head: &RequestHead) -> bool {
     is_root
 }
 
-/// True if the client is a v3 user with the role `root`, or if no logins are needed there. The client proves that by a
-/// token (in the header `token`), by name and password, or by a certificate.
+/// True if the client is a v3 user with the role `root`, or if v3 authentication is off. The client identifies itself
+/// by a token (in the header `token`), by name and password, or by a certificate.
 async fn is_v3_root(api: &Api, head: &RequestHead) -> bool {
     let auth = api.member.auth();
     if !auth.is_enabled() {

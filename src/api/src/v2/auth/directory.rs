@@ -1,4 +1,5 @@
-//! Keeps users and roles in the store, below `/2`, as etcd does: one JSON text each, and whether clients must log in.
+//! Keeps users and roles in the store, below `/2`, as etcd does. Each user and each role is one JSON text. The key
+//! `enabled` tells whether clients must log in.
 //!
 //! Reads before a change go through the log, so that they see all earlier changes. Other reads use this member's state.
 //!
@@ -46,7 +47,7 @@ impl Directory<'_> {
     }
 
     /// Requires clients to log in from now on. There must be a user `root`. Clients without a login have the role
-    /// `guest`, which gets all rights if it does not exist.
+    /// `guest`. If that role does not exist, it is created with all rights.
     pub async fn enable(&self) -> Result<(), ApiError> {
         if self.is_enabled() {
             return Err(ApiError::about_users(StatusCode::CONFLICT, "already enabled"));
@@ -184,7 +185,7 @@ impl Directory<'_> {
         Ok(new)
     }
 
-    /// Deletes a role. Users keep its name, which has no rights then.
+    /// Deletes a role. Users that have the role still list its name, but get no rights from it.
     pub async fn delete_role(&self, name: &str) -> Result<(), ApiError> {
         refuse_root(name)?;
         let deleted = self.delete(&format!("{ROLES}/{name}")).await;

@@ -67,10 +67,10 @@ impl User {
         self
     }
 
-    /// The user after `change`, with the password hash `hash`, or the old one if that is `None`.
+    /// The user after `change`. `hash` is the new password hash; with `None` the password stays the same.
     ///
     /// # Errors
-    /// If a role to grant is there already, or one to revoke is not.
+    /// If the user already has a role that `change` grants, or lacks a role that it revokes.
     pub fn changed(&self, change: &User, hash: Option<String>) -> Result<User, ApiError> {
         let mut roles = self.roles.clone().unwrap_or_default();
         let conflict = |what: &str, role: &str, to: &str| {
