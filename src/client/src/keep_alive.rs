@@ -25,8 +25,8 @@ impl KeepAliveStream {
         Self::begin(connection, None).await
     }
 
-    /// Begins the call and asks the server to renew lease `id`. Use this for servers of etcd: they answer a call only
-    /// after its first request.
+    /// Begins the call and asks the server to renew lease `id`. Use this with etcd servers: they send the response
+    /// headers only after the first request.
     ///
     /// # Errors
     /// The server's error, or `Unavailable` if the connection is broken.
@@ -48,7 +48,7 @@ impl KeepAliveStream {
 
     /// Asks the server to renew lease `id`.
     pub fn renew(&self, id: i64) {
-        // This fails only if the stream has ended. The next response then says so.
+        // This fails only if the stream has ended. `next` then reports the end.
         let _ = self.requests.send(LeaseKeepAliveRequest { id });
     }
 

@@ -1,5 +1,5 @@
-//! Makes requests end some time after their message, for tests of servers. See
-//! [`Connection::with_late_ends`](crate::Connection::with_late_ends).
+//! Delays the end of a request's stream until some time after its message was sent, for tests of servers. `Connection`
+//! wraps the request bodies in it; see [`Connection::with_late_ends`](crate::Connection::with_late_ends).
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,9 +1,9 @@
 //! Watches keys over one streaming call, which can have many watches. `quoratectl`, the gRPC proxy, discovery and the
 //! simulator's workloads use it.
 //!
-//! Requests leave at once, and responses come in order. The caller has to match them: `created` responses come in the
-//! order of the requests. The stream does not repeat anything after its connection breaks. To go on, open another
-//! stream and watch from the revision after the last one received.
+//! Requests are sent at once, and responses come in order. The caller must match responses to requests: `created`
+//! responses come in the order of the requests. The stream does not repeat anything after its connection breaks. To go
+//! on, open another stream and watch from the revision after the last one received.
 
 use futures_util::stream;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
@@ -17,7 +17,8 @@ use tonic::{Request, Status, Streaming};
 
 use crate::Connection;
 
-/// A response holds at least one whole revision, which may be large, unless the watch allows fragments.
+/// The size limit for a response. It is high because a response holds at least one whole revision, unless the watch
+/// allows fragments.
 const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
 /// A call of `Watch`. Dropping it ends its watches.
@@ -28,7 +29,8 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    /// Begins the call. With `require_leader` the server ends it once it has had no leader for some time.
+    /// Begins the call. With `require_leader`, the server ends the call once the server has had no leader for some
+    /// time.
     ///
     /// # Errors
     /// The server's error, or `Unavailable` if the connection is broken.
@@ -36,8 +38,8 @@ impl WatchStream {
         Self::begin(connection, require_leader, None).await
     }
 
-    /// Begins the call and creates a watch. Use this for servers of etcd: they answer a call only after its first
-    /// request.
+    /// Begins the call and creates a watch. Use this with etcd servers: they send the response headers only after the
+    /// first request.
     ///
     /// # Errors
     /// The server's error, or `Unavailable` if the connection is broken.
@@ -86,7 +88,7 @@ impl WatchStream {
     }
 
     fn ask(&self, request: RequestUnion) {
-        // This fails only if the stream has ended. The next response then says so.
+        // This fails only if the stream has ended. `next` then reports the end.
         let _ = self.requests.send(WatchRequest { request_union: Some(request) });
     }
 

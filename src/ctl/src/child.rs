@@ -42,7 +42,8 @@ impl Child {
         let pid = Pid::from_child(&child);
         let worker = rt.worker("command");
         let ended = Box::pin(async move {
-            // `NOWAIT` does not free the process id yet. So `stop` cannot hit another process.
+            // With `NOWAIT` the child is not reaped yet. So its id is not reused, and `stop` cannot signal another
+            // process.
             let waited =
                 run_on(&*worker, move || waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
             if waited.await.is_err() {

@@ -9,11 +9,11 @@ use std::process::ExitCode;
 pub enum Exit {
     /// The server refused the request, or did not answer.
     Error = 1,
-    /// The login failed, or a call about leases failed.
+    /// The login failed, no endpoint was given, or a call about leases failed.
     BadConnection = 2,
-    /// Standard input was not valid (`txn`, `watch -i`).
+    /// Standard input was not valid (`txn`, `watch -i`), or the prefix of a `check` already has keys.
     InvalidInput = 3,
-    /// A flag has a value that does not exist, or an output format does not support the answer.
+    /// A flag has an unsupported value, or an output format does not support the answer.
     BadFeature = 4,
     /// The server cancelled a watch, or a snapshot was not completed.
     Interrupted = 5,

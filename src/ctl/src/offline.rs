@@ -27,7 +27,7 @@ pub fn arguments(found: &CommandMatch) -> Option<Vec<OsString>> {
     Some(words.iter().map(|word| OsStr::from_bytes(word).to_owned()).collect())
 }
 
-/// Removes the global flags that only mean something for a server. etcdctl ignored them here.
+/// Removes the global flags that matter only for calls to a server. etcdctl ignored them for these two commands.
 fn without_server_flags(words: Vec<Bytes>) -> Vec<Bytes> {
     let mut kept = Vec::new();
     let mut words = words.into_iter();

@@ -151,7 +151,7 @@ pub struct GlobalOptions {
 }
 
 impl GlobalOptions {
-    /// Reads the options from the command line and the environment, in etcdctl's order of errors.
+    /// Reads the options from the command line and the environment. Checks them in the same order as etcdctl.
     pub fn read(invocation: &Invocation) -> Result<GlobalOptions, Failure> {
         let flags = with_environment(invocation)?;
         if flags.get(&DEBUG) {
@@ -173,7 +173,8 @@ impl GlobalOptions {
             cacert: flags.get(&CACERT),
             skip_verify: flags.get(&SKIP_VERIFY),
             secure_transport: !flags.get(&INSECURE_TRANSPORT),
-            // As in etcdctl: forged records could lead to a server that has a valid certificate for its own name.
+            // As in etcdctl, certificates must be valid for the discovery domain. Otherwise forged SRV records could
+            // lead to a foreign server that has a valid certificate for its own name.
             server_name: if flags.get(&INSECURE_DISCOVERY) { String::new() } else { flags.get(&DISCOVERY_SRV) },
         };
         let token = flags.get(&TOKEN);
@@ -238,13 +239,13 @@ fn variable(flag: &Definition) -> String {
     format!("ETCDCTL_{}", flag.name.to_uppercase().replace('-', "_"))
 }
 
-/// Variables that begin like those of flags, but have other meanings. Versions before 3.6 needed `ETCDCTL_API=3`, so it
-/// is in many scripts.
+/// `ETCDCTL_*` variables that belong to no flag and cause no warning, each with its only accepted value (`None`: any).
+/// Versions before 3.6 needed `ETCDCTL_API=3`, so it is in many scripts.
 const OTHER_VARIABLES: &[(&str, Option<&str>)] =
     &[("ETCDCTL_API", Some("3")), ("ETCDCTL_WATCH_KEY", None), ("ETCDCTL_WATCH_RANGE_END", None)];
 
-/// The flags of the command line with those of the environment. If both set the same flag, the command is refused.
-/// Unknown variables cause a warning.
+/// Merges the flags of the command line with those that the environment sets. If both set the same flag, the command is
+/// refused. Unknown variables cause a warning.
 fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
     let mut flags = invocation.flags.clone();
     let parents = &invocation.path[..invocation.path.len() - 1];

@@ -39,7 +39,7 @@ pub struct QueuePlace {
 
 impl QueuePlace {
     /// Puts a key with `value` at the end of the queue `name`. The session lasts `ttl` seconds after its last renewal.
-    /// Neither this call nor the wait for the first place has a time limit.
+    /// Neither this call nor the later wait in the queue has a time limit.
     pub async fn take(client: &GrpcClient, name: &[u8], value: Bytes, ttl: i64) -> Result<Self, Failure> {
         let client = client.within(None);
         let grant = LeaseGrantRequest { ttl, id: 0 };
@@ -53,7 +53,7 @@ impl QueuePlace {
         Ok(Self { client, lease, ttl: granted.ttl, prefix, key, revision })
     }
 
-    /// Completes when this place is the first one. Returns a revision at which it was the first one.
+    /// Waits until this place is at the head of the queue. Returns a revision at which it was there.
     pub async fn first(&self) -> Result<i64, Failure> {
         let mut has_waited = false;
         while let Some((older, revision)) = self.newest_older().await? {
@@ -93,7 +93,7 @@ impl QueuePlace {
         }
     }
 
-    /// The last key before this one, and the revision at which it was read.
+    /// The key directly ahead of this place in the queue, and the revision at which it was read.
     async fn newest_older(&self) -> Result<Option<(Bytes, i64)>, CallError> {
         let request = RangeRequest {
             key: self.prefix.clone().into(),
@@ -139,13 +139,13 @@ impl QueuePlace {
         let request = TxnRequest { compare: vec![is_ours], success: vec![delete], failure: Vec::new() };
         self.client.write(async |link| link.kv().txn(request.clone()).await).await?;
         let revoke = LeaseRevokeRequest { id: self.lease };
-        // The lease would expire anyway.
+        // An error is ignored: the lease expires anyway.
         let _ = self.client.write(async |link| link.lease().lease_revoke(revoke).await).await;
         Ok(())
     }
 }
 
-/// Completes when `key` is deleted at or after `revision`.
+/// Completes when `key` is deleted at or after `revision`, or when the server cancels the watch.
 async fn wait_for_deletion(client: &GrpcClient, key: Bytes, revision: i64) -> Result<(), Failure> {
     let request = WatchCreateRequest { key, start_revision: revision, ..WatchCreateRequest::default() };
     let mut watcher = Watcher::new(client, request);

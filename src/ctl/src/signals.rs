@@ -26,7 +26,7 @@ impl Interrupt {
             if woken.read_exact(&mut [0]).is_ok() {
                 sender.send_replace(true);
             }
-            // Keeps the sender alive, so that the receivers cannot take a closed channel for a signal.
+            // Keeps the sender alive, so that the receivers cannot mistake a closed channel for a signal.
             thread::park();
         })?;
         Ok(Self(receiver))

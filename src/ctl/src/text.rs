@@ -83,7 +83,7 @@ pub fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
 
 /// Reads the id of a member, in hex. The error has the text of Go's `strconv.ParseUint`.
 pub fn parse_id(text: &str) -> Result<u64, String> {
-    // Unlike Go, Rust accepts a plus sign.
+    // Go refuses a plus sign, but Rust accepts it. An empty text makes Rust report the same syntax error.
     let digits = if text.starts_with('+') { "" } else { text };
     u64::from_str_radix(digits, 16).map_err(|error| number_error("ParseUint", text, &error))
 }

@@ -29,7 +29,7 @@ impl Watcher {
         }
     }
 
-    /// The next response with events, about progress, or with the reason why the server has cancelled the watch.
+    /// Waits for the next response. It has events, reports progress, or says why the server has cancelled the watch.
     pub async fn next(&mut self) -> Result<WatchResponse, CallError> {
         loop {
             if self.stream.is_none() {

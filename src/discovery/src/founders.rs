@@ -1,7 +1,7 @@
 //! The founders of a cluster, and the reasons why a member cannot become a founder.
 //!
-//! Discovery by token (`token`) and by URL (`url`) share its rules: only the members that registered first found the
-//! cluster, and their names must differ.
+//! Discovery by token (`token`) and by URL (`url`) share the rules in this file: only the members that registered first
+//! become founders, and their names must differ.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ impl Founder {
     }
 }
 
-/// Why a member could not join the founders. The texts of the variants are etcd's, and so is the message in which the
+/// Why a member could not join the founders. The error texts are the same as etcd's, and so is the message in which the
 /// program reports them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
@@ -39,10 +39,11 @@ pub enum JoinError {
     /// The size of the cluster is not a positive number.
     #[error("discovery: size key is bad")]
     BadSize,
-    /// As many members as the size says have registered before this one.
+    /// The cluster had reached its size before this member registered.
     #[error("discovery: cluster is full")]
     Full,
-    /// A member with the same id has registered before: this one without its data, or another one with its URLs.
+    /// A member with the same id has registered before. Either this member has lost its data since, or another member
+    /// has the same peer URLs.
     #[error("discovery: found duplicate id")]
     DuplicateId,
     /// Two members have the same name.
@@ -71,7 +72,7 @@ pub fn founders(registrations: &[String], size: usize) -> Result<Founders, JoinE
 }
 
 /// True if the member `own` is a founder, or can still become one. `registered` has the ids of the members in the order
-/// in which they came. Only the first `size` of them found the cluster.
+/// in which they came. Only the first `size` of them become founders.
 pub fn has_place<'a>(mut registered: impl ExactSizeIterator<Item = &'a str>, own: &str, size: usize) -> bool {
     let count = registered.len();
     registered.position(|id| id == own).map_or(count < size, |place| place < size)

@@ -1,7 +1,7 @@
 //! How the founding members of a cluster find each other, if no flag names them.
 //!
-//! A member that founds a cluster must know the peer URLs of all founders, because the ids of members and cluster
-//! follow from them. There are three ways to find them, all of them etcd's:
+//! A member that founds a cluster must know the peer URLs of all founders, because the member ids and the cluster id
+//! are computed from those URLs. There are three ways to find the founders, the same as in etcd:
 //!
 //! - [`srv`]: DNS service records name the members. Clients can find servers in the same way.
 //! - [`token`]: the members register under a common token in another cluster of etcd or Quorate, and wait there until

@@ -5,7 +5,7 @@
 //! | members | `_etcd-server-ssl._tcp.DOMAIN` | `_etcd-server._tcp.DOMAIN` |
 //! | clients | `_etcd-client-ssl._tcp.DOMAIN` | `_etcd-client._tcp.DOMAIN` |
 //!
-//! A service name is appended to the service, as in `_etcd-server-NAME._tcp.DOMAIN`.
+//! If `--discovery-srv-name` is set, its value is appended to the service, as in `_etcd-server-NAME._tcp.DOMAIN`.
 //!
 //! The program calls `founders` before a new member starts (`discovery` in `quorate`). `quoratectl` and the proxies
 //! call `clients`.
@@ -87,7 +87,8 @@ pub async fn all_founders(net: &(impl Net + ?Sized), place: &SrvDomain) -> Resul
     search(net, place, "proxy", &[]).await
 }
 
-/// Returns the members that the records name. The one with an address of `advertised` is called `name`.
+/// Returns the members that the records name. The member whose address matches a URL in `advertised` gets the name
+/// `name`.
 async fn search(
     net: &(impl Net + ?Sized),
     place: &SrvDomain,
@@ -141,14 +142,14 @@ struct MemberNamer<'a, N: ?Sized> {
     name: &'a str,
     /// This member's peer URLs, with their addresses.
     own: Vec<(BTreeSet<SocketAddr>, Url)>,
-    /// The name of the next unknown member. Both kinds of records share the numbers, because two members with one name
-    /// would count as one.
+    /// The name of the next unknown member. The records with and without TLS share this counter, because two members
+    /// with one name would count as one.
     next_number: u32,
 }
 
 impl<N: Net + ?Sized> MemberNamer<'_, N> {
-    /// Returns `name=url` for each record of a service. A target that cannot be used is an error only if no target can
-    /// be used.
+    /// Returns `name=url` for each record of a service. Unusable targets are skipped; the call fails for them only if
+    /// no target is usable.
     async fn members(&mut self, place: &SrvDomain, scheme: &str, service: &str) -> Result<Vec<String>, String> {
         let (mut members, mut failure) = (Vec::new(), None);
         for record in place.look_up(self.net, service).await? {

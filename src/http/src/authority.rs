@@ -1,9 +1,9 @@
 //! Lets a server accept clients that send an invalid `:authority`, as etcd's server does.
 //!
-//! [`AuthorityFilter`] lies between a connection's stream and the HTTP parser, which would refuse such a client. It
-//! follows the incoming frames ([`FrameWalker`](crate::frames::FrameWalker)) and replaces invalid authorities in their
-//! header blocks ([`BlockWalker`](crate::header_block::BlockWalker), whose module says which ones and why). Written
-//! data passes unchanged.
+//! [`AuthorityFilter`] lies between a connection's stream and the HTTP parser, which would refuse such a client. The
+//! filter follows the incoming frames ([`FrameWalker`](crate::frames::FrameWalker)) and replaces invalid authorities in
+//! their header blocks ([`BlockWalker`](crate::header_block::BlockWalker), whose module says which ones and why).
+//! Written data passes unchanged.
 //!
 //! A read may end in the middle of an `:authority`. Then the filter keeps the first part back until the rest has come.
 //! This delays nothing: the part belongs to an incomplete frame, which the parser could not use yet. If the stream ends
@@ -28,7 +28,8 @@ const MORE_BYTES: usize = 256;
 /// The invalid authorities of one connection, as its client sent them. The parser sees replacements. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct SentAuthorities {
-    /// The last invalid authority. One suffices, because a client sends the same authority with every request.
+    /// The last invalid authority. Keeping only the last is enough, because a client sends the same authority with
+    /// every request.
     last: Arc<Mutex<Option<String>>>,
 }
 
@@ -151,7 +152,7 @@ impl AuthorityRepair {
         Self { frames: FrameWalker::new(), block: BlockWalker::new(), sent: SentAuthorities::default() }
     }
 
-    /// Checks and repairs `bytes`, which are the next of the connection. Returns how many bytes are done.
+    /// Checks and repairs `bytes`, the connection's next bytes. Returns how many bytes are done.
     ///
     /// The remaining bytes are the first part of an authority. The caller must pass them again, together with the bytes
     /// that follow.

@@ -6,7 +6,7 @@
 //!
 //! It validates nothing. The HTTP parser sees the same bytes and refuses a client that breaks the rules; after that it
 //! does not matter what the walker finds. A connection that does not begin with HTTP/2's preface is skipped as a whole,
-//! at the cost of one comparison a read.
+//! at the cost of one comparison per read.
 //!
 //! The authority filter (`authority`) uses the walker. The ping limit (`ping_limit`) uses only the readers of the
 //! preface and of frame headers.
@@ -35,8 +35,8 @@ pub(crate) enum Opening {
 }
 
 impl Opening {
-    /// Returns how many of `bytes`, the next of the connection, come before its first frame. Without HTTP/2 that is all
-    /// of them.
+    /// Takes the connection's next `bytes`, and returns how many of them come before the first frame. If the connection
+    /// is not HTTP/2, that is all of them.
     pub(crate) fn pass(&mut self, bytes: &[u8]) -> usize {
         match self {
             Self::Http2 => 0,
@@ -120,9 +120,9 @@ enum FramePart {
 /// A run of bytes of the same kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ByteRun {
-    /// This number of bytes does not belong to a header block. The walker has passed them.
+    /// This many bytes are outside any header block. The walker has advanced over them.
     Other(usize),
-    /// Bytes of a header block. The walker stays before them until [`FrameWalker::pass_block`].
+    /// Bytes of a header block. The walker does not advance over them until [`FrameWalker::pass_block`].
     Block {
         /// True if a new block begins here.
         begins: bool,
@@ -173,7 +173,7 @@ impl FrameWalker {
         ByteRun::Other(passed)
     }
 
-    /// Passes `passed` bytes of a header block. Only allowed after a [`ByteRun::Block`].
+    /// Advances over `passed` bytes of a header block. Only allowed after a [`ByteRun::Block`].
     pub(crate) fn pass_block(&mut self, passed: usize) {
         let FramePart::Block { left, padding } = self.next else {
             panic!("not in a header block but at {:?}", self.next)

@@ -1,12 +1,12 @@
 //! Lets a server answer clients that close their sending side after the request.
 //!
-//! `printf 'GET /version HTTP/1.0\r\n\r\n' | nc -N host port` does that. A server cannot tell such a client from one
-//! that is gone. With hyper's option `half_close` the server answers, but then hyper does not notice during a response
-//! that its client is gone: a watch over HTTP/1 would go on until its next event.
+//! `printf 'GET /version HTTP/1.0\r\n\r\n' | nc -N host port` does that. A server cannot tell such a client from a
+//! client that is gone. With hyper's option `half_close` the server answers, but then hyper does not notice during a
+//! response that its client is gone: a watch over HTTP/1 would go on until its next event.
 //!
 //! [`HalfClose`] notices a client that is gone, in hyper's place. Once the client's side has ended, the response must
 //! begin within [`ANSWER_WAIT_MAX`] and must not pause for longer than [`ANSWER_PAUSE_MAX`]. Otherwise the connection
-//! fails. hyper also learns of the end when it reads again.
+//! fails. If hyper reads again, it gets the end of the stream as usual.
 //!
 //! The API's server (`server` in `quorate-api`) wraps connections in it.
 
@@ -23,14 +23,15 @@ use crate::write_through::write_through;
 /// The longest wait for the start of a response after the client's side has ended. No request may take that long.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// A response that pauses this long is a stream without end, so its client is assumed to be gone.
+/// The longest pause in a response after the client's side has ended. A response that pauses longer is assumed to be an
+/// endless stream whose client is gone.
 const ANSWER_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The most bytes that are read ahead while hyper is busy with a response.
 const AHEAD_BYTES: usize = 1024;
 
-/// Watches whether the client of `inner` is gone while hyper does not read. See the module. `S` implements hyper's
-/// stream traits.
+/// Detects that the client of `inner` is gone, at times when hyper does not read. The module's comment has the rules.
+/// `S` implements hyper's stream traits.
 pub struct HalfClose<S> {
     inner: S,
     rt: Rt,
@@ -50,7 +51,8 @@ impl<S> HalfClose<S> {
         Self { inner, rt, has_begun: false, is_awaited: false, ahead: Vec::new(), ended: None }
     }
 
-    /// Starts the timer after which the client counts as gone. Called when its stream ends, and after each later write.
+    /// Starts the timer after which the client counts as gone. Called when the client's side ends, and after each later
+    /// write.
     fn await_answer(&mut self) {
         self.ended = Some(self.rt.sleep(if self.has_begun { ANSWER_PAUSE_MAX } else { ANSWER_WAIT_MAX }));
     }

@@ -2,9 +2,9 @@
 //!
 //! Clients made with Go's gRPC send the endpoint as `:authority` exactly as the user wrote it. For the endpoint
 //! `http://127.0.0.1:2379`, etcdctl 3.4 sends `http://127.0.0.1:2379`, and `clientv3` 3.5.0 sends
-//! `#initially=[http://127.0.0.1:2379]`. Neither is an authority. etcd's server accepts them, but the HTTP/2 parser
-//! used here ends such a stream with PROTOCOL_ERROR. So [`BlockWalker`] replaces each of their characters by an `x`
-//! before the parser sees them. No code routes requests by the authority, so any valid one will do.
+//! `#initially=[http://127.0.0.1:2379]`. Neither is a valid authority. etcd's server accepts them, but the HTTP/2
+//! parser used here ends such a stream with PROTOCOL_ERROR. So [`BlockWalker`] replaces each character of such a value
+//! by an `x` before the parser sees them. No code routes requests by the authority, so any valid one will do.
 //!
 //! The replacement takes as many bytes as the original, so the lengths of frames and blocks stay right. If the original
 //! was in HPACK's Huffman code, the replacement is plain text, and has fewer characters. The parser therefore counts
@@ -55,7 +55,7 @@ enum BlockPart {
         length: u32,
         shift: u32,
     },
-    /// A name as long as `:authority`. Its first `seen` bytes are equal, too.
+    /// A name with the same length as `:authority`, whose first `seen` bytes match it.
     Name {
         coded: bool,
         seen: usize,
@@ -96,7 +96,7 @@ impl BlockWalker {
         self.replaced.take()
     }
 
-    /// Checks and repairs `bytes`, which are the next of the block. Returns how many bytes are done.
+    /// Checks and repairs `bytes`, the block's next bytes. Returns how many bytes are done.
     ///
     /// The remaining bytes are the first part of an authority. The caller must pass them again, together with the bytes
     /// that follow. `in_frame` is how many bytes of the block are left in the frame, counted from the first of `bytes`.
@@ -188,8 +188,8 @@ impl BlockWalker {
     }
 }
 
-/// The length of the HPACK string at the start of `bytes`, with its length field. `None` if that field is incomplete,
-/// or longer than any real one.
+/// The length of the HPACK string at the start of `bytes`, with its length field. `None` if the length field is
+/// incomplete, or longer than a real client would send.
 fn value_bytes(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? & 0x7f {
         0x7f => integer_rest(&bytes[1..]).map(|(rest_bytes, rest)| 1 + rest_bytes + 0x7f + rest),

@@ -5,7 +5,7 @@
 //! clients then ping half as often.
 //!
 //! hyper answers pings without telling the server. So the API's server puts a [`PingLimit`] between each connection and
-//! the HTTP parser, where it follows the frames of both directions.
+//! the HTTP parser. There the limit follows the frames in both directions.
 //!
 //! The rules are those of gRPC's Go server (`internal/transport/http2_server.go`, `handlePing`):
 //!
@@ -52,8 +52,8 @@ pub struct PingLimit<S> {
     sent: FrameFinder,
     calls: CallsInFlight,
     strikes: Strikes,
-    /// What remains to be written of the GOAWAY frame. Set once the client has sent too many pings; empty from the
-    /// start if the frame cannot be sent.
+    /// The unwritten rest of the GOAWAY frame. Set once the client has sent too many pings; empty from the start if the
+    /// frame cannot be sent.
     farewell: Option<Vec<u8>>,
 }
 
@@ -236,7 +236,7 @@ struct FrameFinder {
 }
 
 impl FrameFinder {
-    /// Goes over `bytes`, which are the next in this direction, and calls `show` for each frame that begins.
+    /// Scans `bytes`, the next bytes in this direction, and calls `show` for each frame that begins.
     fn walk(&mut self, mut bytes: &[u8], mut show: impl FnMut(FrameHeader)) {
         while !bytes.is_empty() {
             let skipped = bytes.len().min(self.payload_left);

@@ -1,7 +1,8 @@
 //! Adapts a runtime's byte stream to hyper, and limits how much a connection reads before its task yields.
 //!
-//! Servers and clients wrap a stream in it before they give the stream to hyper. The API's server (`server` in
-//! `quorate-api`) also begins the turns itself, with `ReadTurn`.
+//! Servers and clients wrap a stream in `HyperStream` before they give it to hyper. A turn is one run of the
+//! connection's task, up to its next yield. The API's server (`server` in `quorate-api`) marks the start of each turn
+//! itself, with `ReadTurn`.
 
 use std::future::poll_fn;
 use std::io;
@@ -38,8 +39,8 @@ pub const TURN_BYTES: usize = 64 << 10;
 /// Limits how much a connection reads in one run of its task.
 ///
 /// The stream counts what it reads, and the task that polls the connection begins a new turn each time it runs. The
-/// stream cannot know that by itself: hyper reads again after every request that it takes from the received data, so a
-/// read that returns nothing does not mean that the task has yielded.
+/// stream cannot detect a new turn by itself: hyper reads again after every request that it takes from the received
+/// data, so a read that returns nothing does not mean that the task has yielded.
 #[derive(Clone, Debug, Default)]
 pub struct ReadTurn {
     read_bytes: Arc<AtomicUsize>,
@@ -76,8 +77,8 @@ impl<S> HyperStream<S> {
         Self { inner, turn: ReadTurn::default(), has_turns_given: false, written_since_flush: false }
     }
 
-    /// Adapts `inner`, which reads in turns. Only [`ReadTurn::give_to`] begins them, so the connection must be polled
-    /// within it.
+    /// Adapts `inner`, which reads in turns. Only [`ReadTurn::give_to`] begins a turn, so the connection must be polled
+    /// inside that call.
     pub fn in_turns(inner: S, turn: ReadTurn) -> Self {
         Self { inner, turn, has_turns_given: true, written_since_flush: false }
     }

@@ -1,7 +1,7 @@
 //! Gives hyper the time of the runtime's monotonic clock.
 //!
-//! The API's server, the discovery server and the client's connections give it to hyper. So hyper's timeouts follow the
-//! simulated clock in a simulation.
+//! The API's server, the discovery server and the client's connections give this timer to hyper. So hyper's timeouts
+//! follow the simulated clock in a simulation.
 
 #![allow(clippy::disallowed_types, reason = "hyper's timer trait speaks of std's Instant")]
 

@@ -37,7 +37,8 @@ const OPTIONS: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
 /// Reads the content of a file, or says why that is not possible.
 pub type ReadFile<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 
-/// Reads `--auth-token`, and the files that it names with `read`. `simple` is returned for simple tokens.
+/// Parses `flag`, the value of `--auth-token`, and calls `read` for the key files that it names. Returns the argument
+/// `simple` if the flag selects simple tokens.
 ///
 /// # Errors
 /// The errors have etcd's texts. If an option is wrong, the log says which one.
@@ -110,7 +111,7 @@ enum PrivateKey {
 }
 
 impl PrivateKey {
-    /// Reads the key of a PEM file. The error has the text of etcd's JWT library, and the reason.
+    /// Reads the key of a PEM file. The error has the text of etcd's JWT library, followed by the reason.
     fn read(method: SigningMethod, pem: &[u8]) -> Result<Self, String> {
         let sections = sections(pem)?;
         let found = sections.iter().find(|(kind, _)| {
@@ -208,8 +209,8 @@ fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<serde_json::Val
     serde_json::Value::deserialize(value).map(Some)
 }
 
-/// A time in a token, in whole seconds since the Unix epoch. The inner `None` means that the claim is missing or, as in
-/// Go's library, 0. The outer `None` means that the value is not a number.
+/// A time in a token, in whole seconds since the Unix epoch. The inner `None` means that the claim is missing; as in
+/// Go's library, 0 counts as missing. The outer `None` means that the value is not a number.
 fn time_of(claim: Option<&serde_json::Value>) -> Option<Option<f64>> {
     let Some(value) = claim else { return Some(None) };
     let secs = value.as_f64()?;

@@ -2,11 +2,12 @@
 //! to the database.
 //!
 //! The start of a member (`start`) spawns the loop. The loop owns the store. The raft loop sends it committed entries;
-//! `messages` lists everything that the two exchange.
+//! the module `messages` lists everything that the two loops exchange.
 //!
-//! *Order.* For each batch of entries, the loop first applies them in order, then publishes one view, and then answers
-//! the callers whose entries were in the batch. So a caller that has its answer can read its own write. All answers of
-//! a batch are sent before the loop yields, so that each connection writes once.
+//! *Order.* For each batch of entries, the loop first applies them in order, then publishes one view (the state that
+//! readers see), and then answers the callers whose entries were in the batch. So a caller that has its answer can read
+//! its own write. All answers of a batch are sent before the loop yields, so that each client connection can send its
+//! answers in one write.
 //!
 //! *Fairness.* Entries are applied in slices of about a millisecond. Other tasks of the reactor run between two slices.
 //! So a delete of a million keys does not stop heartbeats, and causes no election.
@@ -14,8 +15,8 @@
 //! *Limits.* When too many rows wait for the database, the loop applies nothing until a flush has ended. Then the gap
 //! between committed and applied entries grows, and new proposals are refused with `too many requests`.
 //!
-//! *Jobs.* The store gives out one job at a time, such as a flush or a batch of compaction. It runs on the flush
-//! worker.
+//! *Jobs.* The store gives out one job at a time, such as a flush or a batch of compaction. The loop runs the job on
+//! the flush worker.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -53,10 +54,10 @@ use crate::waiters::Waiters;
 use crate::watches::WatchHubs;
 use crate::{incoming, testify};
 
-/// After so long without a pause, the loop lets other tasks run.
+/// After applying entries for this long, the loop lets other tasks run.
 const SLICE: Duration = Duration::from_millis(1);
 
-/// The most messages of the raft loop that are taken in one turn.
+/// The most messages from the raft loop that the apply loop receives at once.
 const MESSAGES_PER_TURN: usize = 64;
 
 /// The parts of the member that the apply loop uses.
@@ -76,7 +77,7 @@ pub struct ApplyContext {
     pub watches: WatchHubs,
     /// Gets each grant and each revocation of a lease.
     pub lessor: Arc<Lessor>,
-    /// Gets the time that entries carry, by which v2 keys expire.
+    /// The clock by which v2 keys expire. It gets the time that the entries carry.
     pub v2_clock: Arc<V2Clock>,
     /// Gets each login, and each change that invalidates tokens.
     pub tokens: Arc<SimpleTokens>,
@@ -100,11 +101,11 @@ pub struct ApplyLoop {
     replaced: ReplacedDatabases,
     defragment_queue: DefragmentQueue,
     alarm_metrics: AlarmMetrics,
-    /// The grants and revocations that entries may have made since the last view.
+    /// The lease grants and revocations that entries may have made since the last published view.
     lease_changes: Vec<LeaseChange>,
-    /// True if an entry since the last view was about members or about the cluster's version.
+    /// True if an entry since the last published view was about members or about the cluster's version.
     membership_changed: bool,
-    /// True if an entry since the last view was about v2 keys.
+    /// True if an entry since the last published view was about v2 keys.
     v2_changed: bool,
 }
 
@@ -227,7 +228,8 @@ impl ApplyLoop {
                             }
                         }
                     }
-                    // The callers that were just added wait for later entries, so these can be applied now.
+                    // The backlog can be applied now: a caller's `Proposed` message always arrives before its entry, so
+                    // the caller is already in `waiters`.
                     if !self.store.pending_full() {
                         self.apply_slice(&mut backlog, waiters).await?;
                     }
@@ -296,7 +298,7 @@ impl ApplyLoop {
         testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         while self.store.durable_index() < self.store.applied().0 {
             let Some(at) = self.store.next_job_at() else { return Ok(()) };
-            // The time of the next flush is taken as reached, because waiting for it would only delay the stop.
+            // Acts as if the next flush were due already, because waiting for it would only delay the stop.
             let now = at.max(self.context.rt.mono_now());
             // A compaction that finds nothing to delete yields no job, but the flush may still be due.
             let Some(job) = self.store.take_job(now) else { continue };
@@ -319,7 +321,7 @@ impl ApplyLoop {
         }
         let job = job?;
         if job.writes_row_bytes().is_some() {
-            // The next start may read this state back from the database.
+            // Reports the state to the simulator, because the next start may read it back from the database.
             testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         }
         let ApplyContext { rt, config, flush_worker, stopping, to_raft, status, .. } = &self.context;
@@ -334,8 +336,8 @@ impl ApplyLoop {
                     // The raft loop ends only when the member stops.
                     drop(to_raft.send(ApplyToRaft::DiskIsFull));
                 };
-                // While the member stops, the last flush is tried without enough space, and fails, rather than keep the
-                // member from stopping.
+                // A stop ends the wait for disk space. The flush is then tried anyway and may fail, but it cannot keep
+                // the member from stopping.
                 select! {
                     biased;
                     () = stopping.asked() => {}
@@ -490,7 +492,7 @@ impl ApplyLoop {
         let (index, term) = (entry.index, entry.term);
         witness::applies(self.context.own.0, index.0, term.0, &entry.payload);
         if index <= self.store.applied().0 {
-            // The database was ahead of where the log was replayed from.
+            // The entry is in the database already: the replay of the log began before the applied index.
             return Ok(Some(start));
         }
         let noted = witness::note(|| (self.store.revision(), entry.payload.clone()));
@@ -560,7 +562,7 @@ impl ApplyLoop {
     }
 
     /// Checks a membership change against the store, and has the raft loop apply it to Raft's configuration if it is
-    /// accepted. Returns its id and the command for the store. Returns `None` if the raft loop ends first.
+    /// accepted. Returns the change's id and the command for the store. Returns `None` if the raft loop ends first.
     async fn conf_change(&self, change: raftpb::ConfChange) -> Option<(u64, Command)> {
         let id = change.id.unwrap_or(0);
         if let Err(error) = self.store.check_conf_change(&change) {
@@ -575,8 +577,8 @@ impl ApplyLoop {
         Some((id, Command::ConfChange { change, conf_state }))
     }
 
-    /// Tells the lessor what happened to leases, before callers are answered. The lessor begins to count after the
-    /// first entry of a term in which this member leads.
+    /// Tells the lessor what happened to leases, before callers are answered. If this member leads, the lessor begins
+    /// to count down the leases once the first entry of the leader's term is applied.
     fn follow_leases(&mut self) {
         let (_, term) = self.store.applied();
         let leads_in = self.context.status.leads_in().filter(|leads_in| *leads_in == term);
@@ -635,7 +637,7 @@ impl ApplyLoop {
     }
 }
 
-/// Decodes a request. Returns it with its id, by which its caller waits for it.
+/// Decodes a request. Also returns the request's id, which identifies the caller that waits for the result.
 fn decode(index: LogIndex, data: Bytes) -> Result<(u64, Command), StoreError> {
     match LoggedRequest::decode(data) {
         Ok(LoggedRequest::V3(request)) => {

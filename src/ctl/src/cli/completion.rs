@@ -1,8 +1,9 @@
 //! Completion of command lines in shells.
 //!
 //! The scripts are short: they call the hidden command `__complete` with the words so far, the last of which may be
-//! incomplete. It prints a line for each proposal, with a description after a tab, and then a line with a colon and a
-//! number. Scripts that cobra has generated for etcdctl use the same command, so they work too.
+//! incomplete. That command prints a line for each proposal, with a description after a tab, and then a line with a
+//! colon and the number of a `ShellDirective`. Scripts that cobra has generated for etcdctl use the same command, so
+//! they work too.
 //!
 //! `crate::run` passes the hidden command to this module, and the command `completion` prints the scripts.
 

@@ -179,7 +179,7 @@ impl Definition {
         }
     }
 
-    /// True if the flag's value is the word after `word`, in which the flag was given.
+    /// True if the flag takes its value from the next word. `word` is the word that names the flag.
     pub fn takes_next(&self, word: &str) -> bool {
         self.kind != Kind::Switch && !word.contains('=')
     }

@@ -48,7 +48,7 @@ pub fn usage(program: &str, path: &[&'static Command]) -> String {
         let help = format!("help for {}", command.name);
         let own = [command.flags, command.shared_flags, &[&HELP]].concat();
         text += &format!("\n\nFlags:\n{}", flags(own, &help).trim_end());
-        // The flags of the root apply to all commands, and have a command of their own.
+        // The flags of the root are left out: they apply to all commands, and the command `options` lists them.
         let shared =
             path[1..path.len() - 1].iter().flat_map(|command| command.shared_flags).copied().collect::<Vec<_>>();
         if !shared.is_empty() {
@@ -66,7 +66,8 @@ pub fn named(text: &str, program: &str) -> String {
     text.replace("{program}", program)
 }
 
-/// A list of flags, sorted by name, with their types, texts and defaults.
+/// Formats a list of flags, sorted by name, with their types, texts and defaults. `help_of_help` is the text for
+/// `--help`.
 pub fn flags(mut definitions: Vec<&'static Definition>, help_of_help: &str) -> String {
     definitions.sort_by_key(|flag| flag.name);
     let names: Vec<String> = definitions.iter().map(|flag| name_and_type(flag)).collect();

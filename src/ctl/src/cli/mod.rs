@@ -2,7 +2,7 @@
 //!
 //! etcdctl uses the Go packages `cobra` and `pflag`. Scripts and operators know their rules and texts, for example that
 //! flags may follow arguments, that `etcdctl mem li` means `member list`, and what a wrong flag prints. So this module
-//! follows them, which a Rust library for command lines would not do.
+//! implements those rules itself: a Rust library for command lines would behave differently.
 //!
 //! - [`flag`] has the types of flags, and [`words`] separates flags from arguments.
 //! - [`execute`] finds the command, parses its flags and runs it.
@@ -41,7 +41,7 @@ pub struct Command {
     pub examples: &'static str,
     /// Flags of this command only.
     pub flags: &'static [&'static Definition],
-    /// Flags of this command and of those below it.
+    /// Flags that this command and all its subcommands accept.
     pub shared_flags: &'static [&'static Definition],
     /// The function that the command runs, or its subcommands.
     pub body: Body,
@@ -69,7 +69,7 @@ impl Command {
         sections.iter().flat_map(|section| section.commands.iter().copied())
     }
 
-    /// The command that `word` names: exactly, or by its beginning if there is only one such command.
+    /// The subcommand whose name is `word`, or else the only one whose name begins with `word`.
     fn child(&self, word: &str) -> Option<&'static Command> {
         let exact = self.children().find(|command| command.name == word);
         exact.or_else(|| {
@@ -152,7 +152,7 @@ fn known(path: &[&'static Command]) -> Known {
     Known(own.iter().chain(shared).copied().chain([&HELP]).collect())
 }
 
-/// Finds the command that `words` name, as far as they name one.
+/// Descends from `root` for as long as the next argument in `words` names a subcommand.
 pub fn find(root: &'static Command, mut words: Vec<Bytes>) -> CommandMatch {
     let mut path = vec![root];
     loop {

@@ -68,8 +68,8 @@ impl Dialer {
         &self.endpoints[at].text
     }
 
-    /// Connects to an endpoint, and returns its position. If there are several, the first one that answers wins. The
-    /// one at `avoided` is tried only if there is no other.
+    /// Connects to an endpoint, and returns its position. Several endpoints are tried at the same time, and the first
+    /// to answer wins. The endpoint at position `avoided` is tried only if there is no other.
     ///
     /// # Errors
     /// All endpoints that were tried have failed. The text is the reason for the last one.
@@ -109,7 +109,7 @@ impl Dialer {
         connected
     }
 
-    /// Opens a stream to an endpoint, with TLS if it uses that.
+    /// Opens a stream to an endpoint, with TLS if the endpoint requires it.
     async fn stream(&self, endpoint: &Endpoint, tls: Option<&TlsDialer>) -> io::Result<(BoxStream, Address)> {
         let name = || match self.security.server_name.as_str() {
             "" => endpoint.host(),

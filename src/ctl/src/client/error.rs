@@ -48,11 +48,11 @@ impl From<CallError> for Failure {
     }
 }
 
-/// Errors that Go's client does not know. It prints them with their code.
+/// The server's errors that etcd's Go client does not know, and therefore prints with their gRPC code.
 const UNKNOWN_TO_GO: &[&str] =
     &["etcdserver: unknown method", "etcdserver: request timed out, leader transfer took too long"];
 
-/// The text of an error: as it is if etcd's client knows it, or else with its code.
+/// The text of an error: the message alone if etcd's Go client knows the error, or else the gRPC code and the message.
 pub fn status_text(status: &Status) -> String {
     let text = status.message();
     let is_known = text.starts_with("etcdserver: ")

@@ -3,9 +3,9 @@
 //!
 //! The rules are those of etcd's Go client:
 //!
-//! - While no server can be reached, a call waits until its time is over.
-//! - A call that changes nothing is repeated at another server if one is not available. A call that changes something
-//!   is sent once, because it may have been executed although its answer was lost.
+//! - While no server can be reached, a call waits until its time limit has passed.
+//! - A call that changes nothing is repeated at another server if the current server is unavailable. A call that
+//!   changes something is sent once, because it may have been executed although its answer was lost.
 //! - If the server has forgotten the token of a user, the client logs in again.
 
 pub mod dialer;
@@ -117,7 +117,7 @@ impl GrpcClient {
         &self.shared.rt
     }
 
-    /// A client with this limit for the time of a call. It shares the connection.
+    /// Returns a clone whose calls have the time limit `limit` (`None`: no limit). The clone shares the connection.
     pub fn within(&self, limit: Option<Duration>) -> Self {
         Self { limit, ..self.clone() }
     }
@@ -203,7 +203,7 @@ impl GrpcClient {
                     self.state().is_settled = true;
                 }
                 Err(reason) => {
-                    // Without a limit, nothing else would tell the user that the endpoint may be wrong.
+                    // Without a time limit, no timeout error would ever tell the user that the endpoint may be wrong.
                     if self.limit.is_none() && !std::mem::replace(&mut self.state().is_settled, true) {
                         eprintln!("{reason}; trying again");
                     }
@@ -252,7 +252,7 @@ impl GrpcClient {
     }
 }
 
-/// A connection with the limits of its messages.
+/// A connection, with the size limits for its requests and responses.
 pub struct GrpcLink {
     connection: Connection,
     request_bytes: usize,

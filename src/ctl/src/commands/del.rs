@@ -1,5 +1,5 @@
-//! The command `del`: deletes keys. `quoratectl` runs it through the command table in `commands`. `txn` builds such
-//! requests with it too.
+//! The command `del`: deletes keys. `quoratectl` runs it through the command table in `commands`. `txn` calls `request`
+//! for its `del` lines.
 
 use std::thread;
 use std::time::Duration;
@@ -40,8 +40,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     })
 }
 
-/// The request for these flags and arguments. Before it returns one for a range, it warns and waits, unless `--range`
-/// was given.
+/// Builds the request for these flags and arguments. If the arguments have a range end and `--range` was not given,
+/// this first prints a warning and waits.
 pub fn request(flags: &Values, arguments: &[Bytes]) -> Result<DeleteRangeRequest, Failure> {
     let (key, end) = match arguments {
         [key] => (key, None),

@@ -19,8 +19,8 @@ use crate::signals::Interrupt;
 use crate::text::prefix_end;
 use crate::watcher::Watcher;
 
-/// The time to live of a candidate's session, in seconds. A leader that does not renew it in this time loses its
-/// leadership.
+/// The time to live of a candidate's session, in seconds. A leader that does not renew its session in this time loses
+/// its leadership.
 const TTL: i64 = 60;
 
 const EXPIRED: &str = "elect: session expired";
@@ -94,7 +94,7 @@ async fn campaign(
         let ended = select! {
             ended = child.ended() => Some(ended),
             () = interrupt.came() => None,
-            // Another client may lead now.
+            // The session has expired, so another client may lead now.
             () = place.keep() => {
                 let _ = child.stop().await;
                 return Err(Failure::error(EXPIRED));
@@ -131,7 +131,7 @@ async fn observe(client: &GrpcClient, prefix: &[u8], printer: Printer) -> Result
         };
         let answer = client.read(async |link| link.kv().range(request.clone()).await).await?;
         let revision = answer.header.unwrap_or_default().revision;
-        // Without a leader, the next one is the first key under the prefix. Otherwise only the leader's key matters.
+        // If there is no leader, the first new key under the prefix will lead. Otherwise only the leader's key matters.
         let watched = match answer.kvs.first() {
             None => WatchCreateRequest { key: request.key.clone(), range_end: range_end.clone(), ..Default::default() },
             Some(leader) => {

@@ -60,7 +60,7 @@ term, raft index, raft applied index, errors, downgrade target version, downgrad
     ..Command::EMPTY
 };
 
-/// The endpoints that a command is for: the given ones, or with `--cluster` those of all members.
+/// The endpoints to which a command goes: the user's endpoints, or with `--cluster` the client URLs of all members.
 pub async fn endpoints(rt: &Rt, options: &GlobalOptions) -> Result<Vec<String>, Failure> {
     if !options.flags.get(&CLUSTER) {
         return Ok(options.endpoints.clone());

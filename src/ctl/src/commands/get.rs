@@ -1,5 +1,5 @@
 //! The command `get`: prints keys and their values. `quoratectl` runs it through the command table in `commands`. `txn`
-//! builds such requests with it too.
+//! calls `request` for its `get` lines.
 
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
@@ -149,7 +149,8 @@ pub fn request(flags: &Values, arguments: &[Bytes]) -> Result<RangeRequest, Fail
     Ok(request)
 }
 
-/// The keys that `get` and `del` mean: one key, a range, a prefix, or all from a key on.
+/// Returns the key and the range end for `get` and `del`. They select one key, a range, a prefix, or all keys from a
+/// key on.
 pub fn range(key: &Bytes, end: Option<&Bytes>, is_prefix: bool, is_from_key: bool) -> Result<(Bytes, Bytes), Failure> {
     if end.is_some() && (is_prefix || is_from_key) {
         return Err(Failure::arguments(
@@ -181,7 +182,8 @@ fn sorting(flags: &Values) -> Result<(SortTarget, SortOrder), Failure> {
         "KEY" | "" => SortTarget::Key,
         _ => return Err(bad("target", flags.get(&SORT_BY))),
     };
-    // Keys are in this order anyway. With a sort order, the server would first collect the whole range.
+    // The server returns keys in ascending order anyway. With an explicit sort order, the server would first collect
+    // the whole range.
     let is_natural = target == SortTarget::Key && order == SortOrder::Ascend;
     Ok((target, if is_natural { SortOrder::None } else { order }))
 }

@@ -1,5 +1,5 @@
 //! The command `lease`: grants, revokes, renews and shows leases. `quoratectl` runs it through the command table in
-//! `commands`. `queue` renews its sessions with it.
+//! `commands`. `queue` calls `renew` for the leases of its sessions.
 
 use std::time::Duration;
 
@@ -158,7 +158,8 @@ pub fn pause_between_renewals(ttl: i64) -> Duration {
     Duration::from_secs(ttl.unsigned_abs().max(1)) / 3
 }
 
-/// Renews a lease; `None` if it does not exist. A renewal may be repeated, so a broken connection is replaced.
+/// Renews a lease; `None` if it does not exist. A renewal is safe to repeat, so it is sent again if the connection
+/// breaks.
 pub async fn renew(client: &GrpcClient, id: i64) -> Result<Option<LeaseKeepAliveResponse>, CallError> {
     let renewed = client
         .read(async |link| {

@@ -136,7 +136,7 @@ struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    /// Copies until something fails. With a revision, only changes from there on are copied.
+    /// Copies until something fails. If `revision` is above 1, only the changes from that revision on are copied.
     async fn run(&self, revision: i64) -> Failure {
         let copying = async {
             let next = if revision > 1 { revision } else { self.copy_all().await? + 1 };

@@ -1,5 +1,5 @@
-//! The command `put`: stores a value. `quoratectl` runs it through the command table in `commands`. `txn` builds such
-//! requests with it too.
+//! The command `put`: stores a value. `quoratectl` runs it through the command table in `commands`. `txn` calls
+//! `request` for its `put` lines.
 
 use std::io::{self, Read};
 
@@ -53,7 +53,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     answer(invocation, async |client| Ok(PutAnswer(client.write(call).await?)))
 }
 
-/// The request for these flags and arguments. If the arguments have no value, `otherwise` is called for one.
+/// The request for these flags and arguments. If the arguments have no value, `otherwise` supplies the value.
 pub fn request(
     flags: &Values,
     arguments: &[Bytes],

@@ -172,7 +172,7 @@ fn too_few_to_revoke() -> Failure {
     Failure::arguments("role revoke-permission command requires role name and key [endkey] as its argument")
 }
 
-/// The keys of a permission. `keys` has at least one element, and may have the end of the range.
+/// Returns the key and the range end of a permission. `keys` holds the key, and optionally the end of the range.
 fn range(keys: &[Bytes], is_prefix: bool, is_from_key: bool) -> Result<(Bytes, Bytes), Failure> {
     let all = Bytes::from_static(&[0]);
     let key = keys[0].clone();

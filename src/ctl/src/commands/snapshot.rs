@@ -102,7 +102,8 @@ async fn download(client: &GrpcClient, options: &GlobalOptions, path: &Path) -> 
     let mut open = OpenOptions::new();
     let file = open.write(true).create(true).truncate(true).mode(0o600).open(path);
     let mut file = file.map_err(|error| failed("open", &error))?;
-    // By default only the connection has a time limit: a snapshot takes as long as it needs.
+    // This call checks within the time limit that the server answers. By default the download has no limit: a snapshot
+    // takes as long as it needs.
     status_of(client).await.map_err(|error| interrupted(error.text()))?;
     let receiving = async {
         let client = client.within(None);

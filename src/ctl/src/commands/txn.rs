@@ -1,8 +1,8 @@
 //! The command `txn`: reads a transaction from standard input, and sends it. `quoratectl` runs it through the command
 //! table in `commands`.
 //!
-//! The input has three parts, each of which ends with an empty line: comparisons, requests if all of them hold, and
-//! requests if one does not.
+//! The input has three parts, each of which ends with an empty line: the comparisons, the requests to run if all
+//! comparisons hold, and the requests to run otherwise.
 
 use std::io::{self, BufRead};
 

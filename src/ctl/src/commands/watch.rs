@@ -176,7 +176,7 @@ fn reason(response: &WatchResponse) -> String {
     }
 }
 
-/// Runs the command once for each event. The values of its variables are quoted.
+/// Runs the command once for each event. Its environment variables hold the event's type, key and value in quotes.
 async fn run_command(rt: &Rt, command: &[Bytes], response: &WatchResponse) -> Result<(), Failure> {
     if command.is_empty() {
         return Ok(());

@@ -117,7 +117,7 @@ impl Answer for RoleAnswer {
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::new(self.answer.header.as_ref(), hex);
         for permission in &self.answer.perm {
-            // The second blank is etcdctl's.
+            // etcdctl prints two blanks before this value.
             fields.value("PermType", format_args!(" {}", permission.perm_type().as_str_name()));
             fields.text("Key", &permission.key);
             fields.text("RangeEnd", &permission.range_end);

@@ -37,7 +37,7 @@ pub struct TxnAnswer(pub TxnResponse);
 #[derive(Clone, Debug)]
 pub struct EventsAnswer(pub WatchResponse);
 
-/// Decodes a key-value pair, which messages contain in encoded form. An absent pair yields an empty one.
+/// Decodes a key-value pair, which messages contain in encoded form. An absent pair decodes as an empty pair.
 pub fn decoded(encoded: &Bytes) -> KeyValue {
     KeyValue::decode(encoded.clone()).unwrap_or_default()
 }

@@ -59,7 +59,7 @@ impl OutputForm {
     }
 }
 
-/// An answer that can be printed. The forms that etcdctl refuses for an answer return `None`.
+/// An answer that can be printed. A method returns `None` if etcdctl refuses that form for this answer.
 pub trait Answer {
     /// Lines for people.
     fn simple(&self, hex: bool) -> Vec<u8>;
@@ -129,7 +129,8 @@ impl Answer for Confirmation {
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        // All these messages have the header as their field 1, and no other field.
+        // Each response that becomes a `Confirmation` has only one field, the header (field 1). So any of these types
+        // gives the same bytes.
         Some(quorate_proto::etcdserverpb::CompactionResponse { header: self.header }.encode_to_vec())
     }
 }

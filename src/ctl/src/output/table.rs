@@ -1,5 +1,5 @@
-//! The form `table`, with etcdctl's frame: headings in the middle, cells at the right. The answers of `member list` and
-//! `endpoint` use it.
+//! The form `table`, with etcdctl's frame: headings are centred, and cells are aligned to the right. The answers of
+//! `member list` and `endpoint` use it.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
 //! The exit statuses of the v2 commands, and their errors on standard error. The v2 commands, their options and their
-//! client print an error with it, and return the resulting `Failure`.
+//! client call these functions to print an error, and return the resulting `Failure`.
 
 use std::fmt::Display;
 

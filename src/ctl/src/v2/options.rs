@@ -76,7 +76,8 @@ pub struct V2GlobalOptions {
     pub endpoints: Vec<ServerUrl>,
     /// The certificate files.
     pub security: TlsOptions,
-    /// The name for which the certificates of all servers must be valid. Without it, each must be valid for its host.
+    /// The name for which the certificates of all servers must be valid. If `None`, each certificate must be valid for
+    /// its server's host.
     pub server_name: Option<String>,
     /// The user's name and password; `None` without a login.
     pub login: Option<BasicAuth>,

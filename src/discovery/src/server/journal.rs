@@ -22,7 +22,7 @@ const FILE: &str = "discovery.log";
 const NEW_FILE: &str = "discovery.log.new";
 const LOCK: &str = "discovery.lock";
 
-/// The file is not written anew before it has grown by so much.
+/// The file must grow by at least this many bytes before it is written anew.
 const GROWTH_BYTES_MIN: u64 = 1 << 20;
 
 /// The discovery server's file, open for appending.
@@ -101,8 +101,8 @@ impl RegistryJournal {
         Ok(())
     }
 
-    /// True if the file has grown to more than twice its first length, plus `GROWTH_BYTES_MIN`. Most of it is then
-    /// taken to be outdated.
+    /// True if the file has grown to more than twice its length after the last rewrite, plus `GROWTH_BYTES_MIN`. Most
+    /// of it is then assumed to be outdated.
     pub fn is_long(&self) -> bool {
         self.len_bytes > 2 * self.base_bytes + GROWTH_BYTES_MIN
     }

@@ -24,15 +24,15 @@ use quorate_runtime::{Rt, pin, select};
 use answers::DiscoveryRoutes;
 use store::{RegistryStore, RegistryWriter};
 
-/// The limit on open connections. Further ones are closed at once.
+/// The limit on open connections. Connections beyond it are closed at once.
 const CONNECTIONS_MAX: usize = 4096;
-/// How long a client may take to send the head of a request, also after the previous request.
+/// How long a client may take to send the head of a request. The limit also applies to the idle time between requests.
 const HEAD_LIMIT: Duration = Duration::from_secs(30);
 
 /// Limits on the number and the age of the tokens that the server keeps.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The largest number of tokens. Further ones are refused.
+    /// The largest number of tokens. At this limit, a request for a new token is refused.
     pub tokens_max: usize,
     /// The age at which tokens expire. Only the time in which the server runs counts.
     pub age_max: Duration,
@@ -103,7 +103,7 @@ async fn serve_one(rt: &Rt, incoming: Box<dyn Incoming>, answers: Arc<DiscoveryR
         async move { Ok::<_, Infallible>(answers.answer(request).await) }
     });
     let mut builder = http1::Builder::new();
-    // hyper would take the date from the host's clock.
+    // No `Date` header is sent, because hyper would take the date from the host's clock.
     builder.timer(Timer::new(rt.clone())).header_read_timeout(HEAD_LIMIT).auto_date_header(false);
     if let Err(error) = builder.serve_connection(HyperStream::new(stream), service).await {
         tracing::debug!(%peer, %error, "the connection ended with an error");

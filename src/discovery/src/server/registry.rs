@@ -15,7 +15,7 @@ const SIZE_MAX: usize = 100;
 const MEMBERS_BEYOND_SIZE: usize = 20;
 /// The longest registration: a name with some URLs.
 const VALUE_BYTES_MAX: usize = 4 << 10;
-/// The longest id of a member. etcd's have 16 bytes.
+/// The longest id of a member. etcd's ids have 16 bytes.
 const ID_BYTES_MAX: usize = 64;
 
 /// A change of the registry, which is also one line of the server's file.
@@ -24,7 +24,7 @@ const ID_BYTES_MAX: usize = 64;
 pub enum RegistryRecord {
     /// The index and the running time with which the file begins.
     Start { index: u64, at_secs: u64 },
-    /// The server's running time, which is noted now and then.
+    /// The server's running time, which is recorded at intervals.
     Time { at_secs: u64 },
     /// A new token.
     Token { token: String, size: usize, index: u64, at_secs: u64 },
@@ -51,10 +51,12 @@ pub struct RegistryError {
 }
 
 impl RegistryError {
+    /// The error for a key or token that does not exist.
     pub fn not_found(path: impl Into<String>) -> Self {
         Self { code: 100, message: "Key not found", cause: path.into() }
     }
 
+    /// The error for a request with an invalid field.
     pub fn invalid(cause: impl Into<String>) -> Self {
         Self { code: 209, message: "Invalid field", cause: cause.into() }
     }
@@ -100,10 +102,12 @@ impl Registry {
         Self { tokens_max, age_max_secs, index: 0, now_secs: 0, clusters: BTreeMap::new() }
     }
 
+    /// The index of the newest change.
     pub fn index(&self) -> u64 {
         self.index
     }
 
+    /// The server's running time, as of the newest `Start` or `Time` record.
     pub fn now_secs(&self) -> u64 {
         self.now_secs
     }
@@ -157,7 +161,7 @@ impl Registry {
         }
     }
 
-    /// Applies a record. A record of the time also removes all expired tokens.
+    /// Applies a record. A `Time` record also removes all expired tokens.
     pub fn apply(&mut self, record: RegistryRecord) {
         match record {
             RegistryRecord::Start { index, at_secs } => (self.index, self.now_secs) = (index, at_secs),

@@ -17,7 +17,7 @@ use super::Limits;
 use super::journal::{self, RegistryJournal};
 use super::registry::{ChangeRequest, Registry, RegistryError, RegistryRecord};
 
-/// Changes that may wait for the disk. Further clients wait for a place.
+/// How many changes may be queued for the disk. When the queue is full, clients wait.
 const QUEUE: usize = 256;
 /// The time between two records of the server's running time.
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10 * 60);
@@ -74,7 +74,7 @@ impl RegistryStore {
         answered.await.map_err(|_| DiskFailure)
     }
 
-    /// Returns a channel with the index of the newest change, on which a request can wait for the next one.
+    /// Returns a channel with the index of the newest change, on which a request can wait for the next change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
     }

@@ -5,9 +5,9 @@
 //! | `/_etcd/registry/TOKEN/_config/size` | the number of founders. The operator puts it there |
 //! | `/_etcd/registry/TOKEN/members/ID` | `name=url,name=url`. Each member puts its own |
 //!
-//! The members that came first found the cluster, as many as the size says. A member reads the list, registers, and
-//! then reads it again after each change, until it is complete. If the other cluster cannot be reached, the member
-//! tries again and again.
+//! The first `size` members that register become the founders. A member reads the list, registers, and then reads the
+//! list again after each change, until all founders are in it. If the other cluster cannot be reached, the member tries
+//! again and again.
 //!
 //! The program calls `join` before a new member starts (`discovery` in `quorate`).
 //!
@@ -66,7 +66,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// The key under which the registries of all tokens are.
+/// The common key prefix of all tokens.
 const REGISTRIES: &str = "/_etcd/registry";
 
 /// The pause after a watch that ended without reporting a change.
@@ -101,7 +101,7 @@ pub async fn join(rt: &Rt, settings: &TokenSettings, founder: &Founder) -> Resul
 /// Waits until all founders have registered, and returns them. A proxy calls this, because it is not a founder itself.
 ///
 /// # Errors
-/// As for [`join`], except that the cluster may be full.
+/// The same errors as [`join`], except that a full cluster is no error.
 pub async fn all_founders(rt: &Rt, settings: &TokenSettings) -> Result<Founders, JoinError> {
     TokenDiscovery::new(rt, settings, None)?.all_founders().await
 }

@@ -91,7 +91,7 @@ impl ServiceClient {
         Ok((pairs, answer.header.map_or(0, |header| header.revision)))
     }
 
-    /// Writes a key. The write may be made twice.
+    /// Writes a key. The write may be executed twice, because it is repeated if a server is unavailable.
     pub async fn put(&mut self, key: &str, value: &str) -> Result<(), ServiceError> {
         let request = PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() };
         self.call(async |connection: Connection| {
@@ -105,7 +105,7 @@ impl ServiceClient {
     /// Waits until a key that begins with `prefix` has changed at `revision` or later. The wait has no time limit.
     ///
     /// # Errors
-    /// The watch has ended. There may have been a change.
+    /// The watch ended before it reported a change. A key may have changed nevertheless.
     pub async fn wait_for_change(&mut self, prefix: &str, revision: i64) -> Result<(), String> {
         let connection = self.connection.clone().ok_or("there is no connection")?;
         let watch = WatchCreateRequest {

@@ -7,9 +7,9 @@
 //! | `_config/size` | the number of founders |
 //! | `ID` | `name=url,name=url`. Each member creates its own |
 //!
-//! The members that came first found the cluster, as many as the size says. A member reads the directory, registers,
-//! and then reads it again after each change, until it is complete. If the service cannot be reached, the member tries
-//! again and again.
+//! The first `size` members that register become the founders. A member reads the directory, registers, and then reads
+//! the directory again after each change, until all founders are in it. If the service cannot be reached, the member
+//! tries again and again.
 //!
 //! The program calls `join` before a new member starts (`discovery` in `quorate`).
 //!
@@ -53,7 +53,7 @@ pub async fn join(rt: &Rt, url: &str, proxy: &str, founder: &Founder) -> Result<
 /// itself.
 ///
 /// # Errors
-/// As for [`join`], except that the cluster may be full.
+/// The same errors as [`join`], except that a full cluster is no error.
 pub async fn all_founders(rt: &Rt, url: &str, proxy: &str) -> Result<Founders, JoinError> {
     UrlDiscovery::new(rt, url, proxy, None)?.all_founders().await
 }
@@ -116,7 +116,8 @@ impl UrlDiscovery {
                 );
             }
             found_before = found;
-            // If this fails, reading the directory will fail too, or there was a change meanwhile.
+            // An error is only logged. The next read of the directory fails too if the service is down, and shows any
+            // change that the wait has missed.
             if let Err(error) = self.directory.wait(index + 1).await {
                 tracing::debug!(?error, "the wait at the discovery server has ended");
             }
@@ -155,8 +156,8 @@ impl UrlDiscovery {
         }
     }
 
-    /// Reads the size and the members once. The outer error means that the service gave no answer. It has the name of
-    /// the entry that was asked for, and the reason.
+    /// Reads the size and the members once. The outer error means that the service gave no answer. That error holds the
+    /// name of the requested entry, and the reason.
     async fn read(&self) -> Result<Result<DirectoryMembers, JoinError>, (&'static str, String)> {
         let size_name = "_config/size";
         let size = match self.directory.get(size_name).await {

@@ -61,8 +61,8 @@ impl HttpClient {
         Ok(Self { rt: rt.clone(), tls, proxy })
     }
 
-    /// Sends a request with an optional form, and reads the whole answer. Follows redirections. All of it takes at most
-    /// `limit`.
+    /// Sends a request with an optional form, and reads the whole answer. Follows redirections. `limit` is the time
+    /// limit for all these steps together.
     ///
     /// # Errors
     /// There is no complete answer. The service may have executed the request.
@@ -114,7 +114,7 @@ impl HttpClient {
             select! {
                 biased;
                 done = &mut exchange => return done,
-                // The exchange itself notices that the connection has ended.
+                // The connection's result is ignored: `exchange` itself notices that the connection has ended.
                 _ = &mut connection, if !has_ended => has_ended = true,
             }
         }
@@ -210,7 +210,7 @@ fn login(url: &Uri) -> Option<HeaderValue> {
     Some(HeaderValue::try_from(login).expect("base64 is valid in a header"))
 }
 
-/// The host of a URL with its port, which may follow from the scheme, but without a user.
+/// The `host:port` of a URL, without a user. If the URL has no port, the scheme's default port is used.
 fn host_and_port(url: &Uri) -> String {
     let default = if url.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
     let authority = url.authority().map_or("", Authority::host);

@@ -14,7 +14,7 @@ use crate::client::GrpcClient;
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
 
-/// How long deleting the keys, compacting and defragmenting may take.
+/// The time limit for defragmenting after a check. `check perf` also uses it for deleting the keys and compacting.
 pub const CLEAN_UP: Duration = Duration::from_secs(30);
 
 /// The durations and errors of all puts of a check.
@@ -45,13 +45,13 @@ impl PutMeasurements {
 pub struct Puts<'a> {
     /// The prefix of all keys.
     pub prefix: &'a str,
-    /// The length of the random part of a key.
+    /// The length of a key without the prefix.
     pub key_bytes: usize,
     /// The length of a value.
     pub value_bytes: usize,
 }
 
-/// Connects `count` clients.
+/// Starts `count` clients on the runtime of `first`.
 pub async fn clients(first: &GrpcClient, options: &GlobalOptions, count: usize) -> Result<Vec<GrpcClient>, Failure> {
     let starts = (0..count).map(|_| GrpcClient::start(first.rt(), options, &options.endpoints));
     join_all(starts).await.into_iter().collect()
@@ -69,7 +69,7 @@ pub async fn run(
     let work = clients.iter().map(async |client| {
         while next().await {
             let mut key = vec![0; puts.key_bytes];
-            // Only the first bytes differ, as in etcdctl.
+            // Only the first 8 bytes after the prefix are random, as in etcdctl.
             client.rt().fill_random(&mut key[..8]);
             let key = [puts.prefix.as_bytes(), &key].concat().into();
             let put = PutRequest { key, value: value.clone(), ..PutRequest::default() };

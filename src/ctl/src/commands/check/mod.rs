@@ -26,7 +26,7 @@ pub static CHECK: Command = Command {
     ..Command::EMPTY
 };
 
-/// The position of a workload in the tables of sizes.
+/// The position of the workload `name` in the `WORKLOADS` tables of `perf` and `datascale`.
 fn workload(name: &str) -> Result<usize, Failure> {
     match name {
         "s" | "small" => Ok(0),

@@ -1,8 +1,8 @@
 //! Flags by the rules of the Go packages `flag` and `urfave/cli`, which etcdctl uses for the v2 API.
 //!
-//! They differ from those of the v3 commands: `-ttl 5` is the same as `--ttl 5`, letters cannot be joined, and the
-//! words after the first argument are not flags. A command moves its flags to the front first, so that they may follow
-//! its arguments.
+//! These rules differ from those of the v3 commands: `-ttl 5` is the same as `--ttl 5`, short flags cannot be joined in
+//! one word, and the words after the first argument are not flags. A command's own flags may still follow its
+//! arguments, because `flags_first` moves them to the front before parsing.
 //!
 //! The v2 commands declare their flags with these types, and `v2::cli` parses them.
 
@@ -179,8 +179,8 @@ pub fn parse(flags: &[&'static Flag], words: &[Bytes]) -> Result<(Values, Vec<By
 
 /// Moves the flags of a command before its arguments, as far as `urfave/cli` does.
 ///
-/// `urfave/cli` does not know which flags have a value. So the word after any flag moves with it, unless that is a flag
-/// too.
+/// `urfave/cli` does not know which flags have a value. So the word after any flag moves with the flag, unless that
+/// word is a flag too.
 pub fn flags_first(flags: &[&'static Flag], words: &[Bytes]) -> Vec<Bytes> {
     let (mut first, mut others) = (Vec::new(), Vec::new());
     let mut may_be_value = false;

@@ -19,7 +19,7 @@ pub struct FailedAttempt {
 }
 
 impl FailedAttempt {
-    /// A failure that says nothing about the connection.
+    /// A failed attempt that does not count as a connection failure.
     pub fn other(text: impl Into<String>) -> Self {
         Self { text: text.into(), is_connection: false }
     }

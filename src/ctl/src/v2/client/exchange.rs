@@ -39,7 +39,7 @@ pub async fn connect(
     let tls = tls.map(|(tls, host)| (tls as &dyn TlsClient, host));
     let (stream, _) = place.open(rt, tls).await?;
     let (connection, work) = http1::handshake(HyperStream::new(stream)).await?;
-    // An error of the connection is also the result of the request.
+    // An error of the connection is dropped here, because the request fails with it too.
     rt.spawn(Box::pin(async move { drop(work.await) }));
     Ok(connection)
 }

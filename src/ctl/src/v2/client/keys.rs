@@ -119,7 +119,7 @@ impl V2HttpClient {
         let request = Request { waits: true, ..request };
         loop {
             let answer = self.send(&request).await?;
-            // A server that stops ends the answer without an event.
+            // A server that shuts down ends the answer without an event. The request is then repeated.
             if answer.status != 200 || !answer.body.is_empty() {
                 return read(&answer);
             }

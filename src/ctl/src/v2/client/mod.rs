@@ -46,8 +46,8 @@ pub struct V2HttpClient {
     tls: Option<TlsDialer>,
     /// The position of the server that has answered last.
     current: usize,
-    /// The last connection, with its server. etcd 3.4 refuses long URLs in the first request of a connection, but not
-    /// in later ones.
+    /// The last connection, with its server. It is reused because etcd 3.4 refuses long URLs in the first request of a
+    /// connection, but not in later requests.
     idle: Option<(ServerUrl, Connection)>,
     /// When a call must be done; `None` for a watch.
     deadline: Option<MonoTime>,
@@ -81,7 +81,8 @@ impl V2HttpClient {
                     return Err(reported(V2Exit::Server, &error));
                 }
                 Err(error) if error.is_connection() => return Err(reported(V2Exit::Connection, &error)),
-                // After another error, the given servers may still answer the command's request. A proxy is an example.
+                // Any other error is ignored: the given servers may still answer the command's request, for example if
+                // they are proxies.
                 _ => {}
             }
             client.debug(|client| format!("got endpoints({}) after sync", client.names(",")));
@@ -216,7 +217,7 @@ impl V2HttpClient {
         login: Option<&BasicAuth>,
     ) -> Result<PendingAnswer, FailedAttempt> {
         let host = self.options.server_name.as_deref().unwrap_or_else(|| server.host());
-        // A list of members or a redirection can name a server with TLS, although no given endpoint has it.
+        // A list of members or a redirection can name a TLS server even if none of the user's endpoints uses TLS.
         let is_missing = server.is_secure() && self.tls.is_none();
         let loaded = is_missing.then(|| load(&self.rt, &self.options.security)).transpose();
         let loaded = loaded.map_err(FailedAttempt::other)?;

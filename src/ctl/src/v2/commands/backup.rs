@@ -31,7 +31,8 @@ pub static BACKUP: Command = Command {
 fn backup(call: &Call) -> Result<(), Failure> {
     let path = |flag: &Flag| {
         let path = call.flags.text(flag);
-        // A guide that many have copied says `--data-dir --data-dir=/var/lib/etcd`.
+        // A widely copied guide says `--data-dir --data-dir=/var/lib/etcd`, so a repeated flag name is removed from the
+        // value.
         let path = path.strip_prefix(&format!("--{}=", flag.names[0])).unwrap_or(path);
         Some(PathBuf::from(path)).filter(|path| !path.as_os_str().is_empty())
     };

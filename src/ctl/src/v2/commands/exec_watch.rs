@@ -53,7 +53,7 @@ fn exec_watch(call: &Call) -> Result<(), Failure> {
                 ("ETCD_WATCH_VALUE", event.node.value),
             ];
             let mut child = Child::start(&rt, command, &variables).map_err(|failure| plain(failure.text()))?;
-            // The next change does not wait for the command, and its exit status means nothing here.
+            // The watch does not wait for the command to end, and ignores its exit status.
             rt.spawn(Box::pin(async move { drop(child.ended().await) }));
         }
     })

@@ -66,7 +66,8 @@ fn with_client(call: &Call, work: impl AsyncFnOnce(V2HttpClient) -> Result<(), F
     })
 }
 
-/// Runs `work` with a client for members, users or roles. An error of a call is printed as it is.
+/// Runs `work` with a client, for the commands about members, users and roles. If a call fails, its error is printed
+/// without `Error:` before it.
 fn with_admin(call: &Call, work: impl AsyncFnOnce(V2HttpClient) -> Result<(), V2CallError>) -> Result<(), Failure> {
     with_client(call, async |client| work(client).await.map_err(|error| plain(&error)))
 }

@@ -137,7 +137,7 @@ fn change(call: &Call, change: AuthChange) -> Result<(), Failure> {
     })
 }
 
-/// The path in the flags, for reading, writing or both.
+/// Reads `--path`, and from the other flags whether the permission is for reading, writing or both.
 fn paths(call: &Call) -> Result<Paths, String> {
     let path = call.flags.text(&GRANTED_PATH);
     if path.is_empty() {
@@ -147,7 +147,7 @@ fn paths(call: &Call) -> Result<Paths, String> {
     if cleaned != path.as_bytes() {
         return Err(format!("Not canonical path; please use `--path={}`", String::from_utf8_lossy(&cleaned)));
     }
-    // Both commands have flags with the same names.
+    // Flags are looked up by name, so the flags of `grant` also work for `revoke`.
     let [read, write, both] = [&GRANT_READ, &GRANT_WRITE, &GRANT_BOTH].map(|flag| call.flags.switch(flag));
     if [read, write, both].iter().filter(|given| **given).count() != 1 {
         return Err("Please specify exactly one of --read, --write or --readwrite".into());

@@ -1,5 +1,5 @@
-//! The commands `set`, `update` and `mk`: store a value, always or only if the key exists or is new. `quoratectl` runs
-//! them through the command table in `v2::commands`.
+//! The commands `set`, `update` and `mk`: store a value. `update` requires that the key exists, and `mk` that it does
+//! not. `quoratectl` runs them through the command table in `v2::commands`.
 
 use std::io::{self, Read};
 
@@ -79,7 +79,7 @@ fn mk(call: &Call) -> Result<(), Failure> {
     })
 }
 
-/// Writes the value in the arguments or on standard input, and prints the answer.
+/// Stores the value, which comes from the arguments or from standard input, and prints the answer.
 fn write(call: &Call, request: impl FnOnce(&Bytes) -> Request) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let key = key(call)?;

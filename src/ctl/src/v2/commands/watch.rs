@@ -60,7 +60,7 @@ pub fn end_at_interrupt() -> Result<(), Failure> {
     register_conditional_shutdown(SIGINT, 0, always).map(drop).map_err(|error| plain(&error))
 }
 
-/// The changes of a key. Ctrl-C ends the program with success while they are awaited.
+/// The changes of a key. Once this value is created, Ctrl-C ends the program with exit status 0.
 pub struct Events {
     client: V2HttpClient,
     key: Bytes,
@@ -70,7 +70,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// Begins after the change with the index `after`, or with the next change if it is 0.
+    /// Begins after the change with the index `after`, or with the next change if `after` is 0.
     pub fn new(mut client: V2HttpClient, key: Bytes, recursive: bool, after: i64) -> Result<Self, Failure> {
         end_at_interrupt()?;
         client.stop_clock();
