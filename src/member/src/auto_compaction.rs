@@ -1,8 +1,8 @@
 //! Automatic compaction: the leader removes old history, so that it does not grow for ever. `background` spawns the
 //! task.
 //!
-//! *By age* (`periodic`). Let the interval be the period, or an hour if the period is longer. Every member, the leader
-//! or not, notes its revision ten times in an interval, and keeps the notes of one period. The leader compacts at the
+//! *By age* (`periodic`). Let the interval be the period, or an hour if the period is longer. Ten times in an interval,
+//! every member records its current revision (a *note*). It keeps the notes of one period. The leader compacts at the
 //! oldest note once the first period has passed, and then after each interval. A new leader has notes of its own, so a
 //! change of leaders delays nothing.
 //!
@@ -156,7 +156,7 @@ struct RevisionNotes {
     period: Duration,
     /// Time between two notes.
     interval: Duration,
-    /// The number of notes in a period, with those at its beginning and its end.
+    /// The number of notes in a period, including the notes at its beginning and at its end.
     notes_max: usize,
     /// The noted revisions, the oldest first.
     notes: VecDeque<i64>,

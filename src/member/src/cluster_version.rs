@@ -4,10 +4,10 @@
 //! log. The leader asks every member for its server's version (`GET /version` at the peer port) when it begins to lead,
 //! when the members change, and every four seconds. Then it decides:
 //!
-//! - While a member does not answer, the version stays. Only a new cluster, which has no version yet, gets the oldest
-//!   one, so that it can begin.
-//! - Otherwise the version rises to the lowest one of all members. It never falls by itself, because the log may have
-//!   entries that only members of the present version can read.
+//! - While a member does not answer, the version stays. Exception: a new cluster, which has no version yet, gets the
+//!   oldest version (3.0), so that it can begin.
+//! - Otherwise the cluster's version rises to the lowest version of all members. It never falls by itself, because the
+//!   log may have entries that only members of the present version can read.
 //! - If an operator has asked for a downgrade (`downgrade`), the version falls by one minor version. Then members of
 //!   the older version can replace the others. The downgrade ends when all members have the older version; after that
 //!   the version may rise again.

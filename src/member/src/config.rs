@@ -134,23 +134,24 @@ pub struct MemberConfig {
     /// Accept revocations of leases even while other proposals are refused because too many entries wait to be applied.
     pub revocations_go_first: bool,
     /// As the leader, renew a lease as soon as a quorum has confirmed the lead, before this member has applied
-    /// everything that was committed. So a leader that is behind does not let a lease end whose holder is alive.
+    /// everything that was committed. So the lease of a living holder does not end just because the leader is behind
+    /// with applying.
     pub renewals_count_at_once: bool,
     /// Requests that take longer than this to read or to apply are logged.
     pub warning_apply_duration: Duration,
-    /// Send snapshots whose message names an earlier entry than the last one in the file, as an etcd that was killed
-    /// does. For simulations only.
+    /// Send snapshots whose database is ahead of the index in their Raft message, as etcd does after it was killed. For
+    /// simulations only.
     pub snapshots_are_ahead: bool,
     /// The history that the leader keeps when it compacts without being asked; `None` if it does not.
     pub auto_compaction: Option<AutoCompaction>,
-    /// Defragment the database once after the start, if that gives back at least so many bytes; `None` for never.
+    /// Defragment the database once after the start, if that frees at least this many bytes; `None` for never.
     pub bootstrap_defrag_threshold_bytes: Option<u64>,
     /// Bytes of rows that a defragmentation copies in one step.
     pub defragment_slice_bytes: u64,
     /// The memory that the watches of one reactor may use.
     pub watch_limits: WatchLimits,
-    /// How often the leader writes the time that each lease has left to the log; `None` for never. Then each new leader
-    /// gives leases their whole time again.
+    /// How often the leader writes the time that each lease has left to the log; `None` for never. With `None`, each
+    /// new leader gives leases their whole time again.
     pub lease_checkpoint_interval: Option<Duration>,
     /// The kind of tokens that clients get when they log in.
     pub tokens: TokenKind,

@@ -34,7 +34,8 @@ pub enum DirContent {
 }
 
 /// The file that keeps a member from starting on files that are not complete. It is in a data directory while a tool
-/// writes its first content, and in `member` while a conversion replaces a log that has a directory of its own.
+/// fills that directory for the first time. It is in `member` while a conversion replaces a log that has a directory of
+/// its own.
 pub const UNFINISHED: &str = "quorate.unfinished";
 
 /// Why a data directory cannot be used.
@@ -150,7 +151,7 @@ pub fn sync_names(rt: &Rt, config: &MemberConfig) -> Result<(), DataDirError> {
         let dir = if ancestor.as_os_str().is_empty() { Path::new(".") } else { ancestor };
         match rt.sync_dir(dir) {
             Ok(()) => {}
-            // A directory that this process may not open was not created by it, and neither were those above.
+            // If this process may not open a directory, it has created neither that directory nor its parents.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
             Err(error) => return Err(at(dir)(error)),
         }
@@ -168,7 +169,7 @@ fn refuse_unusable(rt: &Rt, config: &MemberConfig) -> Result<(), DataDirError> {
     if rt.exists(&bbolt).map_err(at(&bbolt))? {
         let file = rt.open(&bbolt, OpenMode::ReadOnly).map_err(at(&bbolt))?;
         let mut magic = [0; 4];
-        // A file that is too short to have the number is not ours either.
+        // A file that is too short to hold `BBOLT_MAGIC` is not Quorate's, so it is refused as well.
         if file.read_exact_at(&mut magic, 16).is_err() || u32::from_le_bytes(magic) == BBOLT_MAGIC {
             return Err(DataDirError::Etcd { path: bbolt });
         }

@@ -2,8 +2,9 @@
 //! service calls it through `Member::defragment`.
 //!
 //! The store copies its database while it goes on applying entries (`quorate_store`, `defragment`). One defragmentation
-//! runs at a time. Requests that arrive meanwhile share the next one, because rows that were compacted meanwhile may
-//! still be in the present copy. The next one begins when the disk space of the replaced file is back (`replaced`).
+//! runs at a time. Requests that arrive meanwhile wait for the next defragmentation and share it, because the copy
+//! under way may still hold rows that were compacted after it began. The next defragmentation begins once the disk
+//! space of the replaced file is freed (`replaced`).
 //!
 //! When a snapshot from another member is installed, all defragmentations end with success: the new database is as
 //! dense as a copy.
@@ -157,8 +158,8 @@ impl DefragmentQueue {
         }
     }
 
-    /// Answers all requests with success, because the database of a snapshot has replaced the one that was copied or
-    /// was to be copied.
+    /// Answers all requests, running or waiting, with success. Called when the database of a received snapshot has
+    /// replaced the database that they were to defragment.
     pub fn overtaken(&mut self) {
         let mut replies = std::mem::take(&mut self.waiting);
         replies.extend(self.current.take().into_iter().flat_map(|current| current.replies));

@@ -3,7 +3,7 @@
 //! While any NOSPACE alarm stands, every member refuses requests that would make the store grow. Reads, deletes and
 //! compactions go on. Large requests are refused before they reach the log (`refusal`).
 //!
-//! *How much must stay free.* All figures are functions of this file:
+//! *How much must stay free.* Functions in this file compute all the figures:
 //!
 //! 1. The *reserve* ([`reserve_bytes`]) is the log's next segment and all rows that may wait for the database. On a
 //!    volume below 1 GB both are made smaller at the start ([`size_bytes_max`], `volume`); otherwise a small volume
@@ -15,9 +15,9 @@
 //!    alarm can be raised does no harm at first. If a write fails all the same, the member stops; it must be started
 //!    again when there is room.
 //! 4. The log takes no more than a part of its volume ([`log_bytes_max`]), whatever the size of its entries. If less
-//!    than the reserve is free, it gives up everything that the database has.
+//!    than the reserve is free, the log deletes all entries that the database durably holds.
 //! 5. A defragmentation or a backup begins only when the disk has room for the copy ([`DiskRoom::check_copy`]). As long
-//!    as writes are accepted, the reserve must stay free beside it.
+//!    as writes are accepted, the reserve must stay free in addition to the copy.
 //!
 //! *Who raises the alarm.* Each member raises it in its own name, for one of two reasons:
 //!
@@ -54,13 +54,14 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// reserve within a second.
 const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a flush needs beside its rows: the upper pages of the tables, and the allocator's state.
+/// The space that a flush needs in addition to its rows: the upper pages of the tables, and the allocator's state.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 
-/// A log segment may take this part of its volume, and so may the rows that wait for the database.
+/// A log segment may take its volume's size divided by this number. The same limit holds for the rows that wait for the
+/// database.
 const VOLUME_PART: u64 = 16;
 
-/// The log's files may take this part of their volume.
+/// The log's files may take their volume's size divided by this number.
 const LOG_VOLUME_PART: u64 = 4;
 
 /// A log segment, and the rows that wait, are never made smaller than this: two requests of the usual size fit.
@@ -71,19 +72,19 @@ fn reserve_bytes(config: &MemberConfig) -> u64 {
     config.wal_segment_bytes + config.pending_bytes_max as u64
 }
 
-/// The most bytes of rows that may wait for the database while `free_bytes` are free. Half of them wait while the other
-/// half is flushed. One request of the usual size always fits.
+/// The most bytes of rows that may wait for the database while `free_bytes` are free. Half of these rows wait while the
+/// other half is flushed. One request of the usual size always fits.
 pub fn pending_bytes_max(free_bytes: u64) -> usize {
     usize::try_from(free_bytes / 8).unwrap_or(usize::MAX).max(1 << 20)
 }
 
-/// The most that a copy of the database takes. Everything beside the `in_use_bytes` of its rows takes less than they
-/// do.
+/// The most bytes that a copy of the database takes. Its rows take `in_use_bytes`, and everything else together takes
+/// less than that.
 fn copy_bytes(in_use_bytes: u64) -> u64 {
     2 * in_use_bytes
 }
 
-/// The largest log segment on a volume of this size, and the most rows that may wait.
+/// The limit, on a volume of this size, for a log segment and also for the bytes of rows that wait for the database.
 fn size_bytes_max(volume_bytes: u64) -> u64 {
     (volume_bytes / VOLUME_PART).max(SIZE_BYTES_MIN)
 }
@@ -94,7 +95,7 @@ fn log_bytes_max(volume_bytes: u64) -> u64 {
 }
 
 /// Raises the NOSPACE alarm of the member `own`, which has applied an entry that did not fit its quota. Does not wait
-/// for it.
+/// until the alarm is applied.
 pub fn raise_for_quota(proposer: &Arc<Proposer>, own: MemberId) {
     proposer.raise_alarm(AlarmType::Nospace, own);
 }
@@ -129,7 +130,7 @@ fn is_raised_by(reader: &StoreReader, member: MemberId) -> bool {
 pub struct DiskRoom {
     pub rt: Rt,
     pub config: Arc<MemberConfig>,
-    /// Where calls that may wait for the disk are made.
+    /// Runs the calls that may block on the disk.
     pub worker: Arc<dyn Worker>,
 }
 
@@ -156,7 +157,7 @@ impl DiskRoom {
     }
 
     /// Checks whether the disk has room for a copy of the database that `reader` reads. The error says how much is
-    /// missing. Succeeds if the free space cannot be measured: then the copy itself finds out.
+    /// missing. Succeeds if the free space cannot be measured: then a lack of room makes the copy itself fail.
     pub async fn check_copy(&self, reader: &StoreReader) -> Result<(), String> {
         let Ok(free_bytes) = self.free_bytes().await else { return Ok(()) };
         let view = reader.view();
@@ -173,9 +174,9 @@ impl DiskRoom {
         ))
     }
 
-    /// Waits until the database's file system has room for a flush whose rows take `rows_bytes` there, and returns the
-    /// free bytes. Calls `make_room` if less than the reserve is free. Returns at once if the free space cannot be
-    /// measured: then the flush itself finds out.
+    /// Waits until the database's file system has room for a flush whose rows take `rows_bytes` on disk, and returns
+    /// the free bytes. Calls `make_room` if less than the reserve is free. Returns at once if the free space cannot be
+    /// measured: then a lack of room makes the flush itself fail.
     pub async fn wait_for_flush(&self, rows_bytes: u64, make_room: impl Fn()) -> Option<u64> {
         let needed_bytes = rows_bytes + FLUSH_OVERHEAD_BYTES;
         let mut has_told = false;

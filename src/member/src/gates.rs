@@ -2,9 +2,10 @@
 //! batch.
 //!
 //! Waking a task on the same reactor costs next to nothing. Waking a task on another reactor costs a system call.
-//! Worse, the other reactor would start at the first wake and write each answer out with a system call of its own,
-//! while the rest of the batch still arrives. So all outcomes for another reactor travel in one message to a task
-//! there, its *gate*. The gate wakes all waiting tasks at once, and each connection has all its answers when it writes.
+//! Worse, the other reactor would start working at the first wake-up, while the rest of the batch still arrives. It
+//! would then write each answer out with a system call of its own. So all outcomes for another reactor travel in one
+//! message to a task there, its *gate*. The gate wakes all waiting tasks at once, and each connection has all its
+//! answers when it writes.
 //!
 //! The apply loop uses this, through `waiters`.
 
@@ -17,7 +18,7 @@ use crate::messages::{OutcomeSender, ProposalOutcome};
 /// An outcome, and the channel to the caller that waits for it.
 type Delivery = (OutcomeSender, ProposalOutcome);
 
-/// The gates of all reactors, for use on one of them.
+/// The gates of all reactors. Use it only on the reactor that has opened it.
 #[derive(Debug)]
 pub struct Gates {
     /// The gate of each reactor. `None` for the owner's own reactor, which needs no gate.
@@ -62,7 +63,7 @@ impl Gates {
         }
     }
 
-    /// Replaces all outcomes that were kept by this error.
+    /// Replaces each kept outcome with `error`.
     pub fn fail_kept(&mut self, error: &Error) {
         let batches = self.gates.iter_mut().flatten().map(|gate| &mut gate.next_batch);
         for (_, outcome) in batches.chain([&mut self.here]).flatten() {

@@ -1,5 +1,5 @@
-//! Computes the hashes over the rows by which members are compared. Each hash reads all rows, so it runs on a worker of
-//! low priority. The checks in `corruption` use it, and so does the API, through `Member`.
+//! Hashes the rows, so that members can be compared. Each hash reads all rows, so it runs on a worker of low priority.
+//! The checks in `corruption` use it, and so does the API, through `Member`.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub struct Hasher {
 }
 
 impl Hasher {
-    /// Hashes what `reader` reads, on a worker of its own.
+    /// Makes a hasher for the rows of `reader`, with a worker of its own.
     pub fn new(rt: &Rt, reader: StoreReader, metrics: KeyMetrics) -> Self {
         Self { rt: rt.clone(), worker: rt.background_worker("hash"), reader, metrics }
     }

@@ -1,4 +1,4 @@
-//! Draws two statistics from the messages of other members: the number of appends (`append_traffic`), and the age of
+//! Derives two statistics from the messages of other members: the number of appends (`append_traffic`), and the age of
 //! this member's state (`read_age`). The raft loop calls it for each batch of messages and on each tick.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ impl PeerContacts {
         Self { status: Arc::clone(status), followers: BTreeMap::new() }
     }
 
-    /// Notes messages that have come now. `raft` is Raft's status before them.
+    /// Notes messages that arrived at `now`. `raft` is Raft's status before it has handled them.
     pub fn messages(&mut self, now: MonoTime, raft: &NodeStatus, messages: &[Message]) {
         self.status.appends.receive(now, messages);
         if raft.is_leader {

@@ -4,8 +4,8 @@
 //! another one is under way. That usually ends soon, so the raft loop holds proposals here instead of refusing them. A
 //! caller gets an error only when its deadline has passed.
 //!
-//! Proposals that other members have passed on to this one, as the leader, wait here as well. Their callers would not
-//! hear of a refusal, and would wait until their deadline.
+//! On the leader, proposals that other members have forwarded wait here as well. If the leader refused them, their
+//! callers would not hear of it, and would wait until their deadline.
 //!
 //! Requests stay in order, and membership changes stay in order. There is no order between a request and a membership
 //! change, just as there is none between two clients.
@@ -21,7 +21,7 @@ use quorate_types::{Error, MemberId, Term};
 
 use crate::messages::{Proposal, ProposalBody, ProposalWaiter};
 
-/// The most requests that are proposed as one batch, and their most bytes. A batch takes one write and one sync.
+/// The most requests, and the most bytes, that are proposed as one batch. A batch takes one write and one sync.
 const BATCH_REQUESTS_MAX: usize = 4096;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
@@ -32,8 +32,8 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// framing of each request.
 pub const REQUEST_BYTES_MAX: usize = FRAME_BYTES_MAX - 2 * BATCH_BYTES_MAX;
 
-/// The most messages from other members that are held, and their most bytes. Further ones are dropped, as Raft allows.
-/// A message that is alone is held whatever its size.
+/// The most forwarded messages, and the most bytes of them, that are held. Further messages are dropped, as Raft
+/// allows. If no other forwarded message is held, a message is held whatever its size.
 const FORWARDED_MESSAGES_MAX: usize = 4096;
 const FORWARDED_BYTES_MAX: usize = 16 << 20;
 
@@ -141,8 +141,8 @@ impl HeldProposals {
         }
     }
 
-    /// Refuses requests that must not be proposed any more, because they are for another term than `leads_in`, in which
-    /// this member leads.
+    /// Answers `NotLeader` to each request that is bound to a term other than `leads_in`. `leads_in` is the term in
+    /// which this member leads, if it does.
     pub fn refuse_other_terms(&mut self, leads_in: Option<Term>) {
         if !std::mem::take(&mut self.has_bound) {
             return;
@@ -190,8 +190,8 @@ impl HeldProposals {
         Some(message)
     }
 
-    /// Answers callers whose deadline has passed, and drops other members' messages that are as old. Returns how many
-    /// callers were answered.
+    /// Answers callers whose deadline has passed, and drops forwarded messages whose deadline has passed. Returns how
+    /// many callers were answered.
     pub fn expire(&mut self, now: MonoTime) -> usize {
         let mut count = 0;
         while self.requests.front().is_some_and(|(_, waiter)| waiter.deadline <= now) {

@@ -1,5 +1,6 @@
 //! Makes the ids of members, clusters and requests. Members and clusters get the ids that etcd derives from the same
-//! settings. `bootstrap` and `membership` make the ids of members and clusters, and `proposer` draws those of requests.
+//! settings. `bootstrap` and `membership` make the ids of members and clusters, and `proposer` makes the ids of
+//! requests.
 //!
 //! Source: etcd `server/etcdserver/api/membership/member.go`, `cluster.go`; `pkg/idutil/id.go`.
 

@@ -4,23 +4,24 @@
 //! 1. *Build.* The transport hands over a bbolt file, complete and synced. The file is checked, and a database of our
 //!    format is built from it beside the present one, as `incoming-<index>.redb`. If the file is damaged, that is found
 //!    here, and nothing has changed.
-//! 2. *Ask Raft.* Raft gets the snapshot's message. It may ignore it, if the log has meanwhile reached beyond the
-//!    snapshot. Then the new database is removed when the next snapshot comes, or at the next start.
+//! 2. *Ask Raft.* Raft gets the snapshot's message. Raft may ignore the message if the log has meanwhile reached beyond
+//!    the snapshot. Then the new database is removed when the next snapshot comes, or at the next start.
 //! 3. *Commit.* If Raft accepts the snapshot, a snapshot record with its index is written to the log and synced. From
 //!    then on the new database is the state.
 //! 4. *Switch.* The new database is renamed over the old one, and opened.
 //!
 //! A crash at any point leaves the old state or the new one. After a crash between 3 and 4, the next start finishes the
 //! switch: before it opens anything, it renames the database `incoming-<index>` whose index is that of the log's newest
-//! snapshot record. It removes all others, because they belong to snapshots that were never accepted.
+//! snapshot record. It removes all other `incoming-` databases, because they belong to snapshots that were never
+//! accepted.
 //!
 //! The file may hold a later entry than its message says; an etcd that was killed sends such files. Everything in the
 //! file was committed and applied. So the message is changed to the file's index. Then Raft, the log and the database
 //! begin at the same entry, and the leader learns that this member has everything up to there.
 //!
 //! One snapshot is received at a time. A second sender, such as a new leader, waits with its data until the first
-//! snapshot has ended, and is then refused: the first one may have brought everything that this member needs. Raft then
-//! decides anew whether to send another.
+//! snapshot has ended, and is then refused: the first snapshot may have brought everything that this member needs. The
+//! sender's Raft then decides anew whether to send a snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -101,7 +102,7 @@ pub fn build(
     let ReceivedSnapshot { mut message, file, .. } = received;
     let sent = message.snapshot.get_or_insert_default().metadata.get_or_insert_default();
     let path = database_path(snap_dir, LogIndex(sent.index()));
-    // One snapshot is received at a time, so a database that is left belongs to one that Raft has ignored.
+    // One snapshot is received at a time, so a leftover database belongs to a snapshot that Raft has ignored.
     remove_left_over(rt, snap_dir)?;
     let unsafe_no_fsync = options.unsafe_no_fsync || bug!("received-snapshot-not-synced");
     let built = import_received(rt, &file, &path, sent, &StoreOptions { unsafe_no_fsync, ..options.clone() });
@@ -169,7 +170,7 @@ pub fn settle(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
     // Earlier builds wrote received files to `….snap.db.tmp` first.
     names.retain(|name| name.starts_with(PREFIX) || name.contains(RECEIVED_SUFFIX));
     if names.is_empty() {
-        // So a normal restart does not read its log twice.
+        // Return early, so that a normal restart does not read its log twice.
         return Ok(());
     }
     let newest_record = wal::newest_snapshot(rt, &config.wal_path(), LogIndex(u64::MAX))?;

@@ -17,7 +17,7 @@ use quorate_types::{GoDuration, MemberId};
 
 /// Remembers when each peer was last sent a heartbeat.
 pub struct LateHeartbeats {
-    /// The regular time between two heartbeats. One that comes after more than twice this time is late.
+    /// The regular time between two heartbeats. A heartbeat is late if the gap is more than twice this time.
     interval: Duration,
     sent_at: BTreeMap<MemberId, MonoTime>,
 }

@@ -1,10 +1,11 @@
 //! Hands leadership to another voter, because an operator asks for it or because this member stops. The API's
 //! `Maintenance` service and the program (`quorate`) call it through `Member`.
 //!
-//! The leader first sends the other member all entries that it lacks. Meanwhile it takes no proposals; they are held,
-//! and go to the new leader (`held`). Then it tells the other member to begin an election at once, and the voters
-//! accept that. All of it takes a round trip or two. If there is no new leader after an election timeout, Raft gives up
-//! and the old leader goes on. This module then asks Raft again, until its caller's deadline.
+//! The leader first sends its successor all entries that the successor lacks. Meanwhile the leader takes no proposals;
+//! they are held, and go to the new leader (`held`). Then it tells the successor to begin an election at once. The
+//! voters accept this election although they have a leader. All of it takes a round trip or two. If there is no new
+//! leader after an election timeout, Raft gives up and the old leader goes on. This module then asks Raft again, until
+//! its caller's deadline.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`MoveLeader`, `TryTransferLeadershipOnShutdown`), `util.go`
 //! (`longestConnected`).
@@ -26,7 +27,7 @@ use crate::status::PublishedStatus;
 /// Pause between two checks whether the leader has changed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Hands this member's leadership to another one.
+/// Hands this member's leadership to another voter.
 pub struct LeadershipTransfer {
     pub rt: Rt,
     pub config: Arc<MemberConfig>,
@@ -38,7 +39,8 @@ pub struct LeadershipTransfer {
 }
 
 impl LeadershipTransfer {
-    /// Hands leadership to `to`, and waits until it leads: for `limit`, and no longer than a request may take.
+    /// Hands leadership to `to`, and waits until `to` leads. Waits for at most `limit`, and never longer than the
+    /// request timeout.
     ///
     /// # Errors
     /// `NotLeader` if this member does not lead; `BadLeaderTransferee` if `to` is no voter; `TimeoutLeaderTransfer` if
@@ -57,8 +59,8 @@ impl LeadershipTransfer {
     /// Hands leadership over before a clean stop, while this member still serves. Does nothing unless this member leads
     /// and there are other voters.
     ///
-    /// The voter that has been reached for the longest time is asked first, and then the next one, if that one does not
-    /// take over. Takes at most an election timeout and a heartbeat.
+    /// The voters are tried in turn until one takes over, beginning with the voter that has been connected for the
+    /// longest time. Takes at most an election timeout and a heartbeat.
     pub async fn transfer_leadership(&self) {
         let leader = self.status.leader();
         let skip = |why: &'static str| {
@@ -78,13 +80,14 @@ impl LeadershipTransfer {
         candidates.sort_unstable();
         let limit = self.config.election_timeout();
         let mut failure = Error::Unhealthy;
-        // Each candidate gets an equal share of the time. One that answers needs only a small part of its share.
+        // Each candidate gets an equal share of the time. A candidate that answers needs only a small part of its
+        // share.
         let share = limit / u32::try_from(candidates.len().max(1)).unwrap_or(u32::MAX);
         for (_, candidate) in candidates {
             match self.hand_over(candidate, share).await {
                 Ok(()) => {
                     // Members that do not know the new leader yet send their proposals here, and this member passes
-                    // them on. They would be lost if it stopped now.
+                    // them on. These proposals would be lost if this member stopped now.
                     return self.rt.sleep(Duration::from_millis(self.config.heartbeat_ms)).await;
                 }
                 Err(error) => failure = error,

@@ -11,8 +11,8 @@
 //! 3. When a quorum has the entries on disk, Raft commits them, and they go to the apply loop (`apply_loop`). That
 //!    decodes each entry, applies it to the store in memory, publishes one view for the whole batch, and then wakes the
 //!    callers that wait for these entries.
-//! 4. The connection's task gets the response and writes it out. Some hundred milliseconds later the store's rows go to
-//!    the database in one large transaction. After that the log up to there may be deleted.
+//! 4. The connection's task gets the response and writes it out. About a hundred milliseconds later the store's rows go
+//!    to the database in one large transaction. After that the log up to there may be deleted.
 //!
 //! A linearizable read calls [`Member::linearize`] (`linearizer`), and then reads [`Member::view`] in the connection's
 //! own task.
@@ -152,19 +152,19 @@ impl Member {
         Ok(Member { parts: start::start(rt, config, carrier).await? })
     }
 
-    /// Waits until the member belongs to a working cluster, which is when it has applied its own name. Returns at once
-    /// when it stops.
+    /// Waits until the member belongs to a working cluster, which is when it has applied its own name. Also returns
+    /// when the member stops.
     pub async fn ready(&self) {
         publish::until_ready(self.parts.ready.clone()).await;
     }
 
-    /// Asks the member to stop. Everything acknowledged is in the log already; what is applied also goes to the
-    /// database before the end.
+    /// Asks the member to stop. Everything acknowledged is in the log already. Before the member ends, it also writes
+    /// the applied state to the database.
     pub fn stop(&self) {
         self.parts.core.stopping.ask(StopReason::Asked);
     }
 
-    /// Stops the member because its caller has found damage while it answered a read: the member must not go on.
+    /// Stops the member with a failure. Call it when a read has found damaged data: the member must not go on.
     pub fn fail(&self, reason: String) {
         self.parts.core.stopping.fail(reason);
     }
@@ -304,7 +304,8 @@ impl Member {
         self.parts.core.reader.auth()
     }
 
-    /// Finds out in whose name a request is made. `None` if clients need not log in, or if this one has not.
+    /// Finds out in whose name a request is made. `None` if clients need not log in, or if this client has not logged
+    /// in.
     ///
     /// # Errors
     /// `InvalidAuthToken`.
@@ -321,7 +322,7 @@ impl Member {
         self.parts.logins.log_in(name, password).await
     }
 
-    /// Checks the password of a user for a client that sends it with each request, and gets no token.
+    /// Checks a user's password without making a token. It is for clients that send their password with each request.
     ///
     /// # Errors
     /// `AuthNotEnabled`, `AuthFailed`, `NoPasswordUser`, and those of [`Member::linearize`].
@@ -400,7 +401,8 @@ impl Member {
         self.parts.leases.new_id()
     }
 
-    /// All leases that exist, as far as this member knows. If it counts their time, those that end first come first.
+    /// All leases that exist, as far as this member knows. If this member counts their time, they are sorted by their
+    /// end, the earliest first.
     pub fn leases(&self) -> Vec<LeaseId> {
         self.parts.leases.ids()
     }
@@ -446,7 +448,7 @@ impl Member {
     }
 
     /// Makes a voter of a learner, as [`Member::promote_member`] does, for a client with these credentials. The caller
-    /// has checked the client's rights. If another member leads, that one checks them again.
+    /// has checked the client's rights. If another member leads, the leader checks the rights again.
     ///
     /// # Errors
     /// As [`Member::promote_member`].
@@ -458,7 +460,8 @@ impl Member {
         self.parts.members.promote(credentials.token.as_deref(), id).await
     }
 
-    /// Hands leadership to `to`, and waits until it leads: for `limit`, and no longer than a request may take.
+    /// Hands leadership to `to`, and waits until `to` leads. Waits for at most `limit`, and never longer than the
+    /// request timeout.
     ///
     /// # Errors
     /// `NotLeader` if this member does not lead; `BadLeaderTransferee` if `to` is no voter; `TimeoutLeaderTransfer` if
@@ -565,8 +568,8 @@ impl Member {
         self.parts.core.status.raft()
     }
 
-    /// How stale [`Member::view`] can be: about the time since it last was known to have all committed entries. `None`
-    /// if this member has not heard from a leader yet.
+    /// How stale [`Member::view`] can be: roughly the time since the view was last known to have all committed entries.
+    /// `None` if this member has not heard from a leader yet.
     pub fn read_age(&self) -> Option<Duration> {
         let status = &self.parts.core.status;
         if status.reads_need_no_round.load(Ordering::Acquire) {

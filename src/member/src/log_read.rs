@@ -1,7 +1,7 @@
 //! Reads old entries back from the log's files, for followers that need them.
 //!
-//! The raft loop keeps only the newest entries in memory. When the Raft node needs older ones for a follower, it reads
-//! them here in the background, one chunk at a time.
+//! The raft loop keeps only the newest entries in memory. When the Raft node needs older entries for a follower, the
+//! raft loop has this module read them in the background, one chunk at a time.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::mark;
 use quorate_types::MemberId;
 
-/// Remembers when the write of the log that is under way began.
+/// Remembers when the current write of the log began.
 #[derive(Default)]
 pub struct LogStall {
     since: Option<MonoTime>,

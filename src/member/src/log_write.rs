@@ -41,8 +41,8 @@ impl NextWrite {
 ///
 /// 1. If a received snapshot replaces the state: first the term and the vote, with the old commit index, then the
 ///    snapshot's record, synced. Term and vote come before the record, so that the record never has a later term than
-///    the log knows. The new commit index comes after it: if a crash lost the record, that index would cover entries
-///    that the log does not have.
+///    the log knows. The new commit index comes after the record. Otherwise a crash could lose the record and leave a
+///    commit index that covers entries which the log does not have.
 /// 2. The hard state and the entries.
 /// 3. The snapshot record for the member's own database, if there is one. Then the entries that it makes unnecessary
 ///    are deleted.

@@ -18,9 +18,9 @@ use crate::log_stall::LogStall;
 use crate::log_write::{self, NextWrite};
 use crate::messages::RaftToApply;
 
-/// After a write of one entry that took no longer than this, the next write of one entry is made on the raft loop's own
-/// thread, without the hand-over to the log's thread and back. With a single client there is nothing else to do
-/// meanwhile.
+/// If the last write had one entry and was faster than this, the next write of one entry runs on the raft loop's own
+/// thread. That saves the hand-over to the log's thread and back. With a single client, the raft loop has nothing else
+/// to do meanwhile.
 const SHORT_WRITE: Duration = Duration::from_micros(400);
 
 /// Owns the log, and runs one write of it at a time.
@@ -47,7 +47,7 @@ enum LogWriteState {
     Writing(BoxFuture<'static, Result<(Box<Wal>, FinishedWrite), WorkerGone>>),
 }
 
-/// The size and duration of the last write, from which those of the next one are guessed.
+/// The size and duration of the last write. They predict whether the next write will be short.
 struct LastWrite {
     entries: usize,
     took: Duration,
@@ -56,7 +56,7 @@ struct LastWrite {
 /// A write that has ended.
 pub struct FinishedWrite {
     pub result: Result<(), WalError>,
-    /// Raft's work up to this number is durable now.
+    /// Each `ReadyWork` up to this number is durable now.
     pub number: u64,
     pub cost: WriteCost,
     /// True if the write was to be synced.
@@ -102,7 +102,8 @@ impl LogWriter {
         Ok(finished)
     }
 
-    /// Starts the next write, unless one is under way. Returns the number of Raft's work that it makes durable.
+    /// Starts the next write, unless one is under way. Returns the number of the newest `ReadyWork` that the write
+    /// makes durable.
     pub fn start(&mut self) -> Option<u64> {
         let mut wal = match self.state.take().expect("never left empty") {
             LogWriteState::Idle(wal) => wal,

@@ -1,8 +1,8 @@
 //! The messages between the raft loop, the apply loop and the member's handles. A *handle* is a clone of `Member`,
 //! which any task may call.
 //!
-//! The raft loop owns the Raft node and the log, and the apply loop owns the store. No other code touches these; it
-//! sends a message to their loop.
+//! The raft loop owns the Raft node and the log, and the apply loop owns the store. Other code never touches these
+//! three directly: it sends a message to the loop that owns them.
 
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use quorate_raft::wal::{Batch, Wal, WalError, WalOptions};
 use quorate_runtime::Rt;
 use quorate_types::{ClusterId, LogIndex, MemberId, Term};
 
-/// The data of the entries that are written at once.
+/// The most bytes of entry data in one write. A larger entry is written alone.
 const BATCH_BYTES: usize = 8 << 20;
 
 /// The ids of a member, and how far its data reach.
@@ -40,7 +40,7 @@ pub struct NewLog<'a> {
 }
 
 impl NewLog<'_> {
-    /// Writes the log into `dir`, which must not have one.
+    /// Writes the log into `dir`, which must not hold a log yet.
     pub fn write(self, rt: &Rt, dir: &Path, options: WalOptions) -> Result<(), WalError> {
         let Self { identity, mut hard_state, conf_state, entries } = self;
         let metadata = walpb::Metadata { node_id: Some(identity.member.0), cluster_id: Some(identity.cluster.0) };

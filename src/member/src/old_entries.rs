@@ -1,10 +1,10 @@
 //! Decodes the request in a log entry, also if it has the old form of etcd's v2 requests. The apply loop calls it for
-//! each request, and `quorateutl` through `offline`.
+//! each request, and `quorateutl` calls it through `offline`.
 //!
 //! Requests of the v2 API have this form. Members of etcd up to 3.5 also publish their name and client URLs, and the
 //! cluster's version, as such requests; these are translated. An entry has this form if it cannot be decoded as an
-//! `InternalRaftRequest`. A v2 request never can: it always has field 5 as a number, and there an `InternalRaftRequest`
-//! has a message.
+//! `InternalRaftRequest`. A v2 request never decodes as that type: its field 5 is always present and is a number,
+//! whereas field 5 of an `InternalRaftRequest` is a message.
 //!
 //! Source: etcd `server/etcdserver/api/v2store`; `v2ToV3Request` in etcd 3.6.
 
@@ -61,7 +61,7 @@ struct OldAttributes {
     client_urls: Option<Vec<String>>,
 }
 
-/// Reads an entry in the old form. Returns `None` if `data` is no v2 request.
+/// Reads an entry in the old form. Returns `None` if `data` is not a v2 request.
 fn read(data: Bytes) -> Option<LoggedRequest> {
     let request = Request::decode(data.clone()).ok().or_else(|| decode_any_text(data))?;
     if !METHODS.contains(&request.method.as_str()) {
@@ -74,7 +74,7 @@ fn read(data: Bytes) -> Option<LoggedRequest> {
     )
 }
 
-/// Decodes a request whose texts are no UTF-8. Invalid bytes become U+FFFD, as etcd shows them to clients.
+/// Decodes a request whose texts are not valid UTF-8. Invalid bytes become U+FFFD, as etcd shows them to clients.
 fn decode_any_text(data: Bytes) -> Option<Request> {
     let RawTexts { path, value, prev_value } = RawTexts::decode(data.clone()).ok()?;
     let (mut data, mut others) = (data, Vec::new());

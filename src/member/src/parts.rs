@@ -57,7 +57,7 @@ pub struct HandleQueues {
 }
 
 /// Everything that a handle of a member can reach. Only the start (`start`, `background`) and [`Member`](crate::Member)
-/// see all of it; each loop and each background task gets what it uses.
+/// see all of it; each loop and each background task gets only the parts that it uses.
 pub struct MemberParts {
     pub core: Core,
     pub transport: Arc<Transport>,

@@ -120,14 +120,14 @@ impl Inbox for PeerInbox {
             }
             sent
         };
-        // This is a task of its own, so that it ends even if the sender closes the connection. Otherwise no other
-        // snapshot could ever be received.
+        // This is a task of its own, so that it runs to its end even if the sender closes the connection. Otherwise
+        // `snapshot_slot` would stay taken, and no other snapshot could ever be received.
         let taken = spawn::spawn_with_result(&*self.rt, taking);
         Box::pin(async move { taken.await.unwrap_or_else(|_dropped| Err("the member stops".to_owned())) })
     }
 
     fn unreachable(&self, peer: MemberId) {
-        // The raft loop ends only when the member stops, here and below.
+        // Errors of `send` are ignored here and below: the raft loop ends only when the member stops.
         let _ = self.reports.send(PeerReport::Unreachable(peer));
     }
 

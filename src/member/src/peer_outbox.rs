@@ -15,7 +15,7 @@ use crate::snapshot_sender::SnapshotSender;
 use crate::status::PublishedStatus;
 use crate::testify::testify;
 
-/// After a snapshot was sent, the entries that its receiver needs next are kept for so long (etcd
+/// After a snapshot was sent, the entries that its receiver needs next are kept for this long (etcd
 /// `server/etcdserver/snapshot_merge.go`).
 const KEEP_AFTER_SNAPSHOT: Duration = Duration::from_secs(30);
 

@@ -16,7 +16,7 @@ const REMOVED_LINGERS_FOR: Duration = Duration::from_millis(500);
 /// The transport's peers.
 ///
 /// A removed member keeps its streams for a moment. The messages in them may tell it that its last entries are
-/// committed, among them its own removal. Then the callers that wait there get their answers.
+/// committed, among them its own removal. Then the callers that wait on the removed member get their answers.
 pub struct Peers {
     rt: Rt,
     transport: Arc<Transport>,
@@ -59,8 +59,8 @@ impl Peers {
         }
         let wanted = |member: &&StoredMember| member.id != self.own && !self.dropped.contains(&member.id);
         for member in members.iter().filter(wanted) {
-            // While a joiner replays the log, its membership may not have all members that it was told of. Those stay
-            // peers until the log removes them.
+            // While a joiner replays the log, its membership may not have all members that it was told of. The missing
+            // members stay peers until the log removes them.
             let told = self.told.remove(&member.id);
             match self.known.get(&member.id).or(told.as_ref()) {
                 Some(urls) if *urls == member.peer_urls => {}

@@ -27,7 +27,7 @@ use crate::status::PublishedStatus;
 use crate::timed_out::TimeoutCauses;
 use crate::trace;
 
-/// How many heartbeats the member's loops have to answer a request whose time is over.
+/// After a request's deadline, the member's loops get this many ticks to answer it. Then the caller stops waiting.
 const TICKS_MAX: u32 = 3;
 
 /// Proposes in the name of this member. Shared by its handles and background tasks.
@@ -165,7 +165,7 @@ impl Proposer {
         self.propose(InternalRaftRequest { alarm: Some(alarm), ..InternalRaftRequest::default() }).await.map(drop)
     }
 
-    /// Raises an alarm in a task of its own, once. The caller does not wait, and a failure is logged only.
+    /// Proposes an alarm in a task of its own. The caller does not wait. A failure is logged, and not retried.
     pub fn raise_alarm(self: &Arc<Self>, kind: AlarmType, accused: MemberId) {
         let proposer = Arc::clone(self);
         self.rt.spawn(Box::pin(async move {

@@ -16,9 +16,9 @@
 //! the log and the apply loop has switched to its database (`incoming`).
 //!
 //! *Proposals that must wait.* A proposal that Raft cannot take now is held, not refused (`held`). Membership changes
-//! are made one at a time: the leader holds the next one, also one that another member has passed on, until the last
-//! one is applied. A leader that is to be removed first hands leadership over, and passes the change on to the new
-//! leader. So no proposal that is under way is lost ([`leaving`]).
+//! are made one at a time: the leader holds the next change, its own or a forwarded one, until the previous change is
+//! applied. A leader that is to be removed first hands leadership over, and passes the change on to the new leader. So
+//! no proposal that is under way is lost ([`leaving`]).
 
 mod leaving;
 
@@ -70,7 +70,7 @@ pub struct RaftLimits {
     pub snapshot_segments: u64,
     /// The most bytes of entries that are kept in memory. Older entries are only in the log's files.
     pub log_memory_bytes: usize,
-    /// A commit index is written alone after so long without another write.
+    /// A commit index is written alone after this long without another write.
     pub commit_written_after: Duration,
     /// The longest time that a caller waits for its proposal.
     pub request_timeout: Duration,
@@ -129,7 +129,7 @@ pub struct RecoveredRaft {
 /// Messages and entries that wait until a commit index is durable on this member, because it commits a membership
 /// change. See `ReadyWork::commits_change`.
 struct DelayedCommit {
-    /// The commit index is durable once Raft's work up to this number is.
+    /// The commit index is durable once the `ReadyWork` with this number is durable.
     number: u64,
     messages: Vec<raftpb::Message>,
     committed: Vec<Committed>,
@@ -157,7 +157,7 @@ pub struct RaftLoop {
     own_removal: Option<OwnRemoval>,
     /// When to warn again that a peer takes this member for removed; see `on_removed`.
     removal_doubted_at: Option<MonoTime>,
-    /// The commit index when the configuration was last changed since the start; 0 if it was not.
+    /// The commit index at the last change of the configuration; 0 if there was no change since the start.
     configured_at: LogIndex,
     raft_status: NodeStatus,
 }
@@ -602,8 +602,8 @@ impl RaftLoop {
         } else {
             self.log.next.messages.extend(work.messages_when_durable);
         }
-        // Work that writes nothing is durable at once, unless earlier work is still being written: Raft needs the
-        // order.
+        // Work that writes nothing is durable at once, unless earlier work is still being written: Raft must be told of
+        // durable work in order.
         if writes_nothing && !self.log.next.is_due() && self.log.is_idle() {
             let messages = std::mem::take(&mut self.log.next.messages);
             self.node.on_persisted(work.number);
@@ -656,8 +656,8 @@ impl RaftLoop {
         // acknowledged. Two conditions ensure the last part:
         // - It has applied an entry of its own term, and so everything of earlier terms.
         // - It has applied everything that was committed when the configuration last changed. Until then, another voter
-        //   may have answered clients from entries that this member does not show yet: one that has just left, or a
-        //   learner that has applied its own promotion before this member has.
+        //   may have answered clients from entries that this member does not show yet. That is a voter that has just
+        //   left, or a learner that has applied its own promotion before this member has.
         let has_applied_in_term = self.applied.1 == status.term;
         let shows_all = self.applied.0 >= self.configured_at;
         let no_round = status.is_leader && status.is_alone && has_applied_in_term && shows_all;

@@ -3,7 +3,7 @@
 //!
 //! Each message of the leader has the commit index at the time of sending. Once this member has applied that index, its
 //! state is at most as old as the message. A leader uses the time at which it last heard from a quorum: no other leader
-//! can commit an entry until a member of that quorum follows it.
+//! can commit an entry until a member of that quorum follows the other leader.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -15,8 +15,8 @@ use quorate_types::LogIndex;
 /// Messages that came within this time count as one.
 const RESOLUTION: Duration = Duration::from_millis(5);
 
-/// The most messages that are remembered while entries wait to be applied. Further ones count like the last of them, so
-/// the age may be too high, but never too low.
+/// The most messages that are remembered while entries wait to be applied. A further message only raises the commit
+/// index of the newest remembered message. So the age may be too high, but never too low.
 const MOMENTS_MAX: usize = 64;
 
 /// The moments at which this member learned what is committed.
@@ -43,7 +43,7 @@ impl ReadAge {
     }
 
     /// How old the state after the entry `applied` can be. `None` if this member has not heard from a leader yet, or
-    /// has not applied what it heard of.
+    /// has not yet applied up to any commit index that it has heard of.
     pub fn age(&self, now: MonoTime, applied: LogIndex) -> Option<Duration> {
         let mut moments = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some((at, _)) = moments.waiting.pop_front_if(|(_, committed)| *committed <= applied) {

@@ -4,7 +4,7 @@
 //! file has no name any more.
 //!
 //! Giving back the space of a large file takes long (see [`disk::shrink_gently`]). It is done in the background, on the
-//! worker that also builds the databases of received snapshots. So new files must not be made faster than old ones
+//! worker that also builds the databases of received snapshots. New files must not be made faster than old files
 //! disappear: otherwise a member that is defragmented without a pause would fill its disk with nameless files, and a
 //! snapshot that it needs would wait behind them for ever. Therefore the apply loop begins a defragmentation only when
 //! no replaced database holds space that could be given back ([`ReplacedDatabases::hold_room`]).
@@ -19,7 +19,7 @@ use quorate_store::Retired;
 pub struct ReplacedDatabases {
     worker: Arc<dyn Worker>,
     open: Vec<ReplacedDatabase>,
-    /// Each database that is being closed holds a clone of this.
+    /// Counts the databases that are being closed: each of them holds a clone of this `Arc`.
     closing: Arc<()>,
 }
 

@@ -65,7 +65,7 @@ pub async fn save(
     let cluster_version = view.cluster_version().map(str::to_owned);
     let made = spawn::run_on(&*worker, move || {
         let source = view.snapshot_source();
-        // While the view is held, each write copies what it changes in the index.
+        // Release the view early: while it is held, each write must copy the parts of the index that it changes.
         drop(view);
         Ok(source.export()?)
     })

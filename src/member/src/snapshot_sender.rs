@@ -31,7 +31,7 @@ pub struct SnapshotSender {
 
 impl SnapshotSender {
     /// Sends the newest view as the body of `message`. The message gets the view's index, which may be later than the
-    /// one that Raft knew.
+    /// index that Raft has put into it.
     pub fn send(&self, mut message: raftpb::Message) {
         let view = self.reader.view();
         let peer = MemberId(message.to());

@@ -201,7 +201,7 @@ impl Queues {
     }
 }
 
-/// Makes the side of the transport on which this member gets what peers send.
+/// Makes the inbox, to which the transport delivers the peers' messages and snapshots.
 fn make_peer_inbox(
     core: &Core,
     queues: PeerQueues,
@@ -224,8 +224,8 @@ fn make_peer_inbox(
     }
 }
 
-/// Makes the transport. It hands to `inbox` what peers send, and uses `carrier`, if there is one, instead of byte
-/// streams.
+/// Makes the transport. It delivers the peers' messages to `inbox`. If there is a `carrier`, the transport uses it
+/// instead of byte streams.
 fn open_transport(core: &Core, inbox: PeerInbox, carrier: Option<Arc<dyn Carrier>>) -> Arc<Transport> {
     let config = &core.config;
     let transport_config = TransportConfig {

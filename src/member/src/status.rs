@@ -1,8 +1,8 @@
 //! The member's status: term, leader, commit index and applied index. The raft loop and the apply loop publish it, and
 //! every other part of the member may read it at any moment.
 //!
-//! Each number is an atomic that one loop writes. Two of them read one after the other need not belong to the same
-//! moment.
+//! Each number is an atomic that one loop writes. So two numbers that are read one after the other may come from
+//! different moments.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -73,8 +73,8 @@ pub fn of_v2(own: MemberId, index: LogIndex, v2_index: u64, request: &Request) {
     witness::applies_v2(own.0, index.0, v2_index, &request.encode_to_vec());
 }
 
-/// True if all members report their state after this entry: after every eighth, and after each that is about more than
-/// keys.
+/// True if all members report their state after this entry: after every eighth entry, and after each entry that is not
+/// a put, a delete, a transaction or a v2 request.
 pub fn is_told(index: LogIndex, command: &Command) -> bool {
     let is_about_keys = |request: &InternalRaftRequest| {
         request.put.is_some() || request.txn.is_some() || request.delete_range.is_some()

@@ -50,7 +50,7 @@ struct TimeoutEvidence<'a> {
     elected_at: MonoTime,
     election: Duration,
     members: Vec<MemberId>,
-    /// Since when this member has reached another one without a failure.
+    /// Since when this member has been connected to the given peer without a failure.
     active_since: &'a dyn Fn(MemberId) -> Option<MonoTime>,
 }
 

@@ -1,9 +1,9 @@
 //! Logs where the time of a slow request went (etcd `pkg/traceutil`). `proposer` traces writes, and the API traces
 //! reads.
 //!
-//! A [`Trace`] notes each step of a request as it ends, at a time that its caller has read from the clock anyway. So a
-//! fast request pays for a few memory writes, and no text is made for it. For a slow request, a log line names the
-//! steps that took more than their share.
+//! A [`Trace`] notes the end of each step of a request. It reads no clock for that: the caller passes a time that it
+//! has read anyway. So a fast request pays for a few memory writes, and no text is made for it. For a slow request, a
+//! log line names the steps that took more than their share.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -54,8 +54,8 @@ impl Waiters {
         count
     }
 
-    /// Answers `Stopped` to all callers that still wait. That includes those whose entries are applied but not
-    /// published: this member's readers will never see what these have changed.
+    /// Answers `Stopped` to all callers that still wait. That includes callers whose entries are applied but not
+    /// published: this member's readers will never see the changes of those entries.
     pub fn fail_all(&mut self) {
         self.due.fail_kept(&Error::Stopped);
         for (_id, waiter) in std::mem::take(&mut self.by_request) {

@@ -212,7 +212,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Has the hub report progress to the watches that want it and have got nothing since the last call.
+    /// Queues a progress notification for each watch that wants them, is up to date, and has had no event since the
+    /// last call.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -231,7 +232,7 @@ impl WatchStream {
         self.hub.metrics.watch_events.inc_by(events as u64);
     }
 
-    /// Waits until new answers may have come since [`WatchStream::take`] has taken the last one.
+    /// Waits until the stream may have new answers. Call it after [`WatchStream::take`] has taken all waiting answers.
     pub async fn news(&self) {
         self.bell.notified().await;
     }

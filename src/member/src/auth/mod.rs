@@ -1,14 +1,14 @@
 //! Logs clients in, and finds the user in whose name a request is made. The API (`quorate_api`) calls it through
 //! `Member`.
 //!
-//! Users, roles and rights are replicated state, which the store has. This module has the part that is local to one
+//! Users, roles and rights are replicated state, which the store keeps. This module has the part that is local to one
 //! member:
 //!
 //! 1. A client logs in with its name and password ([`Logins::log_in`]). The member compares the password with the hash
 //!    in its state (`passwords`), and puts the login into the log, without the password.
 //! 2. Every member that applies this entry knows the client's simple token from then on (`tokens`). The index of the
-//!    entry is a part of the token. So a member that gets a token which it does not know yet can tell that it is
-//!    behind, and applies the rest of the log first.
+//!    entry is a part of the token. So a member can tell that a token comes from an entry that it has not applied yet.
+//!    Then it catches up with the log before it looks the token up.
 //! 3. With each request the client sends its token, and the member finds out the user ([`Logins::info`]).
 //!
 //! Members do not remember signed tokens (`--auth-token=jwt`). Each member verifies their signature ([`TokenSigner`]).
@@ -83,9 +83,9 @@ pub trait TokenSigner: Send + Sync {
 /// The kind of tokens that clients get (`--auth-token`). It must be the same on all members.
 #[derive(Clone)]
 pub enum TokenKind {
-    /// Random tokens that members remember, until no request has used them for this time.
+    /// Random tokens. Members remember a token until no request has used it for `ttl`.
     Simple {
-        /// The time without a request (`--auth-token-ttl`).
+        /// How long an unused token stays valid (`--auth-token-ttl`).
         ttl: Duration,
     },
     /// Signed tokens.
@@ -142,7 +142,8 @@ impl Logins {
         }
     }
 
-    /// Finds out in whose name a request is made. `None` if clients need not log in, or if this one has not.
+    /// Finds out in whose name a request is made. `None` if clients need not log in, or if this client has not logged
+    /// in.
     ///
     /// # Errors
     /// `InvalidAuthToken`.
@@ -175,8 +176,8 @@ impl Logins {
     async fn user_of(&self, token: &str) -> Option<AuthInfo> {
         let index = tokens::index_of(token)?;
         if self.proposer.status.raft().applied < index {
-            // The token may come from a login that this member has not applied yet. If it was granted, its entry is
-            // committed.
+            // The token may come from a login that this member has not applied yet. If the token is real, the entry of
+            // that login is committed, so a linearizable read waits for it.
             self.linearizer.linearize().await.ok()?;
         }
         let username = self.tokens.user_of(token)?;
@@ -231,7 +232,7 @@ impl Logins {
         }
     }
 
-    /// Checks the password of a client that sends it with each request, and gets no token.
+    /// Checks a user's password without making a token. It is for clients that send their password with each request.
     ///
     /// # Errors
     /// `AuthNotEnabled`, `AuthFailed`, `NoPasswordUser`, and those of [`Member::linearize`](crate::Member::linearize).
@@ -271,7 +272,8 @@ impl Logins {
     }
 }
 
-/// The header of a request that this member makes in the name of `root`, which is needed if clients must log in.
+/// The header for a request that this member makes in the name of `root`. `None` if clients need not log in: then the
+/// request needs no user.
 pub fn root_header(reader: &StoreReader) -> Option<RequestHeader> {
     let auth = reader.auth();
     auth.is_enabled().then(|| RequestHeader { id: 0, username: ROOT.to_owned(), auth_revision: auth.revision() })

@@ -12,7 +12,7 @@ use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::Semaphore;
 use quorate_types::Error;
 
-/// bcrypt uses only so many bytes of a password. etcd refuses longer ones.
+/// bcrypt uses only this many bytes of a password. etcd refuses longer ones.
 const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Hashes and compares passwords.
@@ -25,7 +25,7 @@ pub struct Passwords {
     idle: Mutex<Vec<Arc<dyn Worker>>>,
 }
 
-/// A worker that a call uses. It returns to the idle ones when the call ends or is cancelled.
+/// A worker that a call uses. It goes back into `idle` when the call ends or is cancelled.
 struct BusyWorker<'a> {
     worker: Arc<dyn Worker>,
     idle: &'a Mutex<Vec<Arc<dyn Worker>>>,
@@ -38,6 +38,7 @@ impl Drop for BusyWorker<'_> {
 }
 
 impl Passwords {
+    /// Makes a hasher that uses the bcrypt cost `cost` for new passwords. It runs at most one worker for each reactor.
     pub fn new(rt: &Rt, cost: u32) -> Self {
         Self { rt: rt.clone(), cost, places: Arc::new(Semaphore::new(rt.reactor_count())), idle: Mutex::default() }
     }
@@ -48,7 +49,7 @@ impl Passwords {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let worker = idle.unwrap_or_else(|| self.rt.worker("passwords"));
         let busy = BusyWorker { worker, idle: &self.idle };
-        // The job owns the place, because it runs to its end even if the client gives up.
+        // The job owns the permit (`place`), because the job runs to its end even if the client gives up.
         let done = spawn::run_on(&*busy.worker, move || (job(), place)).await;
         drop(busy);
         done.map(|(result, _place)| result).map_err(|_gone| Error::Stopped)

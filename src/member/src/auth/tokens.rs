@@ -1,7 +1,7 @@
 //! Simple tokens: random texts that every member remembers for the user who got them. The apply loop adds and revokes
 //! them, and `Logins` in `auth` looks them up.
 //!
-//! Members learn of tokens from the log, but they are not part of the replicated state: a restart forgets them, and a
+//! Members learn of tokens from the log, but tokens are not part of the replicated state: a restart forgets them, and a
 //! member that was restarted asks clients to log in again. Each member counts for itself how long a token was not used.
 
 use std::collections::BTreeMap;
@@ -21,13 +21,13 @@ const PREFIX_LETTERS: usize = 16;
 /// Expired tokens are forgotten at most this often.
 const FORGET_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The token that a login gets: a random prefix, and the index before the one of the login's entry. That is how etcd
-/// counts it, and in a cluster with members of etcd all members must make the same token.
+/// The token that a login gets: a random prefix, and the index of the login's entry minus one. etcd uses that index
+/// too. In a cluster that includes etcd members, all members must make the same token.
 pub fn token(prefix: &str, login: LogIndex) -> String {
     format!("{prefix}.{}", login.0.saturating_sub(1))
 }
 
-/// The index of the login that a token belongs to. `None` if it is no simple token.
+/// The index of the login that a token belongs to. `None` if it is not a simple token.
 pub fn index_of(token: &str) -> Option<LogIndex> {
     let (_prefix, before) = token.split_once('.')?;
     before.parse::<u64>().ok()?.checked_add(1).map(LogIndex)
@@ -83,8 +83,7 @@ struct KnownToken {
 
 #[derive(Default)]
 struct KnownTokens {
-    /// The tokens, by their SHA-256. So neither the memory nor the time that a look-up takes tells anything about a
-    /// token.
+    /// The tokens, by their SHA-256. So neither the process's memory nor the duration of a look-up reveals a token.
     by_digest: BTreeMap<[u8; 32], KnownToken>,
     forget_at: Option<MonoTime>,
 }

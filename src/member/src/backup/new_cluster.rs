@@ -18,11 +18,12 @@ use crate::start_error::StartError;
 
 /// The snapshot and the log entries that a backup has copied from a member.
 pub struct Backup<'a> {
-    /// The id of that member's cluster.
+    /// The id of the copied member's cluster.
     pub cluster_id: ClusterId,
-    /// The file with its snapshot.
+    /// The file with the copied member's snapshot.
     pub snapshot: &'a Path,
-    /// Entries of its log, of which none is about members. The new member applies those that the snapshot lacks.
+    /// Entries of the copied member's log. None of them is about the membership. The new member applies the entries
+    /// that the snapshot lacks.
     pub entries: &'a [raftpb::Entry],
 }
 

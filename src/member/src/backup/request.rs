@@ -61,7 +61,8 @@ pub struct SnapshotRequest {
 }
 
 impl SnapshotRequest {
-    /// Creates the request. If there is an earlier one, waits until the member has opened it.
+    /// Creates the request. If the file of an earlier request exists, first waits until the member has opened that
+    /// file.
     pub async fn create(rt: &Rt, data_dir: &Path) -> Result<Self, SnapshotRequestError> {
         let (path, deadline) = (request_file::path(data_dir), rt.mono_now() + OPEN_LIMIT);
         while rt.mono_now() < deadline {
@@ -106,7 +107,7 @@ impl SnapshotRequest {
             is_opened = is_opened || len_bytes > 0 || !rt.exists(&path).map_err(at(&path))?;
             if has_stopped || rt.mono_now() - changed_at > if is_opened { STALL_LIMIT } else { OPEN_LIMIT } {
                 if !is_opened {
-                    // A request that stays costs the member one snapshot, and does no other harm.
+                    // An error is ignored: a leftover request only makes the member write one needless snapshot.
                     let _ = rt.remove_file(&path);
                 }
                 return Err(if has_stopped { SnapshotRequestError::Stopped } else { SnapshotRequestError::NoAnswer });

@@ -1,5 +1,5 @@
-//! The member's side of a backup: a background task that looks for a tool's request, and writes a snapshot into it.
-//! `background` spawns the task.
+//! The member's side of a backup: a background task that looks for a tool's request file, and writes a snapshot into
+//! that file. `background` spawns the task.
 //!
 //! The snapshot is the member's own state. No quorum confirms it, because a backup must also work when the quorum is
 //! lost.

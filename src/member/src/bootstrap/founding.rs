@@ -1,5 +1,5 @@
 //! Plans the founding of a cluster: its members' ids, and the first entries of its log. `bootstrap` calls it for a
-//! member without a log, and `quorateutl snapshot restore` through `offline`.
+//! member without a log, and `quorateutl snapshot restore` calls it through `offline`.
 //!
 //! Every founder derives the same ids from the same flags, and writes the same entries into its own log, exactly as
 //! etcd does. So the founders need not exchange anything. The entries are one `ConfChange` of the kind `AddNode` for

@@ -3,8 +3,8 @@
 //!
 //! 1. An operator has added this member to the cluster by its peer URLs. The cluster has made an id for it, which this
 //!    member does not know.
-//! 2. This member asks the others, one after the other, for the list of members. It matches each member of
-//!    `--initial-cluster` with one of that list by the peer URLs, and so finds its own id.
+//! 2. This member asks the others, one after the other, for the list of members. It matches that list against
+//!    `--initial-cluster` by the peer URLs, and so finds its own id.
 //! 3. It checks that it speaks the cluster's version.
 //! 4. It starts with an empty log, an empty configuration and the cluster's id. Everything else comes from the leader.
 //!    Until the log arrives, the list says where the other members are.
@@ -14,8 +14,9 @@
 //! member's list shows that the member with these URLs was removed, and a new one added.
 //!
 //! Differences from etcd: if one member's list does not match, the others are asked as well, because a follower that
-//! lags behind may have an old list. And the oldest cluster to join is 3.6, not 3.0, because members of older versions
-//! publish their names in entries that 3.7 cannot read, and stop when they read the entries of this one.
+//! lags behind may have an old list. And the oldest cluster that can be joined has version 3.6, not 3.0. Members of
+//! older versions publish their names in entries that 3.7 cannot read, and they stop when they read this member's
+//! entries.
 //!
 //! Source: etcd `server/etcdserver/bootstrap.go` (`bootstrapExistingClusterNoWAL`), `cluster_util.go`,
 //! `api/membership/cluster.go` (`ValidateClusterAndAssignIDs`).
@@ -93,7 +94,8 @@ fn has_been_running(cluster: &ClusterListing, own: MemberId) -> bool {
     ran && !bug!("empty-directory-taken-back")
 }
 
-/// Matches every member of the cluster with one of the flags. Returns this member's id. The error is etcd's reason.
+/// Matches every member of the cluster with a member in `--initial-cluster`. Returns this member's id. The error is
+/// etcd's reason.
 async fn find_own(
     rt: &Rt,
     config: &MemberConfig,
@@ -132,8 +134,7 @@ async fn find_own(
     Ok(own.expect("as many members as names, and each name was taken once"))
 }
 
-/// True if at least one other member tells the cluster's version, and if this member speaks every version that it was
-/// told.
+/// True if at least one other member reports the cluster's version, and this member supports every reported version.
 async fn is_compatible(rt: &Rt, config: &MemberConfig, others: &[StoredMember]) -> bool {
     let limit = config.request_timeout();
     let asked = others.iter().map(|member| others::cluster_version(rt, member, limit));

@@ -8,15 +8,15 @@
 //! of a wrong flag or because the member has been running before, leaves nothing behind.
 //!
 //! *Founding and joining.* The database is created first, then the log. A founder's log appears together with its
-//! founding entries. A joiner's log has only the ids, and the entries come from the leader. So after a crash in between
-//! there is a database without a log, and the next start founds or joins again and makes the database anew. A log
+//! founding entries. A joiner's log has only the ids, and the entries come from the leader. A crash between the two
+//! steps leaves a database without a log. Then the next start founds or joins again and makes the database anew. A log
 //! without entries always belongs to a joiner.
 //!
 //! *Restarting.* The database knows up to which entry it durably holds the state. The log is read from its newest
 //! snapshot record at or below that entry. The log must reach at least as far as the database, because an entry is
 //! applied only when the log durably has it. Raft starts with everything in the database as committed and applied, and
-//! replays the rest. `--force-new-cluster` adds entries to the log before that ([`alone`]). A member does not start if
-//! its own membership says that it was removed.
+//! replays the rest. `--force-new-cluster` adds entries to the log before Raft starts ([`alone`]). A member does not
+//! start if its own membership says that it was removed.
 
 mod alone;
 mod founding;
@@ -57,7 +57,8 @@ pub struct MemberData {
     pub wal: Box<Wal>,
     /// The index of the newest snapshot record in the log.
     pub snapshot_index: LogIndex,
-    /// The other members, as the cluster has listed them for a joiner. Its own membership does not have them yet.
+    /// For a joiner: the other members, as the cluster has listed them. The joiner's own membership does not have them
+    /// yet.
     pub others: Vec<StoredMember>,
     /// Members that `--force-new-cluster` has removed from the cluster. The entries that say so are in the log, and are
     /// not applied yet.
@@ -161,8 +162,7 @@ fn metadata(own: MemberId, cluster_id: ClusterId) -> walpb::Metadata {
     walpb::Metadata { node_id: Some(own.0), cluster_id: Some(cluster_id.0) }
 }
 
-/// Creates the database. A start that was interrupted may have left one; it is replaced if nothing was ever applied to
-/// it.
+/// Creates the database. A database that an interrupted start has left is replaced, if nothing was ever applied to it.
 fn new_database(rt: &Rt, config: &MemberConfig) -> Result<Store, StartError> {
     let path = config.database_path();
     let io = |source| StartError::DataDir(DataDirError::Io { path: path.clone(), source });

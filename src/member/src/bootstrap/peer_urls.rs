@@ -1,9 +1,9 @@
 //! Compares lists of peer URLs by the addresses that they lead to. `initial_cluster` and `joining` call it.
 //!
-//! A cluster knows its members' URLs as they were first written. An operator may write a host's name where another one
-//! wrote its address. So lists that differ as text are compared once more with every host name resolved. A machine that
-//! has just got its name may take a while until that name can be resolved, so a failed look-up is repeated each second.
-//! `localhost` is never looked up.
+//! A cluster knows its members' URLs as they were first written. One operator may write a host's name where another
+//! operator wrote its IP address. So lists that differ as text are compared once more with every host name resolved.
+//! The name of a new machine may not resolve at once, so a failed look-up is repeated each second. `localhost` is never
+//! looked up.
 //!
 //! Source: etcd `pkg/netutil/netutil.go` (`URLStringsEqual`), `host_normalize.go`.
 

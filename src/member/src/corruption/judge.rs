@@ -81,9 +81,9 @@ pub enum CompactionVerdict {
     },
 }
 
-/// Compares the members at a compaction. `own` is the hash that the leader kept from it, and `peers` are the other
-/// members' answers for that revision. Two hashes can be compared only if both were made after the same earlier
-/// compaction.
+/// Compares the members at a compaction. `own` is the hash that the leader kept from that compaction, and `peers` are
+/// the other members' answers for that revision. Two hashes can be compared only if both were made after the same
+/// earlier compaction.
 pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) -> CompactionVerdict {
     if peers.is_empty() {
         return CompactionVerdict::Alone;

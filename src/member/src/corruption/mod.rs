@@ -1,20 +1,20 @@
 //! Finds members whose data differs from the rest. That should never happen; bit rot that no checksum finds, a bug, or
 //! changed files could cause it. `start` runs the comparison at the start, and `background` spawns the task for the
-//! others.
+//! other comparisons.
 //!
 //! Members compare hashes over their rows ([`View::hash_kv`](quorate_store::View::hash_kv)). Each member answers for
 //! any revision at `/members/hashkv` on its peer port (`ask`). There are three comparisons, as in etcd. All are off by
 //! default:
 //!
 //! - *At the start* ([`initial_check`]): before a member starts again, it asks all others for the hash at its own
-//!   revision. If one of them differs, it refuses to start.
+//!   revision. If any hash differs from its own, the member refuses to start.
 //! - *Periodic* ([`CorruptionMonitor`]): the leader hashes its newest revision, asks all others for the same, waits
 //!   until it has applied what was committed meanwhile, and hashes again.
 //! - *At compactions* ([`CorruptionMonitor`]): each member keeps the hashes that its compactions have left. The leader
 //!   goes through its own hashes, newest first, until it finds a compaction at which all members can be compared.
 //!
-//! `judge` decides from the answers which members are wrong. Those get a CORRUPT alarm, by an entry of the log. From
-//! then on no member takes writes, until an operator has replaced the wrong member and disarmed the alarm.
+//! `judge` decides from the answers which members are wrong. The leader proposes a CORRUPT alarm for them. From then on
+//! no member takes writes, until an operator has replaced the wrong member and disarmed the alarm.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
@@ -37,7 +37,7 @@ use crate::stopping::StopSignal;
 use ask::{HashError, PeerHash};
 use judge::CompactionVerdict;
 
-/// Compares this member's rows with all other members', at this member's newest revision. An error means that they
+/// Compares this member's rows with all other members', at this member's newest revision. An error means that the rows
 /// differ, and that this member must not start.
 pub async fn initial_check(
     rt: &Rt,

@@ -1,13 +1,13 @@
-//! The task that watches the free space, and raises and takes back the NOSPACE alarm for it. `background` starts
-//! it. It looks at regular times, and whenever a flush finds less than the reserve free.
+//! The task that watches the free space, and raises and takes back the NOSPACE alarm for the disk. `background` starts
+//! the task. It measures the free space at regular times, and whenever a flush finds less than the reserve free.
 //!
 //! Only the alarms that this task has raised are taken back; an alarm for the quota is the operator's to disarm. Both
 //! look alike in the log. So a file beside the database, the *note*, says that this member has raised an alarm for its
-//! disk. It is written before the alarm is proposed, and it outlives a restart.
+//! disk. The note is written before the alarm is proposed, and it outlives a restart.
 //!
 //! The note is removed only when no alarm of this member can still be on its way through the log. A proposal may take
 //! effect long after it was made, even after this member died and started again. So the task waits until it has seen no
-//! such alarm for three request timeouts, and then asks the leader.
+//! such alarm for three request timeouts, and then confirms with a linearizable read that there is no alarm.
 //!
 //! While the note is there, an alarm for the quota is taken back as well. The next write that does not fit raises it
 //! again.
@@ -33,7 +33,7 @@ use crate::stopping::StopSignal;
 /// The note's file.
 const NOTE: &str = "nospace-for-disk";
 
-/// The task. See the module.
+/// The task that raises this member's NOSPACE alarm when the disk is nearly full, and takes it back when there is room.
 pub struct DiskRoomMonitor {
     pub rt: Rt,
     pub own: MemberId,
@@ -48,7 +48,7 @@ pub struct DiskRoomMonitor {
 /// What the task knows from its earlier looks.
 struct MonitorState {
     note: Note,
-    /// Since then this member's alarm was neither seen nor proposed.
+    /// When this member's alarm was last seen or proposed; at first, when the task started.
     calm_since: MonoTime,
 }
 
@@ -138,8 +138,8 @@ impl DiskRoomMonitor {
         Ok(free_bytes)
     }
 
-    /// True if no alarm of this member can still be on its way. A proposal is given up after the request's time, by the
-    /// member that makes it and by the leader that it is passed on to.
+    /// True if no alarm of this member can still be on its way. The proposing member gives a proposal up after the
+    /// request timeout, and so does the leader to which it was forwarded.
     async fn no_alarm_can_follow(&self, calm_since: MonoTime) -> bool {
         let calm_for = self.rt.mono_now() - calm_since;
         bug!("alarm-for-the-disk-forgotten")
@@ -153,8 +153,8 @@ impl DiskRoomMonitor {
         is_raised_by(&self.reader, self.own)
     }
 
-    /// The leader takes back the alarms of removed members: none of them can do it, and no operator can make room for
-    /// them. A member that lacks room as well has raised an alarm of its own.
+    /// The leader takes back the alarms of removed members: a removed member cannot take its alarm back, and no
+    /// operator can make room for it. If a remaining member lacks room too, it has raised an alarm of its own.
     async fn take_back_for_removed_members(&self) {
         if !self.status.is_leader() || bug!("alarm-of-a-removed-member-stays") {
             return;

@@ -1,4 +1,5 @@
-//! Keeps large requests out of the log while a NOSPACE alarm stands. `proposer` asks before each proposal.
+//! Keeps large requests out of the log while a NOSPACE alarm stands. `proposer` calls it before it proposes a large
+//! request.
 //!
 //! The store refuses such a request when it applies it. But by then every member has written it to its log, so clients
 //! that repeat their puts would fill the rest of a small volume.
@@ -21,8 +22,9 @@ pub struct EarlyRefusal {
 }
 
 impl EarlyRefusal {
-    /// True if a NOSPACE alarm refuses `request` at a moment of this call. A linearizable read confirms the alarm,
-    /// because this member may not have applied its end yet. If that read fails, the log decides.
+    /// True if, at some moment during this call, the store would refuse `request` because of a NOSPACE alarm. A
+    /// linearizable read confirms the alarm, because this member may not yet have applied the entry that takes it back.
+    /// If that read fails, returns false: the request is proposed, and the store decides when it applies the entry.
     pub async fn is_due(&self, request: &InternalRaftRequest) -> bool {
         let is_refused = || self.reader.view().refuses_for_space(request);
         is_refused() && self.linearizer.linearize().await.is_ok() && is_refused()

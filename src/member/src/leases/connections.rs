@@ -1,8 +1,8 @@
 //! Keeps a pool of connections to the leader's peer port, for `forward`. Many renewals come at the same time, and each
 //! would otherwise open a connection of its own.
 //!
-//! At most [`CONNECTIONS_MAX`] connections are in use at once. Further requests wait for one, in order. A connection is
-//! kept for the next request once its last one was answered. All kept connections lead to the same address, the one
+//! At most [`CONNECTIONS_MAX`] connections are in use at once. Further requests wait in order for a free connection.
+//! Once a request is answered, its connection is kept for the next request. All kept connections lead to the address
 //! that was asked last.
 
 use std::sync::{Mutex, PoisonError};

@@ -9,7 +9,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_store::Grant;
 use quorate_types::{LeaseId, Term};
 
-/// A lease that has ended is revoked again after so long, if it still exists then (etcd `server/lease/lessor.go`,
+/// A lease that has ended is revoked again after this time, if it still exists then (etcd `server/lease/lessor.go`,
 /// `expiredLeaseRetryInterval`).
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(3);
 
@@ -45,8 +45,8 @@ pub struct LeaseCount {
     checkpoint_interval: Option<Duration>,
     /// Every lease that has a next checkpoint, by the time at which that is due.
     checkpoints: BTreeSet<(MonoTime, LeaseId)>,
-    /// The number of the newest checkpoint. It is not reset in a new term, so that a checkpoint which an earlier term
-    /// has taken back is never mistaken for one of a later term.
+    /// The number of the newest checkpoint. It is not reset in a new term. So taking back a checkpoint of an earlier
+    /// term can never match a checkpoint of a later term.
     last_number: CheckpointNumber,
 }
 
@@ -71,8 +71,8 @@ enum Checkpoint {
 }
 
 impl LeaseCount {
-    /// Counts nothing yet. If there is a `checkpoint_interval`, a checkpoint of each lease will be due each time that
-    /// it has passed.
+    /// Makes a count without leases. If there is a `checkpoint_interval`, each lease will be due for a checkpoint once
+    /// in that interval.
     pub fn new(checkpoint_interval: Option<Duration>) -> Self {
         Self { checkpoint_interval, ..Self::default() }
     }
@@ -83,7 +83,7 @@ impl LeaseCount {
     }
 
     /// Begins to count for `term`. Each lease gets the time that its last checkpoint has left, or its whole time if it
-    /// has no checkpoint. It also gets the `extension`, in which its holder finds the new leader.
+    /// has no checkpoint. Each lease also gets the `extension`, so that its holder has time to find the new leader.
     pub fn begin(&mut self, term: Term, leases: Vec<(LeaseId, Grant)>, now: MonoTime, extension: Duration) {
         self.end();
         self.term = Some(term);
@@ -168,7 +168,7 @@ impl LeaseCount {
     }
 
     /// Notes that the log gives the lease its whole time again. Does nothing if the lease has a newer checkpoint than
-    /// `number`: the newer one may come after this change in the log.
+    /// `number`: in the log, the newer checkpoint may follow the entry that takes `number` back.
     pub fn checkpoint_taken_back(&mut self, id: LeaseId, number: CheckpointNumber, now: MonoTime) {
         let is_newest = |counted: &CountedLease| counted.checkpoint == Checkpoint::Written(number);
         if bug!("any-checkpoint-is-the-one-taken-back") || self.leases.get(&id).is_some_and(is_newest) {

@@ -4,7 +4,7 @@
 //! are revoked in a second.
 //!
 //! Before each batch of revocations, a quorum must confirm that this member still leads. A leader that was deposed
-//! without knowing it may count a lease as ended that the new leader has renewed.
+//! without knowing it may count a lease as ended although the new leader has renewed it.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`revokeExpiredLeases`), `server/lease/lessor.go`
 //! (`revokeExpiredLeases`).
@@ -101,7 +101,7 @@ impl LeaseRevoker {
         }
     }
 
-    /// Writes the time that leases have left to the log, for as many of them as one entry takes.
+    /// Writes the time that leases have left to the log, for as many leases as fit into one entry.
     async fn write_checkpoints(&self, term: Term) {
         let checkpoints_max = tunable!("checkpoints-at-once", CHECKPOINTS_MAX);
         let due = self.lessor.lock().take_checkpoints(now(&self.rt), checkpoints_max);

@@ -1,9 +1,8 @@
-//! Asks the leader about leases, at its peer port. Only the leader counts their time. `leases` calls it for each
-//! renewal and each question about a lease's time.
+//! Asks the leader about leases, at its peer port. Only the leader counts their time. `leases` calls this module for
+//! each renewal and each question about a lease's time.
 //!
 //! `POST /leases` renews a lease, and `POST /leases/internal` tells the time that it has left. During an election no
-//! leader is known. Then, and when the leader does not answer, the question is asked again until the request's time is
-//! over.
+//! leader is known. Then, and when the leader does not answer, the question is asked again until the request times out.
 //!
 //! Source: etcd `server/lease/leasehttp/http.go`, `server/etcdserver/v3_server.go`.
 
@@ -101,6 +100,8 @@ impl LeaderClient {
         }
     }
 
+    /// Asks the leader to renew a lease, and returns the lease's time to live in seconds. `None` if there was no usable
+    /// answer: then another try may help.
     pub(super) async fn ask_to_renew(&self, id: LeaseId, limit: Duration) -> Option<Result<i64, Error>> {
         let question = LeaseKeepAliveRequest { id: id.0 }.encode_to_vec();
         let answer = self.ask_leader(RENEW, question.into(), limit).await?;
@@ -109,6 +110,8 @@ impl LeaderClient {
         ttl.transpose()
     }
 
+    /// Asks the leader for the time that a lease has left, and for its keys if `keys` is true. `None` if there was no
+    /// usable answer: then another try may help.
     pub(super) async fn ask_time_to_live(
         &self,
         id: LeaseId,

@@ -47,7 +47,7 @@ impl LeaseChange {
     }
 
     /// True if the change may have happened, given the command's result. A grant may have happened even after an error:
-    /// one that did not fit the quota was made all the same.
+    /// a grant that exceeds the quota returns an error, but still creates the lease.
     pub fn may_have_happened(self, result: &Result<Response, Error>) -> bool {
         matches!(self, Self::Granted(_)) || matches!(result, Ok(Response::LeaseRevoke(_)))
     }
@@ -126,6 +126,7 @@ impl Lessor {
         }
     }
 
+    /// Locks the count.
     pub(super) fn lock(&self) -> MutexGuard<'_, LeaseCount> {
         // A panic under the lock stops the member. Other tasks need not panic as well.
         self.count.lock().unwrap_or_else(PoisonError::into_inner)

@@ -7,19 +7,19 @@
 //! 1. *Counting.* A member begins to count (`count`) when it has applied an entry of the term in which it leads. Every
 //!    lease then gets its whole time again, or the time that a checkpoint has left, and an election timeout in
 //!    addition. The leader uses its monotonic clock.
-//! 2. *Renewing.* A granted lease counts from when the grant is applied, a renewed one from when it is renewed (etcd's
+//! 2. *Renewing.* A lease's time runs from the moment at which its grant is applied, or from its last renewal (etcd's
 //!    `FastLeaseKeepAlive`). Before the leader renews a lease, it asks a quorum whether it still leads. So no later
 //!    leader has begun to count before the renewal, and each later leader gives the lease at least the time that its
 //!    holder was told.
 //! 3. *Ending.* The leader asks a quorum again, and then revokes ended leases by entries of the log (`expiry`). Until
-//!    such an entry is applied, the lease exists and cannot be renewed. A holder that tries waits, and then learns that
-//!    the lease is gone.
+//!    such an entry is applied, the lease exists and cannot be renewed. A renewal in that time waits for the
+//!    revocation, and then reports that the lease is gone.
 //! 4. *Checkpoints.* Each new leader gives leases their whole time again, so a lease without a holder could live for
 //!    ever if leaders change often. To prevent that, the leader can write the time that each lease has left to the log,
 //!    as a checkpoint. Before it renews a lease with a checkpoint, it writes to the log that the lease has its whole
 //!    time again.
 //! 5. *Only in its own term.* Revocations and checkpoints enter the log only while the leader that decided on them
-//!    leads in the same term. A later leader may have renewed the lease.
+//!    leads in the same term. Otherwise a later leader might have renewed the lease meanwhile.
 //! 6. *Other members* pass renewals and questions on to the leader's peer port (`forward`).
 //!
 //! Source: etcd `server/lease/lessor.go`, `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`).
@@ -109,8 +109,8 @@ impl LeaseHandler {
         LeaseId((self.proposer.request_ids.next() & (u64::MAX >> 1)).cast_signed())
     }
 
-    /// All leases that exist, as far as this member knows. If it counts their time, those that end first come first;
-    /// otherwise they are in order of their ids.
+    /// All leases that exist, as far as this member knows. If this member counts their time, they are sorted by their
+    /// end, the earliest first; otherwise by their ids.
     pub fn ids(&self) -> Vec<LeaseId> {
         let ids = self.reader.view().leases().into_iter().map(|(id, _)| id);
         let count = self.lessor.lock();
@@ -175,8 +175,8 @@ impl LeaseHandler {
 
     /// Renews a lease before this member has applied everything committed. Called as soon as a quorum has confirmed the
     /// lead, so that the lease of a living holder does not end while this member is behind with applying. The holder
-    /// gets its answer only when all that is applied, because the lease may have been revoked. Returns false if this
-    /// member knows of no such lease that can be renewed.
+    /// gets its answer only when everything committed is applied, because the lease may have been revoked. Returns
+    /// false if this member knows of no such lease that can be renewed.
     fn count_renewal(&self, id: LeaseId) -> bool {
         let is_renewed = self.lessor.counts_in(&self.status).is_some()
             && matches!(self.lessor.lock().renew(id, now(&self.rt)), Renewal::Renewed(_));

@@ -21,7 +21,7 @@ pub struct ConfChangeContext<'a> {
     is_learner: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     name: &'a str,
-    /// True, and present at all, only if the change promotes a learner.
+    /// True if the change promotes a learner. Otherwise the field is left out.
     #[serde(rename = "isPromote", skip_serializing_if = "std::ops::Not::not")]
     is_promote: bool,
 }

@@ -1,6 +1,6 @@
 //! Reacts to a new membership or cluster version: updates the transport's peers, logs the change, and stops this member
-//! if it must not go on. The apply loop calls it at the start, after each such entry, and after it has installed a
-//! snapshot.
+//! if it must not go on. The apply loop calls it at the start, after each entry that changes either of them, and after
+//! it has installed a snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use crate::peers::Peers;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
-/// A removed member serves its peers for so long after it has applied its removal.
+/// A removed member serves its peers for this long after it has applied its removal.
 const REMOVED_STOPS_AFTER: Duration = Duration::from_secs(1);
 
 /// Reacts to each new membership that the apply loop has published.
@@ -37,7 +37,7 @@ impl MembershipFollower {
             self.status.tell_version_news();
         }
         // After a downgrade, the log still has the entry that set the higher version. A new member of the older release
-        // would stop at that entry.
+        // would stop at that entry, so new members get a snapshot instead.
         self.status.joins_by_snapshot.store(view.has_seen_downgrade(), Ordering::Release);
         if let Some(version) = self.reporter.too_new() {
             let reason = format!(
@@ -50,7 +50,8 @@ impl MembershipFollower {
         let is_removed = view.removed().binary_search(&self.own).is_ok();
         if is_removed && !self.stopping.is_asked() && self.stopping.set_leaving() {
             tracing::info!(local_member_id = %self.own, "this member was removed from the cluster; it stops in a moment");
-            // The other members should still hear that it has applied this (etcd `server/etcdserver/server.go`).
+            // The other members should still hear that this member has applied its removal (etcd
+            // `server/etcdserver/server.go`).
             let (rt, stopping) = (self.rt.clone(), Arc::clone(&self.stopping));
             self.rt.spawn(Box::pin(async move {
                 rt.sleep(REMOVED_STOPS_AFTER).await;

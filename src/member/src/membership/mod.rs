@@ -54,7 +54,7 @@ const READY_PERCENT: u64 = 90;
 /// `applyTimeout`).
 const APPLY_LIMIT: Duration = Duration::from_secs(1);
 
-/// Pause between two checks of what is applied.
+/// Pause between two checks of the applied index.
 const APPLY_LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Changes the cluster's members.
@@ -119,8 +119,8 @@ impl Reconfigurer {
         self.configure(ConfChangeType::ConfChangeUpdateNode, id, Some(context)).await
     }
 
-    /// Makes a voter of a learner that has caught up, here or at the leader, which gets the client's token. Returns all
-    /// members.
+    /// Makes a voter of a learner that has caught up. If this member does not lead, it asks the leader, and passes the
+    /// client's `token` on. Returns all members.
     ///
     /// # Errors
     /// See [`Member::promote_member`](crate::Member::promote_member).
@@ -227,7 +227,7 @@ impl Reconfigurer {
         Ok(())
     }
 
-    /// The members, and how long this member has reached each of them, for the rules.
+    /// The input of `rules`: the members, and how long this member has been connected to each of them.
     fn health(&self) -> rules::ClusterHealth {
         let now = self.rt.mono_now();
         let members = self.reader.view().members().to_vec();

@@ -1,8 +1,8 @@
 //! Asks the leader to promote a learner, because only the leader knows how much of the log a learner has. `membership`
 //! calls it on a member that does not lead.
 //!
-//! The request is `POST /members/promote/<id>` at one of the leader's peer URLs. If clients must log in, it has the
-//! token of the client. Refusals arrive as texts.
+//! The request is `POST /members/promote/<id>` at one of the leader's peer URLs. If clients must log in, the request
+//! carries the client's token. Refusals arrive as texts.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`PromoteMember`), `cluster_util.go` (`promoteMemberHTTP`).
 
@@ -27,8 +27,8 @@ pub fn refusal_text(error: Error) -> &'static str {
     }
 }
 
-/// Asks the leader to promote the learner `id`, at one of its peer URLs, for at most `limit`, for a client with this
-/// token. Returns `None` if the answer says nothing about the promotion: then another try may help.
+/// Asks the leader at the peer URL `url` to promote the learner `id`. Passes the client's `token` on, and waits for at
+/// most `limit`. Returns `None` if the answer says nothing about the promotion: then another try may help.
 pub async fn ask_to_promote(
     rt: &Rt,
     url: &str,

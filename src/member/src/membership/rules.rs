@@ -3,7 +3,7 @@
 //!
 //! Apart from the exceptions that the functions name, a change is accepted if both conditions hold:
 //!
-//! - After the change, a quorum of the voters has started at least once.
+//! - The voters that have started at least once are enough for a quorum after the change.
 //! - This member has been connected to enough voters for more than five seconds, so that the change cannot cost the
 //!   quorum.
 //!
@@ -107,7 +107,7 @@ pub fn may_remove(health: &ClusterHealth, id: MemberId) -> Result<(), Error> {
         return Err(Error::MemberNotEnoughStarted);
     }
     if id != health.own && !health.reached.contains_key(&id) {
-        // A member that is down does not help the quorum now, so its removal cannot cost it.
+        // A member that is down does not help the quorum now, so its removal cannot cost the quorum.
         return Ok(());
     }
     let voters = health.voters().count();

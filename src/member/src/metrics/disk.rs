@@ -26,6 +26,7 @@ pub struct LogMetrics {
 }
 
 impl LogMetrics {
+    /// Makes and registers the metrics of the log.
     pub(super) fn register(registry: &Registry) -> Self {
         let seconds = |name: &str, help: &str| histogram(registry, name, help, (0.001, 14));
         let bytes = IntGauge::new("etcd_disk_wal_write_bytes_total", "Bytes written to the log.");
@@ -64,6 +65,7 @@ pub struct DatabaseMetrics {
 }
 
 impl DatabaseMetrics {
+    /// Makes and registers the metrics of the database.
     pub(super) fn register(registry: &Registry) -> Self {
         let seconds = |name: &str, help: &str, buckets| histogram(registry, name, help, buckets);
         let gauge = |name: &str, help: &str| register(registry, IntGauge::new(name, help));

@@ -31,6 +31,7 @@ pub struct KeyMetrics {
 }
 
 impl KeyMetrics {
+    /// Makes and registers the metrics of keys.
     pub(super) fn register(registry: &Registry) -> Self {
         let gauge = |name: &str, help: &str| register(registry, IntGauge::new(name, help));
         let counter = |name: &str, help: &str| register(registry, IntCounter::new(name, help));

@@ -19,7 +19,8 @@ use super::registry::register;
 
 /// Shows the transport's own counts.
 ///
-/// It must not keep the transport alive: the transport's inbox keeps the registry alive, and the registry keeps this.
+/// It holds the transport weakly, to avoid a reference cycle: the transport's inbox holds the registry, and the
+/// registry holds this collector.
 pub struct PeerTraffic {
     own: String,
     transport: Weak<Transport>,
@@ -141,6 +142,7 @@ impl Transfers {
 }
 
 impl SnapshotTransfers {
+    /// Makes and registers the metrics of both directions.
     pub(super) fn register(registry: &Registry) -> Self {
         Self {
             sent: Transfers::register(registry, "send", "To"),

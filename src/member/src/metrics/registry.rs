@@ -10,8 +10,8 @@ pub fn register<C: Collector + Clone + 'static>(registry: &Registry, made: prome
     collector
 }
 
-/// Makes and registers a histogram with `count` buckets. The first ends at `first`, and each further one at twice the
-/// one before.
+/// Makes and registers a histogram with `count` buckets. The first bucket's upper bound is `first`, and each further
+/// bound is twice the previous bound.
 pub fn histogram(registry: &Registry, name: &str, help: &str, (first, count): (f64, usize)) -> Histogram {
     let buckets = prometheus::exponential_buckets(first, 2.0, count).expect("valid buckets");
     register(registry, Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets)))

@@ -229,6 +229,7 @@ pub struct RequestTimes {
 }
 
 impl RequestTimes {
+    /// Makes and registers the metrics of request times.
     pub(super) fn register(registry: &Registry) -> Self {
         let histograms = |name: &str, help: &str, buckets: prometheus::Result<Vec<f64>>, labels: &[&str]| {
             let opts = HistogramOpts::new(name, help).buckets(buckets.expect("valid buckets"));

@@ -3,7 +3,7 @@
 //!
 //! - A leader that is to be removed first hands leadership over.
 //! - A member applies its own removal only when the remaining members no longer need its vote ([`Node::may_leave`]), or
-//!   when that takes too long.
+//!   after the request timeout.
 //! - A member that was removed while it was cut off hears of it from its peers.
 
 use std::sync::atomic::Ordering;
@@ -24,8 +24,8 @@ use crate::stopping::StopReason;
 /// Time between two log lines about a peer that takes this member for removed. The peer says so ten times a second.
 const REMOVAL_DOUBT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// This member's own removal. It is committed, and is applied when the remaining members can do without this one, at
-/// the latest at the deadline.
+/// This member's own removal. It is committed. It is applied once the remaining members no longer need this member's
+/// vote, or at the deadline.
 pub struct OwnRemoval {
     change: raftpb::ConfChange,
     reply: oneshot::Sender<raftpb::ConfState>,

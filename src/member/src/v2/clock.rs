@@ -1,5 +1,5 @@
-//! Counts the time by which v2 keys expire. `quorate_store::v2` describes that time. The apply loop sets it from the
-//! log. Requests (`v2`) and the task in `expiry` read it.
+//! Counts the time by which v2 keys expire. `quorate_store::v2` describes that time. The apply loop sets this clock
+//! from the log. Requests (`v2`) and the task in `expiry` read it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -8,7 +8,8 @@ use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug};
 use quorate_store::v2::V2Time;
 
-/// If a member's time is ahead of the leader's, it runs slower by one part in this number until the two agree.
+/// If a member's clock is ahead of the leader's, the member's clock runs slower by one part in this number until the
+/// two agree.
 const SLOWER_BY: i64 = 100;
 
 /// The time by which v2 keys expire, as this member counts it.

@@ -57,8 +57,8 @@ impl ExpiryProposer {
             since: self.rt.wall_now().unix_nanos(),
             ..Request::default()
         };
-        // The wait is short. An entry may get lost while this member is cut off, and this member may lead again before
-        // the proposal times out.
+        // Wait for one interval only, not until the proposal times out. The entry may get lost while this member is cut
+        // off, and this member may lead again before that timeout.
         let proposed = select! {
             biased;
             proposed = self.proposer.propose_v2(Some(term), request) => proposed,

@@ -4,7 +4,7 @@
 //! The store defines what the requests do (`quorate_store::v2`). A member adds three things:
 //!
 //! - the time by which keys expire, which the leader writes to the log (`clock`, `expiry`)
-//! - a check that all members can read such entries. Members of etcd 3.6 and later stop when they find one (`readers`)
+//! - a check that all members can read v2 entries. Members of etcd 3.6 and later stop when they find one (`readers`)
 //! - a quorum read: an entry that changes nothing. Once it is applied here, the caller reads the published state.
 
 mod clock;

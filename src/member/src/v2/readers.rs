@@ -4,10 +4,10 @@
 //! Members of etcd 3.6 and later stop when they find such an entry in the log, and so do older versions of this
 //! program. So no such entry may enter the log while there is a member that is not known to read them.
 //!
-//! A member that reads them says so in a header of its answer to `/version`, at its peer port, if it was asked with
-//! that header. Members that have answered are written into the replicated state after the next write. So each member
-//! is asked only once, and the death of a known member does not stop writes. A member that has not started yet does
-//! stop them, because it could be an etcd.
+//! To find out, this member sends `GET /version` with the header `READS_V2` to the other member's peer port. A member
+//! that can read v2 entries has the same header in its answer. Members that have answered are written into the
+//! replicated state after the next write. So each member is asked only once, and the death of a known member does not
+//! stop writes. A member that has not started yet does stop writes, because it could be an etcd.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,7 +35,7 @@ pub const READS_V2: &str = "x-quorate-reads-v2";
 
 const READS_V2_NAME: HeaderName = HeaderName::from_static(READS_V2);
 
-/// After a failed question, requests get the same error for so long.
+/// After a failed question, requests get the same error for this long.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Knows which members can read entries about v2 keys.

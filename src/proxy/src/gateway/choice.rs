@@ -7,7 +7,7 @@
 
 use quorate_runtime::net::SrvRecord;
 
-/// If some endpoints have a weight, those without one get one in this many connections.
+/// If some endpoints have a weight, the endpoints without a weight together get one connection out of this many.
 const UNWEIGHTED_ONCE_IN: u64 = 100;
 
 /// The endpoints of a gateway.
@@ -28,10 +28,12 @@ pub fn name(record: &SrvRecord) -> String {
 }
 
 impl GatewayEndpoints {
+    /// Makes the list of endpoints. At first all of them count as working.
     pub fn new(records: Vec<SrvRecord>) -> Self {
         Self { all: records.into_iter().map(|record| GatewayEndpoint { record, is_aside: false }).collect(), turn: 0 }
     }
 
+    /// The addresses of all endpoints as `host:port`, for the log.
     pub fn names(&self) -> Vec<String> {
         self.all.iter().map(|endpoint| name(&endpoint.record)).collect()
     }
@@ -64,6 +66,7 @@ impl GatewayEndpoints {
         self.all[number].is_aside = true;
     }
 
+    /// Uses an endpoint again that was set aside.
     pub fn take_back(&mut self, number: usize) {
         self.all[number].is_aside = false;
     }

@@ -106,8 +106,8 @@ impl Cache {
 
     /// Remembers the answer to `request`, which reads `range`.
     ///
-    /// A write may have changed the range after the member has read it. So the answer is not used if there was a write
-    /// to the range since `asked_at`, or if the cache does not remember all writes since then.
+    /// A write may have changed the range after the member has read it. So the answer is not stored if there was a
+    /// write to the range since `asked_at`, or if the cache does not remember all writes since then.
     pub fn add(&mut self, request: Bytes, message: Bytes, range: KeyRange, asked_at: WriteCount, now: MonoTime) {
         let writes = usize::try_from(self.write_count - asked_at.0).unwrap_or(usize::MAX);
         if message.len() > ANSWER_BYTES_MAX

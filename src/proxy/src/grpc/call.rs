@@ -1,7 +1,7 @@
 //! Calls members in the name of a client. Each call carries the client's token, so the members check its rights.
 //!
 //! `service` passes most calls through the proxy as they are ([`forward`]): their messages are not decoded, and the
-//! answer has the member's status. For the others a handler makes calls with one request and one answer
+//! answer has the member's status. For the remaining calls, a handler makes calls with one request and one answer
 //! ([`Upstream::ask`]).
 
 use std::fmt::Display;

@@ -14,8 +14,8 @@ use super::registration;
 use super::state::Proxy;
 
 impl Proxy {
-    /// Cluster.MemberList: all registered proxies, or else this one. `None` if this proxy advertises no address; then
-    /// clients get the real members.
+    /// Cluster.MemberList: all registered proxies, or only this proxy if none is registered. `None` if this proxy
+    /// advertises no address; then clients get the real members.
     pub async fn member_list(self: Arc<Self>) -> Option<Result<Bytes, Status>> {
         if self.options.advertised.is_empty() {
             return None;

@@ -23,7 +23,7 @@ pub fn begin(proxy: &Arc<Proxy>) {
             match proxy.upstream.ask_for(Method::MemberList, &nobody, &request, Repeats::Yes).await {
                 Ok(listed) => {
                     let found = endpoints(listed);
-                    // Members without addresses for clients cannot replace the endpoints of the operator.
+                    // If no member has a usable client URL, the present endpoints stay.
                     if !found.is_empty() {
                         proxy.upstream.members.replace(found);
                     }

@@ -1,7 +1,8 @@
 //! Tells whether two calls are made by the same user.
 //!
-//! Each login of a user gets another token. So the proxy remembers the user of each token that passed through it. Only
-//! users of the same name share watches and renewals. A token that the proxy does not know counts as a separate user.
+//! Each login of a user gets another token. So the proxy remembers the user of each token that passed through it. Calls
+//! share watches and renewals only if they come from the same user. A token that the proxy does not know counts as a
+//! separate user.
 //!
 //! `service` records each login. `watch` and `renewals` ask for the user of a call.
 

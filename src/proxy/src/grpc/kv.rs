@@ -3,7 +3,8 @@
 //! The cache is for clients without a login. Rights can change at any time, so the members must see each read of a
 //! user.
 //!
-//! `service` calls these handlers. If the proxy may own keys, they pass writes and linearizable reads to `leasing`.
+//! `service` calls these handlers. If leasing is switched on, the handlers pass writes and linearizable reads to
+//! `leasing`.
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 
@@ -65,8 +66,8 @@ impl Proxy {
         self.namespace.wrap_end(&mut range.range_end);
         let mut answer = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
         if range.serializable && self.keeps_order && self.note_revision(&answer) == RevisionOrder::Older {
-            // This member is behind another one that has answered before. A linearizable read is never behind, so the
-            // read is repeated as one.
+            // The member that answered is behind a member that answered earlier. A linearizable read is never behind,
+            // so the read is repeated as one.
             range.serializable = false;
             answer = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
         }
@@ -120,7 +121,7 @@ impl Proxy {
         frame::encode(&self.txn_guarded(leasing, &caller, txn, written).await?)
     }
 
-    /// KV.Txn without a check of the owners of its keys.
+    /// KV.Txn without a check whether a proxy owns one of its keys (see `leasing`).
     pub async fn plain_txn(self: Arc<Self>, caller: &Caller, request: Bytes) -> Result<Bytes, Status> {
         let txn: TxnRequest = frame::decode(request.clone())?;
         let mut written = Vec::new();

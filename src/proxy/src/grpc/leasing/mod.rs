@@ -2,8 +2,8 @@
 //!
 //! It is the protocol of etcd's package `clientv3/leasing`, so both kinds of proxies can be used together:
 //!
-//! - The owner of the key `k` has a *lease key*, `PREFIXk`, with a lease that it renews. A proxy acquires a key when it
-//!   is read, unless the key itself has a lease: such a key can expire unnoticed.
+//! - The owner of the key `k` has a *lease key*, `PREFIXk`, with a lease that the owner renews. A proxy acquires a key
+//!   when a client reads it, unless the key itself has a lease: such a key can expire unnoticed.
 //! - A write is a transaction that succeeds only if no other proxy owns one of its keys.
 //! - If there is another owner, the writer puts the value `REVOKE` under the lease key. The owner then forgets the key,
 //!   and deletes the lease key.
@@ -52,7 +52,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// members limit the number of comparisons.
 const COMPARES_MAX: usize = 64;
 
-/// How long a proxy that stops waits for the members to revoke its lease.
+/// How long a stopping proxy waits for the members to revoke its lease.
 const END_LIMIT: Duration = Duration::from_secs(1);
 
 /// The keys that this proxy owns, and the names of their lease keys.
@@ -162,7 +162,7 @@ impl Proxy {
         let row = leasing.owned().row(key, now);
         if let Some(row) = row {
             let last = *leasing.header();
-            // No other proxy could change the key up to the newest revision.
+            // This proxy owns the key, so the row is still valid at the newest revision that the proxy knows.
             let revision = last.revision.max(self.newest_revision());
             let header = Some(ResponseHeader { revision, ..last });
             let mut answer = RangeResponse { header, ..RangeResponse::default() };
@@ -172,7 +172,8 @@ impl Proxy {
             return Some(frame::encode(&answer));
         }
         let lease = leasing.owned().begin_to_acquire(key, now)?;
-        // This goes on if the client gives up: the answer tells whether the proxy is the owner now.
+        // This task goes on even if the client gives up, because only the member's answer tells whether the proxy is
+        // the owner now.
         let acquiring = Arc::clone(self).acquire(Arc::clone(leasing), caller.clone(), key.clone(), lease);
         let answered = spawn_with_result(&*self.upstream.rt, acquiring).await;
         Some(answered.unwrap_or_else(|_| Err(Status::unavailable("the proxy is stopping"))))
@@ -215,7 +216,7 @@ impl Proxy {
         frame::encode(&found)
     }
 
-    /// Gives up `key`. A background task deletes its lease key, if that has the create revision `since`.
+    /// Gives up `key`. A background task deletes the lease key, if its create revision is still `since`.
     fn release(self: &Arc<Self>, leasing: &Arc<Leasing>, key: Bytes, since: i64) {
         leasing.owned().forget(&key, since);
         let (proxy, name) = (Arc::clone(self), leasing.name(&key));
@@ -389,7 +390,7 @@ struct OwnWrite<'a> {
 impl OwnWrite<'_> {
     /// Returns `None` if the proxy does not own the key any more.
     async fn perform(mut self, caller: &Caller, request: Request) -> Result<Option<WriteAnswer>, Status> {
-        // If the lease key is gone, no other proxy owns the key. A newer lease key means that one does.
+        // If the lease key is gone, no other proxy owns the key. A newer lease key means that another proxy owns it.
         let is_owner = created(single(self.leasing.name(self.key)), CompareResult::Less, self.since + 1);
         let success = vec![op(request), get(self.key.clone())];
         let txn = TxnRequest { compare: vec![is_owner], success, failure: Vec::new() };
