@@ -1,7 +1,7 @@
 //! Opens client connections over HTTP/1.
 //!
-//! The proxy for plain HTTP (`v2::transport`) sends its requests over them, and the gRPC proxy reads a member's metrics
-//! (`grpc::pages`).
+//! The proxy for plain HTTP (`v2::transport`) sends its requests over them, and the gRPC proxy uses one to read a
+//! member's metrics (`grpc::pages`).
 
 use bytes::Bytes;
 use http_body_util::Full;

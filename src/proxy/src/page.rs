@@ -26,7 +26,7 @@ pub fn error(status: StatusCode, text: &str) -> Response<Body> {
     response
 }
 
-/// The error for a page that can only be read.
+/// The error 405 for a page that allows only GET.
 pub fn refuse_method() -> Response<Body> {
     let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));

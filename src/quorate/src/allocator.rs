@@ -1,5 +1,5 @@
 //! The global allocator of the program; `main` includes it if the feature `jemalloc` is on. Rows are allocated on one
-//! thread and freed on another; jemalloc is the fastest for that.
+//! thread and freed on another; jemalloc is the fastest allocator for that pattern.
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -56,7 +56,7 @@ const LEASE_CHECKPOINT: &str = "LeaseCheckpoint";
 const LEASE_CHECKPOINT_PERSIST: &str = "LeaseCheckpointPersist";
 /// Time between two checkpoints of a lease (etcd `server/lease/lessor.go`).
 const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// Feature gate: a renewed lease counts as renewed before earlier entries are applied.
+/// Feature gate: the renewal of a lease takes effect without waiting until earlier entries are applied.
 const FAST_LEASE_KEEP_ALIVE: &str = "FastLeaseKeepAlive";
 /// Feature gate: leases can be revoked even while other requests are refused because too many entries wait to be
 /// applied.
@@ -69,7 +69,7 @@ const STOP_GRPC_SERVICE_ON_DEFRAG: &str = "StopGRPCServiceOnDefrag";
 /// Feature gate: members compare the hashes of their compactions.
 const COMPACT_HASH_CHECK: &str = "CompactHashCheck";
 
-/// An error of etcd that gets a log line of its own.
+/// etcd's error text for a missing `--advertise-client-urls`. `main` logs an extra line for this error.
 pub const ADVERTISE_REQUIRED: &str = "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 
 /// The configuration of the process.
@@ -257,7 +257,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     })
 }
 
-/// bcrypt's cost for new passwords. As in etcd, an invalid one is replaced by the default.
+/// bcrypt's cost for new passwords. As in etcd, an invalid cost is replaced by the default.
 fn bcrypt_cost(given: u64) -> u32 {
     const DEFAULT: u32 = 10;
     match u32::try_from(given) {
@@ -431,7 +431,7 @@ fn warn_no_effect(settings: &Settings) {
 }
 
 /// Determines the advertised URLs for peers and for clients. If a listener has the address 0.0.0.0 and the advertised
-/// URL is the default, it is replaced by this machine's own address.
+/// URL is the default, this machine's own address is advertised instead.
 fn advertised(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, String>) -> (Vec<Url>, Vec<Url>) {
     let mut detected = None;
     let mut resolve = |listen: &[Url], advertise: &[Url], default: &str| {

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 /// The magic number of a bbolt file, little-endian. It follows the header of each of the first two pages.
 const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 const BBOLT_PAGE_HEADER_BYTES: u64 = 16;
-/// Page sizes that a bbolt file can have: that of the machine on which it was made. The second page is a copy of the
-/// first.
+/// The possible page sizes of a bbolt file, which uses the page size of the machine that created it. They locate the
+/// second page, which is a copy of the first.
 const BBOLT_PAGE_SIZES: [u64; 5] = [4096, 8192, 16384, 32768, 65536];
 
 /// Files that a member of Quorate creates, and etcd does not.
@@ -53,7 +53,8 @@ pub struct UnusableDataDir {
     pub why: String,
 }
 
-/// Determines the content of the data directory. Logs a warning for unknown files and for open permissions.
+/// Determines the content of the data directory. Logs a warning for unknown files and for directory permissions other
+/// than 0700.
 pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent, UnusableDataDir> {
     let names = list(data_dir)?;
     warn_if_others_may_read(data_dir);
@@ -112,8 +113,8 @@ fn sign_of_etcd(snap: &Path, wal: &Path, is_ours: bool) -> Result<Option<PathBuf
     if is_ours {
         return Ok(None);
     }
-    // Logs have the same format in Quorate and etcd. So a log or a snapshot without a file of Quorate's belongs to
-    // etcd.
+    // Logs have the same format in Quorate and etcd. The directory has no file that only Quorate creates, so a log or a
+    // snapshot in it belongs to etcd.
     let file_of = |dir: &Path, ends: &[&str]| -> Result<Option<PathBuf>, UnusableDataDir> {
         let names = list(dir)?;
         Ok(names.iter().find(|name| ends.iter().any(|end| name.ends_with(end))).map(|name| dir.join(name)))
@@ -124,8 +125,8 @@ fn sign_of_etcd(snap: &Path, wal: &Path, is_ours: bool) -> Result<Option<PathBuf
     }
 }
 
-/// True if the file is a bbolt database. One of its two first pages may be damaged. A file that is too short to tell
-/// counts as one.
+/// True if the file is a bbolt database. One of its first two pages may be damaged. A file that is too short to tell
+/// counts as bbolt.
 fn is_bbolt(path: &Path) -> io::Result<bool> {
     let mut file = fs::File::open(path)?;
     let len_bytes = file.metadata()?.len();

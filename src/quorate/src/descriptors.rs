@@ -1,8 +1,8 @@
 //! Raises the limit of open files. `main` calls it before a member starts, and ends the program if the limit stays too
 //! low.
 //!
-//! Each connection needs a file descriptor. Most systems start processes with a low limit that they may raise
-//! themselves. Go programs do that when they start, so operators of etcd are used to it.
+//! Each connection needs a file descriptor. Most systems start processes with a low limit, which a process may raise
+//! itself. Go programs do that when they start, so operators of etcd are used to it.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 

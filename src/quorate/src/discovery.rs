@@ -1,8 +1,8 @@
 //! Finds the founding members before the member starts, if the flags do not name them: by DNS, by a token or by a URL.
 //! `quorate-discovery` has the protocols. `run` calls it for a member, and `proxies::v2` for the proxy for plain HTTP.
 //!
-//! A member with data needs no founders, so all of this is skipped. Nothing is written to the data directory before the
-//! founders are known.
+//! A member that already has a log skips discovery. Nothing is written to the data directory before the founders are
+//! known.
 
 use std::time::Duration;
 

@@ -70,7 +70,7 @@ fn cli() -> Command {
         )
 }
 
-/// Checks the URL of the server, which may lack a port or have a path.
+/// Checks the value of `--advertise-url`. The URL may lack a port or have a path.
 fn advertised(text: &str) -> Result<String, String> {
     let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
     match rest {
@@ -100,7 +100,7 @@ pub fn run(arguments: &[String]) -> ExitReason {
     let matches = match cli().try_get_matches_from(name.chain(arguments.iter().cloned())) {
         Ok(matches) => matches,
         Err(error) => {
-            // Fails if the output is closed. The text has no reader then.
+            // Printing fails if the output is closed. That is ignored, because nothing would read the text.
             let _ = error.print();
             return ExitReason::Status(error.exit_code());
         }

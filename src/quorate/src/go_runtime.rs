@@ -1,7 +1,7 @@
 //! Metrics of Go's runtime, with constant values. `server_metrics` registers them.
 //!
-//! Quorate has no Go runtime, but dashboards for etcd query these names. Those for which this process has a true value
-//! are in `process`.
+//! Quorate has no Go runtime, but dashboards for etcd query these names. The Go metrics for which this process has a
+//! real value are in `process`.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary};

@@ -10,15 +10,16 @@ use quorate_types::io_error_text;
 
 use crate::urls::Url;
 
-/// A bound listener that does not serve yet. If it has URLs with and without TLS, the client chooses.
+/// A bound listener that does not serve yet. If URLs with and without TLS name its address, it accepts both kinds of
+/// connections.
 pub struct BoundListener {
     pub listener: Box<dyn Listener>,
     pub has_tls: bool,
     pub has_plain: bool,
 }
 
-/// Binds the addresses of `urls`. `tls` serves those with TLS. An address has one listener, even if several URLs name
-/// it.
+/// Binds the addresses of `urls`. `tls` serves the URLs that ask for TLS. An address has one listener, even if several
+/// URLs name it.
 pub async fn bind(
     rt: &Rt,
     urls: &[Url],

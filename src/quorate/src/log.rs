@@ -6,12 +6,12 @@
 //! ```
 //!
 //! `level`, `ts`, `caller` and `msg` come first, then the event's fields in their order. An underscore in a field's
-//! name becomes a dash, as in etcd's log. A debug value that is a JSON array is written as one, so a list of URLs needs
-//! no special type. Lines never contain colour codes, not even on a terminal.
+//! name becomes a dash, as in etcd's log. If a field's `Debug` text is a JSON array, it is written as an array, so a
+//! list of URLs needs no special type. Lines never contain colour codes, not even on a terminal.
 //!
 //! The thread that logs formats the line, and a separate thread writes it. So a slow terminal never holds up the
-//! member. If too many lines wait, new ones are dropped, and the last line says how many. Dropping the [`RunningLog`]
-//! writes all waiting lines.
+//! member. If too many lines wait, new lines are dropped, and a warning at the end of the log says how many. Dropping
+//! the [`RunningLog`] writes all waiting lines.
 //!
 //! With `GODEBUG=http2debug=2` in the environment, the log also has a line of plain text with the authority of each
 //! HTTP/2 request. Some tools look for it.
@@ -222,7 +222,7 @@ impl LogFilter {
             return self.authorities;
         }
         let is_ours = target.starts_with("quorate") || matches!(target, FATAL | PANIC | "raft");
-        // Below a warning, events of libraries are of no use to operators.
+        // Events of libraries are logged only from `warn` up: the lower levels are of no use to operators.
         severity as u8 >= self.least.load(Ordering::Relaxed) && (is_ours || severity >= Severity::Warn)
     }
 
@@ -235,7 +235,7 @@ impl LogFilter {
             // tracing caches for each event whether it is enabled.
             tracing::callsite::rebuild_interest_cache();
         };
-        // The change itself is a warning. It is logged while the more verbose of both levels is active.
+        // The change is logged as a warning, while the more verbose of the two levels is active.
         let is_quieter = severity as u8 > self.least.load(Ordering::Relaxed);
         if !is_quieter {
             set();
@@ -508,8 +508,8 @@ impl ExtraFields {
     }
 }
 
-/// Formats the fields as [`EventFields`] appends them. The console format has no spaces here either: such lines have
-/// dozens of fields and are not meant for reading.
+/// Formats the fields as [`EventFields`] appends them. Even in the console format, the separators have no spaces: such
+/// lines have dozens of fields and are not meant for reading.
 impl fmt::Debug for ExtraFields {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(name, value)| write!(f, ",{}:{value}", json(name)))

@@ -6,7 +6,8 @@
 //!    configuration file.
 //! 2. [`log`] starts the log.
 //! 3. [`config`] makes etcd's checks, and refuses settings that need a missing feature.
-//! 4. [`data_dir`] inspects the data directory. One that belongs to etcd is refused and left untouched.
+//! 4. [`data_dir`] inspects the data directory. Without `--convert`, a directory that belongs to etcd is refused and
+//!    left untouched.
 //! 5. [`run`] opens the listeners, and runs the member until a signal or a failure.
 //!
 //! `quorate gateway` and `quorate grpc-proxy` run a proxy instead ([`proxies`]).
@@ -65,7 +66,7 @@ fn main() -> ExitCode {
     {
         eprintln!("this server has the seeded bug {bug}");
     }
-    // Builds for tests contain the reports for the simulator. Nothing reads them in this process.
+    // Builds for tests record reports for the simulator. Nothing reads them in this process, so they are discarded.
     quorate_runtime::witness::ignore_all();
     // `daemon` has closed the log, so all its lines are written.
     match daemon() {
@@ -140,7 +141,7 @@ fn config_file(settings: &Settings, variables: &BTreeMap<String, String>) -> Opt
     given.or_else(|| variables.get("ETCD_CONFIG_FILE").filter(|path| !path.is_empty()).cloned())
 }
 
-/// Runs a member. `words` is the command line as logs and pages may show it.
+/// Runs a member. `words` is the command line with passwords hidden, for logs and pages.
 fn member(words: &[String], mut settings: Settings) -> ExitReason {
     // Variables that are not valid UTF-8 cannot be settings.
     let variables: BTreeMap<String, String> = std::env::vars_os()
@@ -211,7 +212,7 @@ fn profiler() -> Option<Arc<dyn Profiler>> {
     None
 }
 
-/// Turns the data directory into one of Quorate, if it belongs to etcd.
+/// Converts the data directory to Quorate's format, if it belongs to etcd.
 fn convert(config: &config::Config) -> Result<(), String> {
     let (data_dir, wal_dir) = (config.data_dir().to_owned(), config.member.wal_dir.clone());
     let options = RuntimeOptions { reactors: 1, ..RuntimeOptions::default() };

@@ -93,7 +93,7 @@ fn boot_seconds() -> f64 {
     line.and_then(|text| text.trim().parse().ok()).unwrap_or(0.0)
 }
 
-/// Returns a resource limit. No limit is the largest number, as in etcd's metrics library.
+/// Returns a resource limit. An unlimited resource yields the largest `u64`, as in etcd's metrics library.
 fn limit(resource: Resource) -> f64 {
     getrlimit(resource).current.map_or(u64::MAX as f64, |limit| limit as f64)
 }

@@ -33,15 +33,15 @@ pub fn start() -> Arc<dyn Profiler> {
     Arc::new(ProcessProfiler)
 }
 
-/// Go's text for a second CPU profile at the same time.
+/// Go's error text for a CPU profile that is requested while another is running.
 const IN_USE: &str = "cpu profiling already in use";
 
 struct ProcessProfiler;
 
-/// Makes the unwinder read the program's tables, which it does at the first signal (tikv/pprof-rs#281). That allocates
-/// memory. If the signal interrupted an allocation, the handler would wait for the allocator forever, or corrupt the
-/// allocator's state. The signal that is raised here interrupts no allocation, and at one signal per second the timer
-/// leaves enough time.
+/// Raises one profiling signal at a safe point. At the first signal, the unwinder reads the program's tables and
+/// allocates memory (tikv/pprof-rs#281). If that signal interrupted an allocation, the handler would wait for the
+/// allocator forever, or corrupt the allocator's state. The signal that is raised here interrupts no allocation, and it
+/// comes first, because the timer is set to only one signal per second.
 fn prepare() {
     match ProfilerGuardBuilder::default().frequency(1).build() {
         Ok(_guard) => {
@@ -57,7 +57,7 @@ fn prepare() {
 impl Profiler for ProcessProfiler {
     fn start_cpu(&self) -> Result<Box<dyn CpuSamples>, String> {
         static PREPARED: Mutex<bool> = Mutex::new(false);
-        // The preparations take a while. A request that comes meanwhile is the second one, and is refused.
+        // The preparations take a while. A request that comes meanwhile would start a second profile, so it is refused.
         let Ok(mut prepared) = PREPARED.try_lock() else { return Err(IN_USE.to_owned()) };
         if !*prepared {
             prepare();

@@ -1,7 +1,7 @@
 //! Runs a member, from binding its listeners until it has stopped. `main` calls it once the configuration and the data
 //! directory have passed their checks.
 //!
-//! 1. All listeners are bound first. So if a port is taken, the program ends before it writes anything.
+//! 1. All listeners are bound first. So if a port is taken, the program ends before the member writes anything.
 //! 2. If the flags ask for discovery, the member finds the other founders of its cluster.
 //! 3. The member starts: it locks its data directory, creates or recovers its data, and starts its loops. If another
 //!    process has locked the directory, the member waits, as in etcd. Usually that process is its predecessor, which is
@@ -42,8 +42,8 @@ use crate::version;
 /// Time between two attempts to lock the data directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A signal ends a start after this time, whatever the member is doing. That is safe: the member has acknowledged
-/// nothing yet, and it recovers from a crash at any point.
+/// If a signal comes during startup, the process ends at most this much later, whatever the member is doing. That is
+/// safe: the member has acknowledged nothing yet, and it recovers from a crash at any point.
 const START_CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
 /// Runs a member until it ends.
@@ -339,7 +339,8 @@ async fn wait_for_lock(rt: &Rt, path: &Path) {
         "the data directory is locked by another process; waiting until it has ended. If both are meant to run, give each its own \
          --data-dir"
     );
-    // The lock is released at once. The member locks the directory itself, and then reads it again.
+    // This only tests the lock, and releases it at once. The member then locks the directory itself, and reads the
+    // directory again.
     while rt.lock_exclusive(path).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
         rt.sleep(LOCK_RETRY_INTERVAL).await;
     }

@@ -27,7 +27,8 @@ impl Signal {
 
     /// Ends the process the way the signal would have.
     pub fn die(self) -> ! {
-        // The kernel does not kill process 1 (the first one of a container) by a signal that it does not handle.
+        // The kernel ignores a signal for which process 1 (the first process of a container) has no handler. So process
+        // 1 exits with status 0 instead.
         if process::id() != 1 {
             let _ = low_level::emulate_default_handler(self.0);
         }

@@ -179,8 +179,9 @@ impl ListenerTls {
         Ok(tls)
     }
 
-    /// The certificates of peers must be valid for `domain`, unless the operator has named the CAs of peers. DNS could
-    /// be forged, and a forged host may have a valid certificate for its own name.
+    /// Requires the certificates of peers to be valid for `domain`, unless the operator has set
+    /// `--peer-trusted-ca-file`. The reason: DNS could be forged, and a forged host may have a valid certificate for
+    /// its own name.
     pub fn expect_peers_of(&self, domain: &str) {
         if self.peers.trusted_ca_file.is_empty() {
             self.dialer.expect_host(domain.to_owned());

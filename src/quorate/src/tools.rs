@@ -10,7 +10,7 @@ use std::process::ExitCode;
 enum Tool {
     /// The client for the command line.
     Ctl,
-    /// The tool for the files of members that do not run.
+    /// The tool that works on the files of a stopped member.
     Utl,
 }
 
@@ -24,7 +24,7 @@ impl Tool {
     }
 }
 
-/// Runs a tool if this program was called by its name, or if the first argument is its name, as in
+/// Runs a tool if this program was started under the tool's name, or if the first argument is the tool's name, as in
 /// `quorate quoratectl get a`. `None` if this is the server.
 pub fn run(mut words: Vec<OsString>) -> Option<ExitCode> {
     let is_asked_for = words.get(1).and_then(|word| Tool::named(word)).is_some();

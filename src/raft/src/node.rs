@@ -8,8 +8,8 @@
 //! 2. It calls [`Node::take_work`], which turns a `Ready` into [`ReadyWork`]. From then on the in-memory log has the
 //!    new entries.
 //! 3. It sends `ReadyWork::messages` at once. Only a leader has such messages: it replicates entries while its own disk
-//!    is still writing them (Raft thesis 10.2.1). It has `ReadyWork::committed` applied, and `ReadyWork::hard_state`
-//!    and `ReadyWork::entries` written and synced.
+//!    is still writing them (Raft thesis 10.2.1). The caller also arranges that `ReadyWork::committed` is applied, and
+//!    that `ReadyWork::hard_state` and `ReadyWork::entries` are written and synced.
 //! 4. When these are durable, it sends `ReadyWork::messages_when_durable` and calls [`Node::on_persisted`]. Only then
 //!    do the entries count towards the quorum.
 //! 5. When entries are applied, it calls [`Node::on_applied`]. When the database holds them durably,
@@ -20,7 +20,7 @@
 //! If a follower needs an entry that only the log's files have, [`Node::next_wanted`] says so. The caller reads the
 //! entries in the background and passes them to [`Node::on_read`].
 //!
-//! If the follower needs an entry that was given up, it gets a snapshot. The caller tells Raft the least position that
+//! If the follower needs an entry that was given up, it gets a snapshot. The caller tells Raft the lowest position that
 //! a snapshot would have now ([`Node::offer_snapshot`]). It makes the snapshot only when the message leaves, from one
 //! view of the store, so the snapshot's position may be later. It reports the result with [`Node::on_snapshot_sent`].
 //! On the follower, the caller stores the received database before it gives the message to its node. If Raft accepts
@@ -30,8 +30,8 @@
 //! # Proposals that must wait
 //!
 //! Raft takes no proposals without a leader, nor while leadership is being transferred
-//! ([`NodeStatus::takes_proposals`]). It replaces a second configuration change by an empty entry if the first is not
-//! applied yet ([`Node::is_changing`]). The caller holds such proposals back.
+//! ([`NodeStatus::takes_proposals`]). While one configuration change is not applied yet, Raft replaces a second change
+//! by an empty entry ([`Node::is_changing`]). The caller holds such proposals back.
 //!
 //! # Removal of this member
 //!
@@ -76,9 +76,9 @@ const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 /// Bytes of entries that one message to a peer may carry.
 const MESSAGE_BYTES_MAX: u64 = 256 << 10;
 
-/// Append messages that may be under way to one peer. A follower that is far behind must not fill its queue in the
-/// transport: messages that do not fit are dropped, and all entries are sent again. etcd's limit, 512 messages of a
-/// megabyte, would fill it.
+/// The largest number of append messages in flight to one peer. A follower that is far behind must not fill its queue
+/// in the transport: messages that do not fit are dropped, and all entries are sent again. etcd's limit, 512 messages
+/// of a megabyte, would fill it.
 const INFLIGHT_MESSAGES_MAX: usize = 128;
 
 // Single entries can be larger than a message; this calculation ignores them.
@@ -93,11 +93,11 @@ pub struct Node {
     election_timeout_ticks: usize,
     /// The term, role and leader for which the election timeout was drawn.
     jitter_drawn_for: (u64, StateRole, u64),
-    /// Set when this member's own removal is committed: a commit index that covers the removal. The removal waits for
-    /// [`Node::may_leave`], and nothing more is proposed.
+    /// A commit index that covers this member's own removal; `None` until that removal is committed. Once it is set,
+    /// nothing more is proposed, and the removal is applied only when [`Node::may_leave`] allows it.
     leaving_at: Option<LogIndex>,
-    /// The newest term in which a leader has sent something to this member, and the highest commit index that it has
-    /// announced.
+    /// The newest term in which a leader has sent an append or a heartbeat to this member, and the highest commit index
+    /// that this leader has announced.
     told: (Term, LogIndex),
     /// The indexes of all configuration changes in the log that are not known to be committed.
     changes: BTreeSet<u64>,
@@ -198,8 +198,8 @@ impl Node {
     /// Reports that one heartbeat interval has passed.
     pub fn tick(&mut self) {
         if !self.may_lead() {
-            // This member may still vote for others, and does so only if it has not heard from the leader for long
-            // enough. So the ticks since the leader's last message must still be counted.
+            // This member must not campaign now, but it may still vote. It votes only if it has not heard from the
+            // leader for long enough. So the ticks since the leader's last message must still be counted.
             let raft = &mut self.raw.raft;
             raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
         } else {
@@ -269,8 +269,8 @@ impl Node {
     /// - The member has received a snapshot, and has not applied it yet. raft-rs would search for configuration changes
     ///   among entries that the log does not have (`promotable` in etcd's raft avoids that).
     /// - The member is the only voter, and not all of its log is on disk. A new leader must have its whole log on disk.
-    ///   Other candidates do, because they ask for votes only after their log is durable, but a sole voter wins with
-    ///   its own vote at once.
+    ///   Other candidates meet this condition, because they ask for votes only after their log is durable, but a sole
+    ///   voter wins with its own vote at once.
     fn may_lead(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let is_installing = log.applied + 1 < log.first_index();
@@ -349,8 +349,8 @@ impl Node {
         })
     }
 
-    /// True if this member leads and a configuration change is under way. Raft would replace another one by an empty
-    /// entry, and the client that had proposed it would wait in vain.
+    /// True if this member leads and a configuration change is under way. Raft would replace a second change by an
+    /// empty entry, and the client that had proposed it would wait in vain.
     pub fn is_changing(&self) -> bool {
         self.raw.raft.state == StateRole::Leader && self.raw.raft.has_pending_conf()
     }
@@ -387,7 +387,7 @@ impl Node {
     }
 
     /// Asks the leader for a read index. The answer comes in [`ReadyWork::reads`] with the same `context`, or never: a
-    /// node drops the question if it has no leader, or if no entry of the term is committed. No context may be used
+    /// node drops the request if it has no leader, or if no entry of the term is committed. No context may be used
     /// twice in a cluster.
     pub fn read_index(&mut self, context: u64) {
         self.raw.read_index(context.to_be_bytes().to_vec());
@@ -454,7 +454,7 @@ impl Node {
         !passed.is_empty()
     }
 
-    /// Reports that all work up to `number` is durable.
+    /// Reports that every `ReadyWork` up to and including `number` is durable.
     pub fn on_persisted(&mut self, number: u64) {
         self.raw.on_persist_ready(number);
     }
@@ -525,8 +525,8 @@ impl Node {
         self.takeover_request = Some(TakeoverRequest { successor, term, ticks_left: ticks_left - 1 });
     }
 
-    /// Removes entries up to `durable` from memory until the rest weighs at most `budget_bytes`. They stay in the log's
-    /// files.
+    /// Removes entries up to `durable` from memory until the rest takes at most `budget_bytes`. The removed entries
+    /// stay in the log's files.
     pub fn shrink_to(&mut self, budget_bytes: usize, durable: LogIndex) {
         let applied = self.raw.raft.raft_log.applied;
         self.raw.mut_store().shrink_to(budget_bytes, durable.0.min(applied));
@@ -618,8 +618,8 @@ impl Node {
     /// True while there is a leader: this member leads and has a quorum, or a leader has sent something within an
     /// election timeout.
     ///
-    /// In contrast, the leader in [`Node::status`] is the last one known. A learner never campaigns, so it keeps that
-    /// one for ever.
+    /// In contrast, the leader in [`Node::status`] is the last one known. A learner never campaigns, so its status
+    /// keeps naming a leader that is gone.
     pub fn hears_a_leader(&self) -> bool {
         let raft = &self.raw.raft;
         raft.leader_id != raft::INVALID_ID && raft.election_elapsed < self.election_ticks

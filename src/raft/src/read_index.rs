@@ -1,5 +1,5 @@
-//! The queue of linearizable reads: which ones wait for the leader, and which for an index to be applied (Raft thesis
-//! 6.4).
+//! The queue of linearizable reads: each read waits first for the leader, and then for an index to be applied (Raft
+//! thesis 6.4).
 //!
 //! A member may answer a read once two things have happened. The leader has confirmed that it still leads and told its
 //! commit index (the *read index*), and the member has applied everything up to that index. The raft loop in
@@ -11,10 +11,11 @@
 //!
 //! A question can be lost without a notice, if there is no leader or no entry of the term is committed. So the caller
 //! asks again, with a new context, after the first commit of a term and after each [`RETRY_AFTER`]. If another member
-//! has become the leader, the reads that wait for an answer of the old one are given up, as in etcd.
+//! has become the leader, the reads that wait for an answer of the old leader are given up, as in etcd.
 //!
-//! The context alone tells to which question an answer belongs. An answer can be so late that it reaches the next run
-//! of this member, with a read index from before that run. So no context is ever used twice; see [`Contexts`].
+//! Each question has a *context*, a number that the answer repeats. Nothing else links an answer to its question. An
+//! answer can be so late that it reaches this member after a restart, with a read index from before the restart. So no
+//! context is ever used twice; see [`Contexts`].
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,8 +27,8 @@ use quorate_types::LogIndex;
 /// A question without an answer is asked again after this time (etcd `server/etcdserver/v3_server.go`).
 pub const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Makes contexts, which identify questions. No member of the cluster has used one of them before, in this run or an
-/// earlier one, because each run counts from a random number among 2^64.
+/// Makes contexts, which identify questions. Each start of a member counts up from a random 64-bit number. So no member
+/// of the cluster has used such a context before, not even before a restart.
 #[derive(Debug)]
 pub struct Contexts {
     last: u64,

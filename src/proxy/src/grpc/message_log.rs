@@ -1,6 +1,7 @@
 //! Logs all messages between clients and the proxy (`--experimental-enable-grpc-logging`).
 //!
-//! The log shows no values, passwords or tokens. `service` wraps each request and response with it.
+//! The log shows no values, passwords or tokens. `service` wraps each request with `log_request` and each response with
+//! `log_response`.
 
 use std::fmt::Display;
 

@@ -5,9 +5,9 @@ use prometheus::{IntCounter, IntGauge, Registry};
 /// The metrics. Clones share them.
 #[derive(Clone)]
 pub struct Metrics {
-    /// Watches of clients that share a member's watch with an earlier one.
+    /// The number of client watches that share a watch at a member, not counting the first client watch of each.
     pub watchers_coalescing: IntGauge,
-    /// Responses with events that were shared: for each response of a member, all readers but the first.
+    /// Counts shared responses: each member response with events adds the number of its readers, minus one.
     pub events_coalescing: IntCounter,
     pub cache_keys: IntGauge,
     pub cache_hits: IntGauge,
@@ -15,6 +15,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
+    /// Creates the metrics, and adds them to `registry`.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let gauge = |name: &str, help: &str| -> prometheus::Result<IntGauge> {
             let gauge = IntGauge::new(format!("etcd_grpc_proxy_{name}"), help)?;

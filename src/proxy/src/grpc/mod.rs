@@ -1,21 +1,21 @@
 //! A proxy for gRPC that takes load off the members (`quorate grpc-proxy start`).
 //!
-//! A call passes these files:
+//! The modules that handle calls:
 //!
-//! - `service` finds the handler of a call. Calls without one pass as they are (`call`).
+//! - `service` finds the handler of a call. Calls without a handler go to a member unchanged (`call`).
 //! - `kv` reads and writes keys, with a `cache` for serializable reads.
 //! - `watch` lets the watches of many clients share one watch at a member.
 //! - `leasing` lets the proxy own keys, so that it can answer linearizable reads by itself.
 //! - `lease` has the Lease service, and `renewals` lets many clients share one renewal.
-//! - `cluster` shows the proxies in place of the members, and `registration` makes this one known to the others.
+//! - `cluster` shows the proxies in place of the members, and `registration` makes this proxy known to the others.
 //! - `concurrency` has locks and elections, for a proxy with a `namespace`.
 //! - `pages` has the pages for health and metrics.
 //! - `message_log` logs all messages, if the operator wants that.
 //!
 //! `endpoint_sync` reads the endpoints from the cluster.
 //!
-//! Each call has the token of its client, so the members know whose call it is, and check all rights. Only calls of the
-//! same user share a watch or a renewal (`identity`).
+//! The proxy forwards the client's token with each call, so the members know the user and check all permissions. Only
+//! calls of the same user share a watch or a renewal (`identity`).
 
 mod answer;
 mod cache;

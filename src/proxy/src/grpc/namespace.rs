@@ -1,4 +1,4 @@
-//! Puts the keys of clients below a prefix, and takes it off the keys in answers (`--namespace`).
+//! Adds a prefix to the keys in requests, and removes it from the keys in answers (`--namespace`).
 //!
 //! Clients of the proxy then see only the keys with this prefix, and cannot reach others.
 //!
@@ -16,7 +16,7 @@ use quorate_types::Error;
 #[derive(Clone, Debug, Default)]
 pub struct Namespace(Bytes);
 
-/// The end of a range that has no end: all keys from the first one on.
+/// The `range_end` of an unbounded range, which has all keys from its start key on.
 const NO_END: &[u8] = &[0];
 
 impl Namespace {
@@ -49,7 +49,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Puts the end of a range below the prefix. An empty one means that there is only one key.
+    /// Puts the end of a range below the prefix. An empty `end` means a single key, and stays empty.
     pub fn wrap_end(&self, end: &mut Bytes) {
         if self.is_empty() || end.is_empty() {
             return;
@@ -61,7 +61,7 @@ impl Namespace {
         }
     }
 
-    /// The first key after all that have the prefix.
+    /// The first key that sorts after all keys with the prefix.
     fn end(&self) -> Bytes {
         match self.0.iter().rposition(|byte| *byte < u8::MAX) {
             Some(last) => {

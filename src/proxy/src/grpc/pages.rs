@@ -24,7 +24,7 @@ use crate::page::{TEXT, error, page, refuse_method};
 const READ_LIMIT: Duration = Duration::from_secs(1);
 const WATCH_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long a member's metrics may take, and how large they may be.
+/// The limits on time and size for fetching a member's metrics.
 const METRICS_LIMIT: Duration = Duration::from_secs(10);
 const METRICS_BYTES_MAX: usize = 64 << 20;
 
@@ -68,8 +68,8 @@ async fn check_members(proxy: &Proxy) -> Result<(), String> {
     let range = RangeRequest { key: Bytes::from_static(CHECKED_KEY), ..Default::default() };
     match timeout(&*proxy.upstream.rt, READ_LIMIT, proxy.read(&Caller::default(), range)).await {
         Ok(Ok(_)) => Ok(()),
-        // A member checks rights only after it has agreed with the cluster on the read. So this refusal shows that
-        // reads work.
+        // A member checks permissions only after the cluster has confirmed the linearizable read. So this refusal shows
+        // that reads work.
         Ok(Err(status))
             if [Error::PermissionDenied, Error::UserEmpty].map(Error::message).contains(&status.message()) =>
         {
@@ -80,7 +80,7 @@ async fn check_members(proxy: &Proxy) -> Result<(), String> {
     }
 }
 
-/// Reads a key, and watches one.
+/// Reads a key through the members, and then opens a watch on it.
 async fn check_proxy(proxy: &Proxy) -> Result<(), String> {
     check_members(proxy).await?;
     let watching = async {

@@ -114,7 +114,7 @@ pub async fn registered(proxy: &Proxy) -> Vec<(String, String)> {
     }
 }
 
-/// The name and address in a row. `None` if another program has written it.
+/// The name and address in a row. `None` if the value does not have the format of a proxy's registration.
 fn address(row: &Bytes) -> Option<(String, String)> {
     let row = KeyValue::decode(row.clone()).ok()?;
     let endpoint: ProxyRegistration = serde_json::from_slice(&row.value).ok()?;

@@ -4,7 +4,7 @@
 //! second after it began. So a lease is renewed about once a second, however many clients it has.
 //!
 //! A client counts the TTL from the moment when it gets the answer. So a client that gets a reused answer is told a TTL
-//! that is a second shorter. Answers with short TTLs are not used again.
+//! that is a second shorter. Answers with short TTLs are not reused.
 //!
 //! The handler of LeaseKeepAlive (`lease`) calls it for each request.
 
@@ -26,10 +26,10 @@ use super::call::{Caller, Repeats};
 use super::identity::CallerIdentity;
 use super::state::Proxy;
 
-/// How long after its beginning a renewal is shared.
+/// A renewal is shared for this long after it began.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 
-/// Answers with a shorter TTL are not used again.
+/// An answer is reused only if its TTL is at least this many seconds.
 const TTL_SHARED_MIN: i64 = 10;
 
 /// Old renewals are removed only when at least this many are stored.

@@ -1,10 +1,10 @@
 //! The newest revision that clients of the proxy may have seen.
 //!
-//! Members can be behind each other. So a new watch must not begin with the revision of the member that happens to
+//! One member can lag behind another. So a new watch must not begin with the revision of the member that happens to
 //! answer, or it could show writes that its client knows already.
 //!
 //! A revision is remembered for a minute or two. If the cluster is restored from a backup, its revisions are lower than
-//! before, and then new watches must not wait for the old ones.
+//! before, and new watches must not wait for the higher revisions from before the restore.
 //!
 //! `kv` and the watch hub record the revisions of answers here. `watch` reads the newest one for each new watch.
 

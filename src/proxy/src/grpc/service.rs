@@ -35,8 +35,8 @@ use super::{kv, pages, watch};
 /// The largest request that a client may send: the limit of gRPC's Go server, which etcd's proxy does not change.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// How long the proxy waits for the end of a request that it has answered, and how much more it reads. Some clients
-/// send the end after the message, in a frame of its own.
+/// How long the proxy waits for the end of a request that it has answered, and how many more bytes it reads. Some
+/// clients end the request in a separate frame after the message.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 const REST_BYTES_MAX: usize = 1 << 20;
 
@@ -54,7 +54,7 @@ pub enum Traffic {
 pub struct ProxyService {
     proxy: Arc<Proxy>,
     traffic: Traffic,
-    /// The process, if profiles of it are served.
+    /// Access to this process for profiling. `None` if no profiles are served.
     process: Option<Arc<Process>>,
     logs_messages: bool,
 }
@@ -65,7 +65,7 @@ impl ProxyService {
         Self { proxy: Arc::clone(proxy), traffic, process: None, logs_messages: false }
     }
 
-    /// Also serves profiles of `process`, if it can take them.
+    /// Also serves profiles of `process`, if it has a profiler.
     #[must_use]
     pub fn with_profiles(mut self, process: Process) -> Self {
         self.process = process.profiler.is_some().then(|| Arc::new(process));
@@ -152,7 +152,7 @@ where
     }
 }
 
-/// True if the proxy has a handler for calls of a method. All others pass as they are.
+/// True if the proxy has a handler for calls of a method. Other calls go to a member unchanged.
 fn is_handled(proxy: &Proxy, method: Method) -> bool {
     match method {
         Method::Range
@@ -168,7 +168,7 @@ fn is_handled(proxy: &Proxy, method: Method) -> bool {
         | Method::MemberList
         | Method::Authenticate
         | Method::AuthEnable => true,
-        // Their keys are in the namespace, too.
+        // The keys of locks and elections need the namespace prefix, too.
         method => !proxy.namespace.is_empty() && ["v3lockpb.Lock", "v3electionpb.Election"].contains(&method.service()),
     }
 }
@@ -206,7 +206,7 @@ async fn answer_message(proxy: Arc<Proxy>, method: Method, caller: Caller, messa
     })
 }
 
-/// Auth.Authenticate. The proxy learns whose token it is.
+/// Forwards Auth.Authenticate, and records which user the returned token belongs to.
 async fn authenticate(proxy: &Proxy, caller: Caller, message: Bytes) -> Result<Bytes, Status> {
     let AuthenticateRequest { name, .. } = frame::decode(message.clone())?;
     let answer = proxy.upstream.ask(Method::Authenticate, &caller, message, Repeats::Yes).await?;
@@ -215,8 +215,8 @@ async fn authenticate(proxy: &Proxy, caller: Caller, message: Bytes) -> Result<B
     Ok(answer)
 }
 
-/// Reads the end of a request whose call was answered. If it were dropped before, the HTTP library would take the end
-/// for an error, and after many of them it would end the connection.
+/// Reads the rest of a request body after its call was answered. If the body were dropped unread, the HTTP library
+/// would treat its last frame as an error, and would close the connection after many such errors.
 async fn read_to_end<B>(rt: Rt, body: Pin<Box<B>>)
 where
     B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,

@@ -1,6 +1,6 @@
 //! The state that the handlers of the gRPC proxy share, and the operator's options.
 //!
-//! `start` in the parent module creates it. The handlers are its methods, and `service` calls them.
+//! `start` in the parent module creates the `Proxy`. The handlers are its methods, and `service` calls them.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -26,8 +26,8 @@ use crate::members::Members;
 pub struct ProxyOptions {
     /// The prefix of all keys (`--namespace`).
     pub namespace: String,
-    /// The address that clients find in the list of members (`--advertise-client-url`). If it is empty, they get the
-    /// members themselves.
+    /// The address that clients find in the list of members (`--advertise-client-url`). If it is empty, clients get the
+    /// real list of members.
     pub advertised: String,
     /// The name of this machine, for the list of members.
     pub host_name: String,

@@ -1,8 +1,8 @@
 //! Finds the members of the cluster by their peer URLs, and keeps these URLs in a file. The file is replaced
 //! atomically.
 //!
-//! The program (`quorate`) opens it at the start. The proxy (the parent module) then asks it periodically for the
-//! members' client URLs.
+//! The program (`quorate`) opens the `Cluster` at startup. The proxy (the parent module) then asks it periodically for
+//! the members' client URLs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -55,8 +55,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster that the file in `dir` names, or else the one with `given` peer URLs. Creates `dir`. Blocks the
-    /// calling thread.
+    /// Reads the peer URLs from the file in `dir`. If there is no file, uses the `given` URLs. Creates `dir`. Blocks
+    /// the calling thread.
     ///
     /// # Errors
     /// If the file is damaged, or the directory cannot be created.

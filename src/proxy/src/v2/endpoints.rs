@@ -16,7 +16,7 @@ pub struct V2Endpoints {
 
 struct V2Endpoint {
     url: Url,
-    /// Until when the endpoint is not used. Set when it has failed.
+    /// The endpoint is skipped until this time. Set when it has failed.
     aside_until: Option<MonoTime>,
 }
 
@@ -26,7 +26,7 @@ impl V2Endpoints {
         Self { failure_wait, all: Mutex::default() }
     }
 
-    /// Uses these URLs from now on, all of them and in a random order. Invalid ones are left out.
+    /// Replaces the list by `urls`, in a random order, and forgets earlier failures. Invalid URLs are left out.
     pub fn replace(&self, urls: &[String], mut random: impl FnMut() -> u64) {
         let parse = |url: &String| {
             let parsed = Url::parse(url).map_err(|error| tracing::warn!(error, "upstream URL invalid"));
@@ -40,14 +40,14 @@ impl V2Endpoints {
         *self.all() = endpoints;
     }
 
-    /// The endpoints that may work.
+    /// The endpoints that are not set aside at `now`.
     pub fn available(&self, now: MonoTime) -> Vec<Url> {
         let all = self.all();
         let available = all.iter().filter(|endpoint| endpoint.aside_until.is_none_or(|until| until <= now));
         available.map(|endpoint| endpoint.url.clone()).collect()
     }
 
-    /// Does not use an endpoint for a while.
+    /// Skips the endpoint `url` for the next `failure_wait`.
     pub fn set_aside(&self, url: &Url, now: MonoTime) {
         let until = now + self.failure_wait;
         self.all().iter_mut().filter(|endpoint| endpoint.url == *url).for_each(|endpoint| {

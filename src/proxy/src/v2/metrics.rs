@@ -24,7 +24,8 @@ pub struct Metrics {
     seconds: HistogramVec,
 }
 
-/// The name of a method in the metrics. Clients can invent methods, and each name costs memory.
+/// The name of a method in the metrics. Uncommon methods share the name `other`, because clients can invent methods,
+/// and each name costs memory.
 fn name(method: &Method) -> &str {
     let is_known =
         [Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::HEAD, Method::PATCH].contains(method);
@@ -32,6 +33,7 @@ fn name(method: &Method) -> &str {
 }
 
 impl Metrics {
+    /// Creates the metrics, and adds them to `registry`.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = |name: &str, help: &str, labels: &[&str]| -> prometheus::Result<IntCounterVec> {
             let counter = IntCounterVec::new(Opts::new(format!("etcd_proxy_{name}"), help), labels)?;
@@ -58,15 +60,18 @@ impl Metrics {
         })
     }
 
+    /// Counts a request that the proxy is about to forward.
     pub fn received(&self, method: &Method) {
         self.received.with_label_values(&[name(method)]).inc();
     }
 
+    /// Counts a request that a member has answered, and records its duration.
     pub fn handled(&self, method: &Method, status: StatusCode, took: Duration) {
         self.handled.with_label_values(&[name(method), status.as_str()]).inc();
         self.seconds.with_label_values(&[name(method)]).observe(took.as_secs_f64());
     }
 
+    /// Counts a failure to forward a request.
     pub fn dropped(&self, method: &Method, why: DropReason) {
         let why = match why {
             DropReason::ZeroEndpoints => "zero_endpoints",

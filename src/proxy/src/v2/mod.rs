@@ -1,7 +1,7 @@
 //! The proxy for plain HTTP that etcd had until version 3.5 (`--proxy on`). It passes each request on to a member.
 //!
-//! - [`cluster`] finds the members, first by the peer URLs of the operator. It keeps the newest ones in a file, so that
-//!   the proxy finds the cluster again after all original members were replaced.
+//! - [`cluster`] finds the members, at first by the peer URLs that the operator has given. It keeps the newest peer
+//!   URLs in a file, so that the proxy finds the cluster again after all original members were replaced.
 //! - `endpoints` has the members' URLs for clients, and sets aside those that fail.
 //! - [`transport`] keeps connections to them.
 //!
@@ -42,14 +42,14 @@ use transport::Transport;
 /// The largest body of a request. It is kept in memory until an endpoint has answered.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// How often the members are asked while no endpoint is known. It applies only if the operator's refresh interval is at
-/// least [`LONG_INTERVAL`].
+/// How often the list of members is requested while no endpoint is known. This applies only if the operator's refresh
+/// interval is at least [`LONG_INTERVAL`].
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 const LONG_INTERVAL: Duration = Duration::from_secs(30);
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// Headers about one connection. They are not passed on.
+/// Hop-by-hop headers, which apply to one connection only. They are not passed on.
 const OF_CONNECTION: [HeaderName; 8] = [
     http::header::CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -68,7 +68,7 @@ pub struct V2Options {
     pub is_readonly: bool,
     /// How long an endpoint that has failed is not used (`--proxy-failure-wait`).
     pub failure_wait: Duration,
-    /// How often the members are read (`--proxy-refresh-interval`).
+    /// How often the list of members is read (`--proxy-refresh-interval`).
     pub refresh_interval: Duration,
     /// The origins whose web pages may read responses (`--cors`).
     pub access: Access,
@@ -144,7 +144,7 @@ impl V2Proxy {
         };
         let mut headers = HeaderMap::new();
         self.options.access.tell_origin(origin.as_ref(), &mut headers);
-        // A member may have sent the same headers. As from etcd's proxy, the client gets both.
+        // A member may have sent the same headers. The client then gets both values, as it does from etcd's proxy.
         for (name, value) in headers {
             response.headers_mut().extend(name.map(|name| (name, value)));
         }
@@ -233,7 +233,7 @@ fn refuse(status: StatusCode, message: &str) -> Response<Body> {
     page(status, "application/json", serde_json::json!({ "message": format!("httpproxy: {message}") }).to_string())
 }
 
-/// Adds the client's address to those of the proxies before this one.
+/// Appends the client's address to `X-Forwarded-For`, after the addresses that earlier proxies have added.
 fn add_forwarded_for(headers: &mut HeaderMap, client: &SocketAddr) {
     let earlier = headers.get_all(&FORWARDED_FOR).into_iter();
     let mut all: Vec<String> = earlier.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect();

@@ -1,7 +1,7 @@
 //! Sends requests over HTTP/1, and keeps the connections for later requests.
 //!
-//! The proxy (the parent module) forwards requests with it, and `cluster` lists the members. A request is sent again on
-//! another connection only if it was not sent, or if its method is safe to repeat.
+//! The proxy (the parent module) forwards requests with it, and `cluster` uses it to list the members. A request is
+//! sent again on another connection only if the server has certainly not seen it, or if its method is safe to repeat.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,13 +32,14 @@ const IDLE_MAX: usize = 128;
 pub struct TimeLimits {
     /// The time to connect (`--proxy-dial-timeout`).
     pub dial: Duration,
-    /// The time until the server takes written data (`--proxy-write-timeout`). `None` means no limit.
+    /// The longest wait for the server to accept written data (`--proxy-write-timeout`). `None` means no limit.
     pub write: Option<Duration>,
-    /// The time until the server sends more (`--proxy-read-timeout`). `None` means no limit, so that clients can watch.
+    /// The longest wait for more data from the server (`--proxy-read-timeout`). `None` means no limit, so that clients
+    /// can watch.
     pub read: Option<Duration>,
 }
 
-/// Connections to some servers.
+/// An HTTP/1 client with a pool of idle connections for each server.
 pub struct Transport {
     rt: Rt,
     tls: Option<TlsDialer>,
@@ -48,7 +49,7 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// Makes connections with `tls` to servers that use it.
+    /// Creates a transport without connections. It uses `tls` for servers whose URL asks for TLS.
     pub fn new(rt: &Rt, tls: Option<TlsDialer>, limits: TimeLimits) -> Arc<Self> {
         Arc::new(Self { rt: rt.clone(), tls, limits, idle: Mutex::default() })
     }

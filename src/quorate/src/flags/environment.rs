@@ -33,7 +33,7 @@ pub enum VariableNotice {
         /// The variable, as `NAME=value`.
         variable: String,
     },
-    /// `ETCD_VERSION`, which many container images set to a release. It is not the flag `--version`.
+    /// `ETCD_VERSION`, which many container images set to a release. It is not treated as the variable of `--version`.
     Special {
         /// The name of the variable.
         name: String,
@@ -77,7 +77,7 @@ pub enum VariableError {
     Invalid(String),
 }
 
-/// etcd's text for [`VariableError::Shadowed`], with its two closing brackets.
+/// etcd's text for [`VariableError::Shadowed`], including its doubled closing parenthesis.
 pub const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
 
 /// Returns the name of a flag's variable.

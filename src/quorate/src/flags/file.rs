@@ -19,7 +19,7 @@ use super::value::{FlagType, FlagValue};
 use super::yaml::{self, Scalar, ScalarValue, YamlNode, YamlWarning};
 use super::{Origin, Settings};
 
-/// Keys of flags that have another name in the file.
+/// Flags whose key in the file differs from their name, as pairs of name and key.
 const FILE_KEYS: &[(&str, &str)] = &[
     ("socket-reuse-port", "socket-options.reuse-port"),
     ("socket-reuse-address", "socket-options.reuse-address"),
@@ -102,7 +102,7 @@ pub enum FileWarning {
         /// The known key.
         known: &'static str,
     },
-    /// A text that etcd reads as a number or a boolean, and so changes. Here it is used as written.
+    /// A text that etcd would change, because it reads it as a number or a boolean. Here it is used as written.
     ReadOtherwise {
         /// The key.
         key: &'static str,
@@ -120,7 +120,7 @@ pub enum FileWarning {
         /// The number that is used.
         read: i128,
     },
-    /// A mistake that has nothing to do with etcd's keys.
+    /// A mistake in the YAML itself: a duplicate key or a second document.
     Yaml(YamlWarning),
 }
 
@@ -374,7 +374,7 @@ fn parse(flag: &Flag, value: &YamlNode) -> Result<FlagValue, String> {
         // A text is used as written, even if YAML reads it as a number or a boolean.
         _ => scalar.text.clone(),
     };
-    // For other types an empty text means that the flag is not set.
+    // For every type but `Text`, an empty text means that the flag is not set.
     if text.is_empty() && !matches!(flag.kind, FlagType::Text) {
         return Ok(FlagValue::Nothing);
     }

@@ -1,9 +1,10 @@
 //! Reads the settings from the command line, from variables, or from a configuration file. `main` calls it, and passes
 //! the settings to `log` and `config`.
 //!
-//! 1. [`go_rules`] parses the command line by Go's rules, and brings it into clap's strictest form.
+//! 1. [`go_rules`] parses the command line by Go's rules, and rewrites each flag as `--name=value` for clap.
 //! 2. A clap command, built from the [`table`] of flags, parses each value ([`value`]) and knows the help texts.
-//! 3. [`environment`] adds what `ETCD_*` variables say. A configuration [`file`](mod@file) replaces both.
+//! 3. [`environment`] adds the values of `ETCD_*` variables. A configuration [`file`](mod@file) replaces both the flags
+//!    and the variables.
 //! 4. The result is [`Settings`]: a value for every flag of the table, and its origin.
 //!
 //! A wrong flag ends the program with Go's error text, the usage, and exit status 2, as in etcd.
@@ -73,7 +74,8 @@ pub struct Settings {
 pub fn read(arguments: &[String]) -> Result<ServerAction, CommandLineError> {
     let normal = go_rules::normalise(arguments, |name| table::find(name).map(|flag| flag.kind));
     let matches = command().try_get_matches_from(&normal.words).map_err(|error| {
-        // Here clap can only fail on a value. Its parser's error is Go's whole sentence.
+        // Here clap can only fail on a value. The source of its error is our value parser's text, which is Go's
+        // complete message.
         CommandLineError::Usage(error.source().map_or_else(|| error.to_string(), ToString::to_string))
     })?;
     match normal.stopped {

@@ -4,8 +4,8 @@
 /// Stands in the place of a password.
 const HIDDEN: &str = "***";
 
-/// The value of a flag or a variable, without a password. Only the end of `name` counts, so that a mistyped beginning
-/// reveals nothing.
+/// The value of a flag or a variable, without a password. Only the end of `name` is checked, so a password stays hidden
+/// even if the start of the name is mistyped.
 pub fn shown_value(name: &str, value: &str) -> String {
     let name = name.to_ascii_lowercase();
     if name.ends_with("password") && !value.is_empty() {
@@ -17,7 +17,7 @@ pub fn shown_value(name: &str, value: &str) -> String {
     }
 }
 
-/// Hides the password in `user:password@host`, with or without a scheme. `None` if `url` has none.
+/// Hides the password in `user:password@host`, with or without a scheme. `None` if `url` has no password.
 fn without_url_password(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
     let at = rest.split('/').next()?.rfind('@')?;

@@ -1,5 +1,5 @@
 //! All flags of etcd 3.7, and how this version supports them. Two flags are not etcd's: `max-inflight-bytes` and
-//! `convert`. `discovery`, `discovery-proxy` and those of the proxy are flags of older versions of etcd.
+//! `convert`. `discovery`, `discovery-proxy` and the `proxy` flags come from older versions of etcd.
 //!
 //! The command line, the help text, the variables, the configuration file and the check for missing features all use
 //! this table. Names, types and defaults are etcd's. The help texts are our own.

@@ -73,7 +73,7 @@ pub enum FlagType {
     Words,
     /// One of these texts.
     OneOf(&'static [&'static str]),
-    /// One of these texts. The error repeats the invalid value, as it does for one type of etcd's.
+    /// One of these texts. The error repeats the invalid value, as one of etcd's flag types does.
     OneOfRepeating(&'static [&'static str]),
     /// Feature gates, as `Name=true,Other=false`.
     FeatureGates,
@@ -100,7 +100,7 @@ pub enum FlagValue {
     Words(Vec<String>),
     /// For [`FlagType::FeatureGates`]: the gates that differ from their defaults, sorted.
     Gates(Vec<(&'static str, bool)>),
-    /// The flag was given without a value. The earlier value or the default stays.
+    /// The flag was given, but sets no value. The earlier value or the default stays.
     Nothing,
 }
 
@@ -162,7 +162,7 @@ fn parse_gates(text: &str) -> Result<Vec<(&'static str, bool)>, String> {
         };
         given.insert(known.name, on);
     }
-    // A gate that is named keeps its own value, wherever `AllAlpha` or `AllBeta` stands in the list.
+    // An explicit value of a gate overrides `AllAlpha` and `AllBeta`, whatever their order in the list.
     let open = |gate: FeatureGate| given.get(gate.name).or_else(|| given.get(gate.all_of_stage())).copied();
     let differing = FEATURE_GATES
         .into_iter()

@@ -2,10 +2,10 @@
 //! The reader of the configuration file (`file`) calls this module.
 //!
 //! In YAML 1.1, `007` is the number 7 and `n` is false, even where a text is expected. So a [`Scalar`] keeps both the
-//! text in the file and the value that etcd's library reads. Only numbers and booleans use the latter.
+//! text in the file and the value that etcd's library reads. Only numeric and boolean settings use the library's value.
 //!
 //! A file is in UTF-8 or, with a byte-order mark, in UTF-16. Only its first document counts. If a key is there twice,
-//! the last value counts. The author probably intended neither, so both yield a [`YamlWarning`].
+//! the last value counts. A second document or a duplicate key is probably a mistake, so each yields a [`YamlWarning`].
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -330,7 +330,7 @@ fn go_float(number: f64) -> String {
     if number.is_infinite() {
         return if number > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
     }
-    // etcd's library also rounds to 32 bits here, whatever is lost.
+    // etcd's library also rounds to 32 bits here, even if that loses precision.
     let short = number as f32;
     if short.is_infinite() {
         return go_float(short.into());

@@ -1,9 +1,9 @@
 //! Sends log lines to systemd's journal, one datagram for each. `log` opens this output for
 //! `--log-outputs=systemd/journal`.
 //!
-//! As in etcd, an entry has the whole line as its message, the level as its priority, and the first part of the caller
-//! as its `PACKAGE`. A line that cannot be sent, for example because it is too long for a datagram, goes to standard
-//! error.
+//! As in etcd, an entry has the whole line as its message, the level as its priority, and the directory in the line's
+//! `caller` field as its `PACKAGE`. A line that cannot be sent, for example because it is too long for a datagram, goes
+//! to standard error.
 
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
@@ -22,8 +22,8 @@ pub struct Journal {
 impl Journal {
     /// Opens the journal that listens at `path`. `identifier` is the program's name in the journal.
     pub fn open(path: &Path, identifier: &str) -> io::Result<Journal> {
-        // This connection only checks that the journal listens. A connected socket would not reach the journal after a
-        // restart.
+        // This connection only checks that the journal listens. A connected socket would no longer reach the journal
+        // after the journal restarts.
         UnixDatagram::unbound()?.connect(path)?;
         Ok(Journal { socket: UnixDatagram::unbound()?, path: path.to_owned(), identifier: identifier.to_owned() })
     }

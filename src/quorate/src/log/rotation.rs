@@ -291,7 +291,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut encoder = GzEncoder::new(file, Compression::default());
     let written = io::copy(&mut plain, &mut encoder).and_then(|_| encoder.finish()).and_then(|file| file.sync_all());
     if let Err(error) = written {
-        // The original file still exists.
+        // Only the incomplete `.gz` file is removed. The original file stays, so nothing is lost.
         let _ = fs::remove_file(&into);
         return Err(error);
     }

@@ -28,8 +28,8 @@ pub struct Stacks {
 }
 
 impl Stacks {
-    /// Begins a profile whose samples have the given values, each with its kind and unit. The last one is also the unit
-    /// of the sampling period.
+    /// Begins a profile. `values` has the kind and unit of each value of a sample. Its last pair also describes the
+    /// sampling period.
     pub fn new(profile: Profile, values: &[(&str, &str)]) -> Self {
         let mut stacks = Self { profile, texts: HashMap::new(), functions: HashMap::new(), locations: HashMap::new() };
         // The format demands an empty text at index 0.

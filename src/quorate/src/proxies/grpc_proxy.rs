@@ -228,8 +228,8 @@ fn dialer(rt: &Rt, flags: &Values, endpoints: &[Endpoint]) -> Result<Dialer, Ref
         );
     }
     if !settings.cert_file.is_empty() {
-        // Members treat a certificate's common name as the user's name. Then all clients would have the rights of that
-        // user.
+        // Members treat a certificate's common name as the user's name. A certificate with a common name is refused,
+        // because all clients would get that user's permissions.
         let name = common_name(rt, &settings.cert_file)?;
         if !name.is_empty() {
             return Err(format!("cert has non empty Common Name ({name}): {}", settings.cert_file));

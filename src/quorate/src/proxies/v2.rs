@@ -61,7 +61,7 @@ impl ProxyConfig {
             },
             is_fallback: settings.text("discovery-fallback") == "proxy",
             failure_wait: millis("proxy-failure-wait"),
-            // Without a pause, the proxy would do nothing else.
+            // An interval of 0 becomes 1 ms. Without a pause, the proxy would do nothing but refresh.
             refresh_interval: limit("proxy-refresh-interval").unwrap_or(Duration::from_millis(1)),
             limits: TimeLimits {
                 dial: limit("proxy-dial-timeout").unwrap_or(DIAL_LIMIT_DEFAULT),
@@ -71,7 +71,8 @@ impl ProxyConfig {
         }
     }
 
-    /// Whether to run the proxy. A data directory with a member or a proxy decides, whatever the flag says.
+    /// Whether to run the proxy. If the data directory already holds a member or a proxy, that role is kept, whatever
+    /// `--proxy` says.
     pub fn is_wanted(&self, found: DataDirContent) -> bool {
         if found == DataDirContent::Member && self.mode != Mode::Off {
             tracing::warn!("the data directory has a member; ignoring --proxy");
@@ -126,7 +127,7 @@ pub async fn run_until(mut signal: oneshot::Receiver<Signal>, rt: Rt, config: Co
     signal.map_or(ExitReason::Status(1), ExitReason::Signal)
 }
 
-/// The peer URLs of the cluster, as the flags name them or discovery finds them. They only count until the proxy has
+/// The peer URLs of the cluster, as the flags name them or discovery finds them. They are used only until the proxy has
 /// stored the URLs of all members in `dir`.
 async fn peer_urls(rt: &Rt, config: &Config, dir: &Path) -> Result<Vec<String>, String> {
     let founders = match &config.discovery {
@@ -151,7 +152,8 @@ async fn start(rt: &Rt, config: &Config, stop: &watch::Sender<bool>) -> Result<V
     let listeners = listeners::bind(rt, &config.listen_client, config.listen, client_tls.as_ref()).await?;
 
     let (to_clients, to_peers) = (&config.tls.clients, &config.tls.peers);
-    // As in etcd, members get the certificate for peers if there is none for clients.
+    // As in etcd, if no certificate for clients is configured, the proxy presents its peer certificate to the members'
+    // client ports.
     let to_clients = if to_clients.settings.is_empty() { to_peers } else { to_clients };
     let dialer = |side: &TlsSide| {
         let settings = TlsSettings { trusts_every_server: side.is_automatic, ..side.settings.clone() };

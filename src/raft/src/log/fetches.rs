@@ -17,11 +17,12 @@ use raft::eraftpb::Entry;
 
 use super::within;
 
-/// The largest number of chunks that are kept. The same number of followers can be served at once without reading any
-/// entry twice.
+/// The largest number of chunks that are kept. That many followers can be served at once without reading any entry
+/// twice.
 const CHUNKS_MAX: usize = 4;
 
-/// Requests that may wait for one chunk. Raft repeats any further one at the next heartbeat of its follower.
+/// The largest number of requests that may wait for one chunk. A further request is dropped, and Raft repeats it at the
+/// next heartbeat of its follower.
 const WAITERS_MAX: usize = 8;
 
 #[derive(Debug, Default)]
@@ -41,8 +42,8 @@ struct RangeRequest {
 }
 
 impl Fetches {
-    /// Returns entries from `low` on and below `high`: as many as weigh at most `bytes_max`, but at least one. `None`
-    /// if no chunk has the entry at `low`.
+    /// Returns the first entries of `low..high` that fit into `bytes_max`, but at least one. `None` if no chunk has the
+    /// entry at `low`.
     pub(super) fn take(&mut self, low: u64, high: u64, bytes_max: u64) -> Option<Vec<Entry>> {
         let holds_low = |chunk: &Vec<Entry>| chunk[0].index <= low && low < chunk[0].index + chunk.len() as u64;
         let which = self.chunks.iter().position(holds_low)?;
@@ -65,7 +66,7 @@ impl Fetches {
         }
     }
 
-    /// Returns a range that is not being read yet, as its first index and the index after its last. Counts it as being
+    /// Returns a range that is not being read yet, as its first index and the index after its last. Marks it as being
     /// read.
     pub(super) fn next(&mut self) -> Option<(u64, u64)> {
         let (low, asked) = self.asked.iter_mut().find(|(_, asked)| !asked.is_under_way)?;

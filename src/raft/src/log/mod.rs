@@ -1,8 +1,8 @@
 //! The Raft log as raft-rs reads it: the newest entries in memory, older ones in the log's files.
 //!
 //! [`Node`](crate::node::Node) owns the log and adds each entry when raft-rs hands it out to be written. Once the
-//! database durably holds the effect of an entry, only a follower that is behind can still need that entry. It then
-//! passes through two more stages:
+//! database durably holds the effect of an entry, only a follower that is behind can still need that entry. The entry
+//! then passes through two more stages:
 //!
 //! 1. It stays in memory while there is room. After that only the log's files have it. If a follower needs it, the
 //!    member reads it in the background (`fetches`).
@@ -81,7 +81,8 @@ pub struct LogStorage {
     fetches: RefCell<Fetches>,
     hard_state: HardState,
     conf_state: ConfState,
-    /// The lowest position that a snapshot made now would have. `None` until the caller offers one.
+    /// Snapshot metadata for raft-rs. A snapshot made now would have this position or a later one. `None` until the
+    /// caller calls `offer_snapshot`.
     offer: Option<Snapshot>,
 }
 
@@ -155,8 +156,8 @@ impl LogStorage {
         self.fetches.get_mut().forget_to(oldest);
     }
 
-    /// Removes entries up to `limit` from memory until the rest weighs at most `budget_bytes`. They stay in the log's
-    /// files.
+    /// Removes entries up to `limit` from memory until the rest takes at most `budget_bytes`. The removed entries stay
+    /// in the log's files.
     pub fn shrink_to(&mut self, budget_bytes: usize, limit: u64) {
         self.drop_from_memory(|log| log.entries_bytes > budget_bytes && log.base().index < limit);
     }
@@ -269,8 +270,7 @@ fn weight_bytes(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len() + entry.context.len()
 }
 
-/// The first of `entries`, as many as weigh at most `bytes_max` together. The very first is always included, however
-/// large it is.
+/// The longest prefix of `entries` that fits into `bytes_max`. The first entry is always included, however large it is.
 fn within<'a>(bytes_max: u64, entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = &'a Entry> {
     let mut size_bytes = 0_u64;
     entries.take_while(move |entry| {

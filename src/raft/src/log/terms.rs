@@ -3,13 +3,14 @@
 //! Raft compares terms at any position of the log, even where it reads no entries. The term changes only with the
 //! leader, so the terms of millions of entries are a handful of runs.
 //!
-//! The in-memory log (`log`) adds the term of each entry that leaves memory, and answers raft-rs from the runs.
+//! The in-memory log (`log`) adds the term of each entry that leaves memory, and uses the runs to answer raft-rs's
+//! queries for terms.
 
 use std::collections::VecDeque;
 
 use super::EntryId;
 
-/// The terms of all positions from an oldest to a newest one.
+/// The terms of a contiguous range of log positions, run-length encoded.
 #[derive(Debug)]
 pub(super) struct TermRuns {
     /// The first position of each run of equal terms. Indexes and terms both rise. Never empty: the first run begins at
@@ -24,10 +25,12 @@ impl TermRuns {
         Self { runs: VecDeque::from([position]), newest_index: position.index }
     }
 
+    /// The first position of the range.
     pub(super) fn oldest(&self) -> EntryId {
         *self.runs.front().expect("there is always an oldest position")
     }
 
+    /// The last position of the range.
     pub(super) fn newest(&self) -> EntryId {
         EntryId { index: self.newest_index, term: self.runs.back().expect("there is always a newest run").term }
     }

@@ -15,7 +15,8 @@ use crate::wire;
 pub struct NodeConfig {
     /// This member's id.
     pub id: MemberId,
-    /// Ticks without a leader until an election starts. The real timeout is drawn: one to two times this number.
+    /// Ticks without a leader until an election starts. The real timeout is random, between one and two times this
+    /// number.
     pub election_ticks: usize,
     /// Ask the other voters before raising the term (Raft thesis 9.6).
     pub pre_vote: bool,
@@ -84,8 +85,8 @@ pub struct ReadyWork {
     /// If true, the writes must be synced before [`Node::on_persisted`](super::Node::on_persisted). If false, only the
     /// commit index has changed, and needs no sync.
     pub must_sync: bool,
-    /// True if the new commit index is the first to cover some configuration change. Until it is durable, no member may
-    /// be told of it, and nothing here may be applied.
+    /// True if the new commit index is the first to cover some configuration change. Until that commit index is durable
+    /// on this member, no other member may be told of it, and nothing here may be applied.
     ///
     /// Reason: a member that hears of its own removal leaves for good. If this member then lost the commit index, it
     /// would wait for the vote of the removed member for ever: until a change is applied, elections go by the old
@@ -130,8 +131,8 @@ pub struct PeerProgress {
     pub id: MemberId,
     /// The last entry that is known to be on the peer's disk and equal to the leader's.
     pub matched: LogIndex,
-    /// The commit index that the peer has reported. As far as it covers configuration changes, the peer has it on disk.
-    /// 0 if the peer has reported none; members of etcd never report one.
+    /// The commit index that the peer has reported. If it covers a configuration change, the peer has durably recorded
+    /// that the change is committed. 0 if the peer has reported none; members of etcd never report one.
     pub committed: LogIndex,
     /// The peer is a learner, so it does not vote.
     pub is_learner: bool,

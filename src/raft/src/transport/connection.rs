@@ -93,7 +93,7 @@ impl Connection {
             select! {
                 biased;
                 done = &mut work => return done,
-                // The work notices the end itself, through the request or the body that it waits for.
+                // If the connection ends, `work` gets an error from the request or the body that it waits for.
                 _ = self.driver.as_mut(), if !self.ended => self.ended = true,
             }
         }

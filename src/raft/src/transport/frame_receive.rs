@@ -1,4 +1,5 @@
-//! Handles frames that a [`Carrier`](super::Carrier) has delivered, and its reports about frames of this member.
+//! Handles frames that a [`Carrier`](super::Carrier) has delivered, and the carrier's reports that a frame from this
+//! member was refused or lost.
 //!
 //! Only the simulator has a carrier, so only its network calls these methods.
 
@@ -30,7 +31,8 @@ impl Transport {
         if frame.to != local.config.id {
             return Err(Refusal::NotForUs);
         }
-        // A member that starts without a log knows no other member, and still has to answer.
+        // A member that starts without a log knows no other member, but still has to answer. So it remembers the URLs
+        // of an unknown sender.
         let peer = self.peer(frame.from).or_else(|| {
             self.add_remote(frame.from, frame.from_urls.to_vec());
             self.peer(frame.from)

@@ -1,4 +1,4 @@
-//! Sends frames to peers through the [`Carrier`](super::frames::Carrier), and notices a peer from which none come.
+//! Sends frames to peers through the [`Carrier`](super::frames::Carrier), and notices when a peer stops sending frames.
 //!
 //! If the transport has a carrier, `Transport::send` calls `send_each`, and a task for each member runs
 //! `keep_in_touch`.
@@ -32,7 +32,7 @@ pub(super) async fn keep_in_touch(peer: Arc<Peer>) {
 pub(super) fn send_each<'a>(mut messages: Vec<raftpb::Message>, peer: impl Fn(MemberId) -> &'a Peer) -> Vec<MemberId> {
     let mut lost = Vec::new();
     // Sorted by receiver, the highest first, so that the loop can split the messages of one peer off the end. The sort
-    // keeps their order.
+    // is stable, so each peer's messages stay in order.
     messages.sort_by_key(|message| Reverse(message.to()));
     while let Some(to) = messages.last().map(raftpb::Message::to) {
         let frame = match messages.partition_point(|message| message.to() > to) {

@@ -2,8 +2,8 @@
 //!
 //! A transport that has a [`Carrier`] opens no streams and posts no messages. It packs the messages of a batch into one
 //! [`CarriedFrame`] for each peer, and gives the frames to the carrier (`frame_send`). The carrier delivers each one
-//! with [`Transport::receive`](super::Transport::receive) (`frame_receive`). If that refuses the frame, the carrier
-//! reports it to the sender with [`Transport::on_refused`](super::Transport::on_refused).
+//! with [`Transport::receive`](super::Transport::receive) (`frame_receive`). If the receiver refuses the frame, the
+//! carrier reports it to the sender with [`Transport::on_refused`](super::Transport::on_refused).
 //!
 //! A frame may be lost, like any message. A carrier that notices the loss calls
 //! [`Transport::on_lost`](super::Transport::on_lost). A member that has nothing to send sends an empty frame now and

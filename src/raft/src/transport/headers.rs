@@ -31,15 +31,16 @@ pub const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 const OLDEST: EtcdVersion = EtcdVersion { major: 3, minor: 0 };
 const OLDEST_TEXT: HeaderValue = HeaderValue::from_static("3.0.0");
 
-/// The text of a refusal with status 412, if the versions do not fit. The other side compares it.
+/// The text of a refusal with status 412, if the versions are incompatible. Peers match this exact text.
 pub const INCOMPATIBLE_VERSION: &str = "incompatible version";
-/// The text of a refusal with status 412, if the clusters differ. The other side compares it.
+/// The text of a refusal with status 412, if the clusters differ. Peers match this exact text.
 pub const CLUSTER_ID_MISMATCH: &str = "cluster ID mismatch";
 
 /// True if an answer says that this member was removed from the cluster, which makes the member stop for good.
 ///
-/// The status alone does not tell. A member of etcd uses the same status to refuse a message that is addressed to the
-/// previous owner of its URL. And a proxy between the members may use that status for anything. So the text decides.
+/// The status (403 or 410) is not enough. A member of etcd uses the same status to refuse a message that is addressed
+/// to the previous owner of its URL. And a proxy between the members may use that status for anything. So the text
+/// decides.
 pub fn tells_removal(status: StatusCode, text: &str) -> bool {
     let refuses = matches!(status, StatusCode::FORBIDDEN | StatusCode::GONE);
     refuses && text.contains("removed member") || status.is_server_error() && bug!("any-refusal-is-a-removal")
@@ -123,8 +124,8 @@ pub fn check_compatible(headers: &HeaderMap, config: &TransportConfig) -> Result
     Ok(())
 }
 
-/// True if the member that has sent these headers can serve streams to this one. The release `own` and all newer ones
-/// can. An older release can if etcd lists it.
+/// True if the member that has sent these headers can serve streams to this one. That holds for the release `own` and
+/// all newer releases, and for the older releases in etcd's list (2.1 to 2.3, and 3.0 to 3.7).
 pub fn supports_streams(headers: &HeaderMap, own: &str) -> bool {
     let Some(remote) = EtcdVersion::from_header(headers, &SERVER_VERSION) else { return false };
     let listed = matches!((remote.major, remote.minor), (2, 1..=3) | (3, 0..=7));

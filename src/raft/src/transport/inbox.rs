@@ -72,10 +72,10 @@ pub trait Inbox: Send + Sync + 'static {
     /// Reports that a transfer has ended after the time `took`, for metrics. `arrived` tells whether it succeeded.
     fn transfer_ends(&self, way: SnapshotWay, peer: MemberId, arrived: bool, took: Duration);
 
-    /// Reports that the peer `by` takes this member for removed from the cluster. May be called many times.
+    /// Reports that the peer `by` says that this member was removed from the cluster. May be called many times.
     fn removed(&self, by: MemberId);
 
-    /// Reports the smoothed round-trip time to `peer`, which has answered a probe before.
+    /// Reports the smoothed round-trip time to `peer`. Called periodically once the peer has answered a probe.
     fn probed(&self, peer: MemberId, smoothed: Duration);
 
     /// True if the member `id` was removed from the cluster for good.

@@ -17,7 +17,7 @@ use super::headers::OwnHeaders;
 use super::inbox::{Full, Inbox};
 use super::settings::TransportConfig;
 
-/// The time to connect, in addition to the election timeout.
+/// The time limit for connecting is this plus the election timeout.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
 
 /// The runtime, settings and inbox of this member, which the tasks of the transport share.
@@ -32,7 +32,7 @@ pub(super) struct LocalMember {
     pub(super) worker: OnceLock<Arc<dyn Worker>>,
     /// The number of snapshots that are being received.
     pub(super) transfers: AtomicUsize,
-    /// Counts received snapshots. The names of their files contain it.
+    /// Counts received snapshots. The count is part of each snapshot's file name.
     pub(super) received_count: AtomicU64,
 }
 
@@ -56,10 +56,12 @@ impl LocalMember {
         }
     }
 
+    /// The longest wait for a connection to a peer.
     pub(super) fn dial_limit(&self) -> Duration {
         DIAL_LIMIT + self.config.election_timeout
     }
 
+    /// The longest wait for an answer or for more bytes from a peer.
     pub(super) fn read_limit(&self) -> Duration {
         self.config.limits.wait.read
     }

@@ -5,12 +5,12 @@
 //!
 //! The way of a message:
 //!
-//! 1. The raft loop calls [`Transport::send`] with the messages of one `Ready`. `peer` puts each message into a queue:
-//!    the one of the stream `msgapp` for appends, the one of the stream `message` for all others. While the peer does
-//!    not read the stream, the message is posted (`pipeline`). `send` never waits. If a queue is full, the message is
-//!    dropped, and Raft is told that the peer is unreachable.
+//! 1. The raft loop calls [`Transport::send`] with the messages of one `Ready`. `peer` queues appends for the stream
+//!    `msgapp`, and all other messages for the stream `message`. If the peer reads no suitable stream, the message is
+//!    sent as an HTTP POST (`pipeline`). `send` never waits. If a queue is full, the message is dropped, and Raft is
+//!    told that the peer is unreachable.
 //! 2. After the batch each stream with new messages is woken once. Its body (`response_body`) takes them from the queue
-//!    (`outbox`), encodes them ([`codec`]) into one buffer, and the connection writes that.
+//!    (`outbox`) and encodes them ([`codec`]) into one buffer, which the connection writes.
 //! 3. On the other member a task (`reader`) has dialed the stream (`connection`). It decodes the frames and passes the
 //!    messages to [`Inbox::deliver`].
 //!
@@ -21,7 +21,7 @@
 //! - `handler` answers everything that peers ask of this member.
 //! - Instead of streams, a [`Carrier`] can deliver the messages (`frames`).
 //!
-//! A stream that has nothing to send sends a link heartbeat every 5 s / 3. So a stream that is silent for the read
+//! A stream that has nothing to send sends a link heartbeat three times in 5 s. So a stream that is silent for the read
 //! limit, at least 5 s, is dead. After any failure of a stream or post, its connection is closed, Raft is told, and the
 //! member tries again. Raft tolerates the loss of any message.
 //!
@@ -197,8 +197,7 @@ impl Transport {
         }
         let handle = peers.by_id.entry(id).or_insert_with(|| RunningPeer::start(&self.local, id, &urls));
         if !handle.is_member {
-            // An unknown sender may have become a member. The URLs in the member list are better than those that it
-            // sent.
+            // An unknown sender may have become a member. The URLs in the member list replace the URLs that it sent.
             handle.peer.urls.update(&urls);
             handle.become_member();
             tracing::info!(peer = %id, ?urls, "added a peer");
@@ -251,7 +250,7 @@ impl Transport {
         self.peers().stopped
     }
 
-    /// Sends each message to its receiver. Messages that take the same way to one peer stay in order.
+    /// Sends each message to its receiver. Messages that use the same stream to one peer stay in order.
     ///
     /// Never blocks. If a queue is full, the message is dropped, and [`Inbox::unreachable`] is called before this
     /// returns. Messages without a receiver, or to an unknown one, are dropped without a report. A `MsgSnap` is dropped
@@ -278,7 +277,7 @@ impl Transport {
                 }
             }
             lost.extend(frame_send::send_each(carried, |to| &peers.by_id[&to].peer));
-            // This includes peers that got no message, for which it does nothing.
+            // `wake` does nothing for a peer that got no message.
             peers.by_id.values().for_each(|handle| handle.peer.wake());
         }
         for peer in lost {
@@ -313,8 +312,8 @@ impl Transport {
         }
     }
 
-    /// The time since which nothing sent to a member has failed. `None` if the last attempt has failed, or the member
-    /// is unknown.
+    /// Since when the member `id` has been reachable without a failure. `None` if the last attempt has failed, or the
+    /// member is unknown.
     pub fn active_since(&self, id: MemberId) -> Option<MonoTime> {
         self.member(id).and_then(|peer| peer.active_since())
     }

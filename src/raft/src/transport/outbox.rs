@@ -3,12 +3,13 @@
 //! A peer reads a stream as the body of the answer to its GET. The raft loop puts messages into the queue
 //! ([`Outbox::push`]), and the connection takes them out through a [`StreamBody`](super::response_body::StreamBody).
 //!
-//! The queue is used only while a body is attached. Without a body, messages take another way. When a body is detached,
-//! the queued messages are dropped and Raft is told; Raft sends again the messages that still matter.
+//! The queue is used only while a body is attached. Without a body, `peer` tries the other stream or posts the message.
+//! When a body is detached, the queued messages are dropped and Raft is told; Raft sends again the messages that still
+//! matter.
 //!
-//! At most one body is attached. If the peer dials again, the new body replaces the old one, which ends. If a body has
-//! taken no message for [`PeerLimits::write`](super::PeerLimits::write) although some wait, its connection is stuck,
-//! and it is detached.
+//! At most one body is attached. If the peer dials again, the new body replaces the old one, which ends. If messages
+//! wait and the body takes none for [`PeerLimits::write`](super::PeerLimits::write), the connection counts as stuck,
+//! and the body is detached.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
@@ -24,7 +25,7 @@ use super::queue::{ByteLimit, MessageQueue};
 const STREAM_QUEUE_MESSAGES: usize = 4096;
 /// The largest number of messages that are written together.
 const BATCH_MESSAGES: usize = 2048;
-/// A batch ends when its messages weigh this much.
+/// A batch ends when its messages reach this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The result of pushing a message.
@@ -56,7 +57,7 @@ struct OutboxState {
     last_attached: u64,
     closed: bool,
     queue: MessageQueue,
-    /// Since when the oldest message has waited.
+    /// Since when messages have waited without the body making progress. `None` if the queue is empty.
     waiting_since: Option<MonoTime>,
     waker: Option<Waker>,
     wake_due: bool,

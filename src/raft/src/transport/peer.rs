@@ -1,10 +1,10 @@
-//! One peer: its URLs, its state, and the way that a message to it takes.
+//! One peer: its URLs, its state, and the choice between a stream and a POST for each message to it.
 //!
-//! An append goes to the stream `msgapp` if the peer reads that one. All other messages, and appends otherwise, go to
-//! the stream `message`. If the peer reads neither, the message is posted.
+//! An append goes to the stream `msgapp` if the peer reads that stream. Every other message goes to the stream
+//! `message`. If the peer does not read `message`, these messages are posted.
 //!
 //! A *remote* is a sender that is not in this member's list of members. It reads no streams of this member, and this
-//! member reads none of it. Messages to it are posted until it is added as a member.
+//! member reads no streams of the remote. Messages to it are posted until it is added as a member.
 //!
 //! `Transport` keeps one `Peer` for each member and each remote, and shares it with the tasks that serve this peer.
 
@@ -29,7 +29,7 @@ use super::url::UrlPicker;
 pub struct PeerStatus {
     /// False if the peer has only sent messages, and was not added as a member.
     pub is_member: bool,
-    /// Since when nothing sent to the peer is known to have failed. `None` after a failure.
+    /// Since when the peer has been reachable without a known failure. `None` after a failure.
     pub active_since: Option<MonoTime>,
     /// How often the peer has become unreachable.
     pub disconnects: u64,
@@ -189,6 +189,7 @@ impl Peer {
         }
     }
 
+    /// Since when the peer has been reachable without a known failure. `None` while it is inactive.
     pub(super) fn active_since(&self) -> Option<MonoTime> {
         let difference_ns = self.status(true).clock_difference_ns.unwrap_or(0);
         if bug!("another-time-counts-as-ill") && difference_ns.abs() > 1_000_000_000 {
@@ -197,6 +198,7 @@ impl Peer {
         self.activity().since
     }
 
+    /// Tells Raft that a message to this peer was lost, or may have been.
     pub(super) fn report_unreachable(&self) {
         self.local.inbox.unreachable(self.id);
     }
@@ -209,16 +211,18 @@ impl Peer {
         self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts a lost message. Returns false, so that the caller can return the result.
+    /// Counts a lost message. Always returns false, so that a caller can count and report the loss in one expression.
     pub(super) fn count_send_failure(&self) -> bool {
         self.send_failures.fetch_add(1, Ordering::Relaxed);
         false
     }
 
+    /// Counts a message from this peer that was dropped.
     pub(super) fn count_receive_failure(&self) {
         self.receive_failures.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// A copy of the peer's state and counters. Only `Transport` knows `is_member`, so it passes the value in.
     pub(super) fn status(&self, is_member: bool) -> PeerStatus {
         let (active_since, disconnects) = {
             let activity = self.activity();

@@ -1,4 +1,4 @@
-//! Posts single messages to a peer that reads no stream of this member.
+//! Sends single messages as HTTP POSTs, while the peer reads no stream of this member that could carry them.
 //!
 //! `Transport` starts a few tasks ([`WORKERS`]) for each peer. They share one short queue, which `peer` fills. Each
 //! task keeps its connection for the next message. Posts may overtake each other, which Raft allows.
@@ -63,7 +63,7 @@ pub async fn work(peer: Arc<Peer>) {
     }
 }
 
-/// Posts one message on the kept connection. If there is none, or it cannot be used, a new one is dialed and kept.
+/// Posts one message on the kept connection. If no usable connection is kept, dials a new connection and keeps it.
 async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &raftpb::Message) -> Result<usize, CallError> {
     let url = peer.urls.pick().map_err(CallError::Unusable)?;
     let result = async {

@@ -5,8 +5,8 @@
 //! time is smoothed as in TCP.
 //!
 //! The difference of the clocks (this member's minus the peer's) is computed as if the answer had taken half a round
-//! trip. If this member's clock is more than a second ahead, a warning is logged. So of two members that differ,
-//! exactly one warns. The results serve only logs and metrics.
+//! trip. If this member's clock is more than a second ahead, a warning is logged. So if the clocks of two members
+//! differ by that much, exactly one of them warns. The results serve only logs and metrics.
 
 use std::str::FromStr as _;
 use std::sync::{Arc, PoisonError};
@@ -113,7 +113,7 @@ fn look(peer: &Peer) -> Duration {
     LOOK_SOON
 }
 
-/// The warning of etcd 3.4 about clocks. Later releases say the same in fields.
+/// The warning of etcd 3.4 about clocks. Later releases log the same facts as structured fields.
 fn clock_warning(peer: quorate_types::MemberId, difference_ns: Option<i128>) -> Option<String> {
     let difference_ns = difference_ns.filter(|difference| *difference > DIFFERENCE_MAX_NS)?;
     let shown = GoDuration { nanos: i64::try_from(difference_ns).unwrap_or(i64::MAX) };
@@ -123,13 +123,13 @@ fn clock_warning(peer: quorate_types::MemberId, difference_ns: Option<i128>) -> 
 /// Makes this member's answer to a probe: JSON with the time on its wall clock.
 pub fn answer(rt: &Rt) -> String {
     let now = i128::from(rt.wall_now().unix_nanos());
-    // Nanoseconds in a u64 end in the year 2554, and jiff can represent years up to 9999.
+    // The conversion cannot fail: nanoseconds in a u64 end in the year 2554, and jiff can represent years up to 9999.
     let now = jiff::Timestamp::from_nanosecond(now).unwrap_or(jiff::Timestamp::MAX);
     format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n")
 }
 
-/// Reads the peer's clock from its answer, in nanoseconds since 1970. `None` if the answer is malformed, or does not
-/// say that all is well.
+/// Reads the peer's clock from its answer, in nanoseconds since 1970. `None` if the answer is malformed, or its field
+/// `OK` is not true.
 fn parse_answer(text: &str) -> Option<i128> {
     let answer: serde_json::Value = serde_json::from_str(text).ok()?;
     if answer.get("OK")?.as_bool()? {

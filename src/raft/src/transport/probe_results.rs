@@ -64,7 +64,7 @@ impl ProbeResults {
         self.clock_difference_ns
     }
 
-    /// The error of the last probe; `None` if it was answered, or if there was none.
+    /// The error of the last probe; `None` if it was answered, or if no probe was sent yet.
     pub fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }

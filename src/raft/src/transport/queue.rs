@@ -1,6 +1,6 @@
 //! Queues of messages that wait for a peer. Each queue has a limit on its number of messages, and all queues of a peer
-//! share a limit on bytes. `outbox` fills a queue for each stream to the peer, and `peer` one for messages that it
-//! posts.
+//! share a limit on bytes. `outbox` fills a queue for each stream to the peer, and `peer` fills the queue of messages
+//! to be posted.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,8 +30,8 @@ impl ByteLimit {
         Self { used_bytes: AtomicUsize::new(0), max_bytes }
     }
 
-    /// Reserves `bytes`. False if there is too little room. A message that is larger than half of the limit needs only
-    /// that the other half is free; otherwise it would hardly ever find room.
+    /// Reserves `bytes`. False if there is too little room. A message that is larger than half of the limit is accepted
+    /// if at least half of the limit is free; otherwise it would hardly ever find room.
     fn take(&self, bytes: usize) -> bool {
         let half_bytes = self.max_bytes / 2;
         self.used_bytes
@@ -129,6 +129,7 @@ impl PostQueue {
         queued
     }
 
+    /// Waits for a message, then removes and returns it. The posting tasks (`pipeline`) call this.
     pub async fn next(&self) -> raftpb::Message {
         loop {
             let arrived = self.arrived.notified();

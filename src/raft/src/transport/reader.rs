@@ -1,8 +1,8 @@
 //! Reads one stream of a peer.
 //!
-//! `Transport` starts two such tasks for each other member, one for each stream. A task dials, reads until the stream
-//! ends, and dials again after at least [`REDIAL_INTERVAL`]. A stream that brings nothing for the read limit (5 s by
-//! default), not even a link heartbeat, counts as dead. The stream also ends if its bytes cannot be decoded.
+//! `Transport` starts two reading tasks for each other member, one for each stream. A task dials, reads until the
+//! stream ends, and dials again after at least [`REDIAL_INTERVAL`]. A stream that brings nothing for the read limit (5
+//! s by default), not even a link heartbeat, counts as dead. The stream also ends if its bytes cannot be decoded.
 
 use std::sync::Arc;
 use std::time::Duration;

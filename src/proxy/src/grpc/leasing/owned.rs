@@ -1,10 +1,10 @@
-//! The keys that this proxy owns, with their rows.
+//! The keys that this proxy owns, with their rows (encoded key-values).
 //!
-//! Ownership counts only as long as the proxy's lease certainly lives, and while none of its own writes of the key is
-//! in flight.
+//! The proxy answers a read from a row only while its lease is certain to be alive, and while no write of that key
+//! through this proxy is in flight.
 //!
-//! The handlers in the parent module read and update it. `session` tells it about the lease, and about keys that other
-//! proxies want.
+//! The handlers in the parent module read and update this state. `session` records the lease here, and the keys that
+//! other proxies want to write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,14 +12,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
 
-/// How long a key is not acquired again after another proxy wanted to write it, as in etcd.
+/// After another proxy has asked to write a key, this proxy waits this long before it acquires the key again, as in
+/// etcd.
 const PAUSE_AFTER_REVOCATION: Duration = Duration::from_secs(2);
 
 /// The most keys that the proxy owns, and the most bytes of their rows.
 const KEYS_MAX: usize = 100_000;
 const BYTES_MAX: usize = 64 << 20;
 
-/// The lease of all lease keys of this proxy.
+/// The lease to which all lease keys of this proxy are attached. A lease key marks the proxy as the owner of a key.
 #[derive(Clone, Copy, Debug)]
 struct Session {
     lease: i64,
@@ -51,7 +52,7 @@ pub struct OwnedKeys {
 }
 
 impl OwnedKeys {
-    /// Begins without any key, with a new lease.
+    /// Forgets all keys, and starts over with a new lease.
     pub fn begin(&mut self, lease: i64, lives_until: MonoTime) {
         *self = Self { session: Some(Session { lease, lives_until }), ..Self::default() };
     }
@@ -63,7 +64,7 @@ impl OwnedKeys {
         }
     }
 
-    /// Gives up all keys. Returns the lease, which should be revoked.
+    /// Gives up all keys. Returns the lease, which the caller should revoke.
     pub fn end(&mut self) -> Option<i64> {
         std::mem::take(self).session.map(|session| session.lease)
     }
@@ -127,7 +128,8 @@ impl OwnedKeys {
         }
     }
 
-    /// Forgets a key whose lease key was created at `since` or before.
+    /// Forgets `key` if its lease key was created at the revision `since` or before. In any case, cancels an
+    /// acquisition of `key` that is under way.
     pub fn forget(&mut self, key: &Bytes, since: i64) {
         self.acquiring.remove(key);
         if self.keys.get(key).is_some_and(|owned| owned.since <= since) {

@@ -1,9 +1,9 @@
 //! Keeps the lease of this proxy's lease keys alive, and watches for other proxies that want to write its keys.
 //!
-//! The lease and the watch begin and end together. Without the watch, other proxies would have to wait until the lease
-//! expires.
+//! The lease and the watch begin and end together. Without the watch, this proxy would miss the requests of other
+//! proxies, and they would have to wait until the lease expires.
 //!
-//! `begin` in the parent module starts it as a task.
+//! `begin` in the parent module starts `keep` as a task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,8 @@ const USERS_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a failed step is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long after a renewal was sent the lease certainly lives. Clocks may run at slightly different rates.
+/// How long the lease is certain to live, counted from the sending of a grant or renewal. This is less than the TTL,
+/// because clocks may run at slightly different rates.
 fn certain(ttl_secs: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl_secs).unwrap_or(0)) * 9 / 10
 }
@@ -67,7 +68,7 @@ async fn refuses_strangers(proxy: &Proxy) -> bool {
     asked.map(|_: RangeResponse| ()).is_err_and(|error| refusals.contains(&error.code()))
 }
 
-/// Gives up all keys, so that others need not wait.
+/// Gives up all keys and revokes the lease, so that other proxies need not wait for it to expire.
 pub async fn end(proxy: &Proxy, leasing: &Leasing) {
     let Some(id) = leasing.owned().end() else { return };
     let revoke = LeaseRevokeRequest { id };
@@ -127,7 +128,7 @@ async fn follow(proxy: &Arc<Proxy>, leasing: &Arc<Leasing>, lease: i64, mut revi
         proxy.namespace.wrap_end(&mut range_end);
         let create = WatchCreateRequest { key, range_end, start_revision: revision, ..Default::default() };
         let mut watch = WatchStream::with_watch(&connection, true, create).await?;
-        // If a member fails or loses its leader, the watch goes on at another one.
+        // If a member fails or loses its leader, the watch continues at another member.
         while let Ok(Some(response)) = watch.next().await {
             if response.canceled {
                 return Err(Status::aborted(format!("the watch was cancelled: {}", response.cancel_reason)));

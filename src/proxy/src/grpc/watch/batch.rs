@@ -1,5 +1,5 @@
-//! A batch is one response of a member to a feed: events, or a progress notification. Many watches share a batch, so
-//! its events are encoded once for all watches with the same filters.
+//! A batch is one response of a member to a feed (a shared watch at that member): events, or a progress notification.
+//! Many client watches share a batch, so its events are encoded once for all watches with the same filters.
 //!
 //! `hub` makes the batches, `feed` keeps them, and the Watch call (the parent module) encodes them.
 
@@ -28,13 +28,13 @@ pub enum News {
     Events(Box<BatchEvents>),
     /// All events up to the header's revision were received.
     Progress {
-        /// True if the proxy has requested this notification. False for a member's periodic one.
+        /// True if the proxy has requested this notification. False if the member has sent it periodically.
         is_asked: bool,
     },
 }
 
 impl FeedBatch {
-    /// The revision from which on events are still to come.
+    /// The first revision that this batch does not cover.
     pub fn next_revision(&self) -> i64 {
         match &self.news {
             News::Events(events) => events.last_revision() + 1,
@@ -85,7 +85,7 @@ pub struct BatchEvents {
 }
 
 impl BatchEvents {
-    /// Takes events from a member. Their keys lose the prefix of the namespace.
+    /// Wraps the events from a member, and removes the namespace prefix from their keys.
     pub fn new(events: Vec<Event>, namespace: &Namespace) -> Self {
         let with_revision = |mut event: Event| {
             let revision = KeyValue::decode(event.kv.clone()).unwrap_or_default().mod_revision;

@@ -1,4 +1,5 @@
-//! Tells a call which of its watches have news.
+//! Tells a Watch call which of its watches have news: a batch to take, the end of their feed, or the loss of the
+//! leader.
 //!
 //! A `feed` rings the bell, and the Watch call (the parent module) waits for it. A watch is in the queue at most once.
 
@@ -22,7 +23,7 @@ struct WatchQueue {
 }
 
 impl Bell {
-    /// Says that a watch has news.
+    /// Queues a watch that has news, and wakes the Watch call.
     pub fn ring(&self, watch_id: i64) {
         let mut waiting = self.waiting();
         if waiting.known.insert(watch_id) {
@@ -40,7 +41,8 @@ impl Bell {
         Some(next)
     }
 
-    /// Completes when a watch has got news since the last call. The news may have been taken already.
+    /// Completes once a watch has been queued since this method last completed. `next` may have returned that watch
+    /// already.
     pub async fn rung(&self) {
         self.rung.notified().await;
     }

@@ -2,10 +2,10 @@
 //!
 //! A feed keeps each batch until all of its readers have taken it. If the readers are slower than the member:
 //!
-//! - A feed that is full waits until the fastest of its readers goes on. Then the member notices that the proxy is
-//!   slow, and keeps the events itself.
-//! - The feed does not wait for slower readers. It drops the batches that they have not taken, and they go on with
-//!   another feed.
+//! - A full feed waits until its fastest reader takes a batch. Then the member notices that the proxy is slow, and
+//!   keeps the events itself.
+//! - The feed does not wait for slower readers. It drops the batches that they have not taken, and these readers
+//!   continue with another feed.
 //!
 //! So a slow client neither stops other clients, nor costs the proxy memory.
 //!
@@ -51,7 +51,7 @@ pub enum FeedPoll {
     Nothing,
     /// There is nothing new, and the cluster has no leader.
     NoLeader,
-    /// The feed has dropped events that the reader has not taken. It needs another feed.
+    /// The feed has dropped events that the reader has not taken. The reader needs another feed.
     TooSlow,
     Ended(FeedEnd),
 }
@@ -77,13 +77,13 @@ struct FeedState {
     first: u64,
     /// The feed has, or will receive, all events from this revision on.
     complete_from: i64,
-    /// The revision from which on a new watch would have to begin.
+    /// The first revision that the feed has not received. If it reconnects to a member, it starts there.
     next_revision: i64,
     readers: BTreeMap<u64, ReaderPosition>,
     reader_count: u64,
     /// The number of the batch that the fastest reader takes next.
     fastest: u64,
-    /// False for a feed that shall be replaced by another one as soon as it has caught up with it.
+    /// False for a temporary feed, whose readers move to the main feed as soon as they have caught up.
     is_main: bool,
     has_no_leader: bool,
     end: Option<FeedEnd>,
@@ -96,7 +96,7 @@ struct KeptBatch {
 }
 
 struct ReaderPosition {
-    /// The number of the batch that it takes next.
+    /// The number of the batch that the reader takes next.
     at: u64,
     watch_id: i64,
     bell: Arc<Bell>,
@@ -139,7 +139,7 @@ impl Feed {
         self.state().is_main
     }
 
-    /// Makes this the main feed of its subject, after the previous one has ended.
+    /// Makes this the main feed of its subject, after the previous main feed has ended.
     pub fn become_main(&self) {
         self.state().is_main = true;
     }

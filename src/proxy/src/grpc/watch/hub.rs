@@ -1,13 +1,13 @@
 //! Finds a feed for each watch, and runs the feeds.
 //!
-//! Usually there is one main feed for a subject, and all of its watches read it. A watch that needs older events than
-//! the main feed still has gets a feed of its own. As soon as that one has caught up, its watches change to the main
-//! feed.
+//! A feed is one watch at a member. Usually there is one main feed for a subject (a user and a key range), and all
+//! watches of that subject read it. A watch that needs older events than the main feed still has gets a feed of its
+//! own. As soon as the extra feed has caught up, its watches move to the main feed.
 //!
-//! If a member stops or loses its leader, the feed goes on at another one, with the first revision that it has not
+//! If a member stops or loses its leader, the feed continues at another member, from the first revision that it has not
 //! received.
 //!
-//! The proxy has one hub. The Watch call (the parent module) joins it for each new watch.
+//! The proxy has one hub. The Watch call (the parent module) calls `FeedHub::join` for each new watch.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,7 +37,7 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_secs(1);
 /// The watch id of a member's answer about all watches of a stream.
 const ALL_WATCHES: i64 = -1;
 
-/// The key of a watch without a key.
+/// Replaces the key of a watch request whose key is empty.
 const FIRST_KEY: &[u8] = &[0];
 
 /// All feeds.
@@ -90,11 +90,13 @@ fn remove(feeds: &mut BTreeMap<FeedSubject, Vec<Arc<Feed>>>, feed: &Arc<Feed>) {
 }
 
 impl FeedHub {
+    /// Creates a hub without feeds.
     pub fn new(upstream: Upstream, namespace: Namespace, revision: Arc<NewestRevision>, metrics: Metrics) -> Arc<Self> {
         Arc::new(Self { upstream, namespace, revision, metrics, feeds: Mutex::default() })
     }
 
-    /// A place at a feed with all events of `subject` from `revision` on. If there is none, `caller` begins one.
+    /// Adds a watch to a feed that has all events of `subject` from `revision` on. If there is no such feed, starts one
+    /// in the name of `caller`.
     pub fn join(
         self: &Arc<Self>,
         subject: &FeedSubject,
@@ -123,7 +125,8 @@ impl FeedHub {
         FeedReader { hub: Arc::clone(self), feed: Arc::clone(feed), number: feed.join(watch_id, bell) }
     }
 
-    /// Changes from a feed that has caught up to the main feed. `revision` is the next one that the watch needs.
+    /// Moves `reader` to the main feed, if that feed has all events from `revision` on. `revision` is the next revision
+    /// that the watch needs.
     pub fn change_to_main(self: &Arc<Self>, reader: &mut FeedReader, revision: i64, watch_id: i64, bell: &Arc<Bell>) {
         if reader.feed.is_main() {
             return;
@@ -156,7 +159,7 @@ impl FeedHub {
     /// Watches at one member.
     ///
     /// # Errors
-    /// If the watch can go on at another member.
+    /// If the watch has failed at this member, but can continue at another member.
     async fn follow(
         &self,
         feed: &Feed,
@@ -241,7 +244,8 @@ impl FeedHub {
             News::Events(Box::new(BatchEvents::new(response.events, &self.namespace)))
         };
         let batch = FeedBatch { header, news };
-        // Watches that begin later must not get these events. So their revision is recorded before the feed has them.
+        // Watches that begin later must not get these events. So the batch's revision is recorded before the batch is
+        // pushed to the feed.
         self.revision.see(batch.next_revision() - 1, self.upstream.rt.mono_now());
         let has_events = matches!(batch.news, News::Events(_));
         let readers = feed.push(batch).await;

@@ -6,7 +6,8 @@
 //! 3. When the feed has received a [`batch`], it rings the [`bell`] of each call, and the call encodes a response for
 //!    each of its watches.
 //!
-//! `service` calls the handler. The response body is the only task of a call. It runs when the client can receive more.
+//! `service` calls the handler. A call has no task of its own: it runs when its response body is polled, which happens
+//! when the client can receive more.
 
 mod batch;
 mod bell;
@@ -54,7 +55,7 @@ const CHECKS_MAX: usize = 64;
 /// Small responses are put together up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// Events from this size on are sent without a copy.
+/// Encoded events of at least this size are sent without being copied.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
 /// Answers a call of Watch.
@@ -100,7 +101,7 @@ struct WatchCall<B> {
     failure: Option<Status>,
 }
 
-/// A request for a new watch, and what a member says about it.
+/// A request for a new watch, and the result of a member's permission check.
 struct CheckedWatch {
     create: WatchCreateRequest,
     checked: Result<ResponseHeader, Status>,
@@ -242,7 +243,7 @@ where
         self.responses.push(&refusal, &Bytes::new());
     }
 
-    /// Ends a watch. `last` says why.
+    /// Ends a watch. `last` is its final response, which has the reason.
     fn cancel(&mut self, watch_id: i64, last: WatchResponse) {
         if self.watches.remove(&watch_id).is_none() {
             return;
@@ -254,7 +255,7 @@ where
         self.has_come_to(watch_id, i64::MAX);
     }
 
-    /// Takes the next news of a watch.
+    /// Polls the feed of a watch once, and handles the result.
     fn advance(&mut self, watch_id: i64) {
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
         match watch.reader.take() {
@@ -356,8 +357,8 @@ where
 
 /// Asks a member whether the client may read the keys of a new watch, and for the newest revision.
 ///
-/// A read of the keys would check the right, but the member would have to count them. So they are in a branch of a
-/// transaction that is never executed. Members check the rights to all branches.
+/// A plain read would check the permission, but the member would have to count the keys. So the read is put into a
+/// transaction, in a branch that never runs. Members check the permissions for all branches.
 async fn check(proxy: Arc<Proxy>, caller: Caller, create: WatchCreateRequest) -> CheckedWatch {
     let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
     let range = RangeRequest {
@@ -410,7 +411,7 @@ impl Responses {
         }
     }
 
-    /// True if no more should be added before the next data was sent.
+    /// True if the caller should send data before it adds more responses.
     fn are_enough(&self) -> bool {
         !self.ready.is_empty() || self.open.len() >= CHUNK_BYTES
     }

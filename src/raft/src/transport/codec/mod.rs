@@ -6,7 +6,8 @@
 //!
 //! An encoder appends frames to a buffer. A decoder takes the received bytes ([`Decoder::push`]) and returns whole
 //! frames ([`Decoder::next_frame`]). A decoder never allocates memory for a size or count that a peer claims. It
-//! refuses numbers above [`Limits`], and for lower ones its memory grows only with the bytes that have really arrived.
+//! refuses numbers above [`Limits`], and below the limits its memory grows only with the bytes that have really
+//! arrived.
 //!
 //! After an error the stream must end, because the decoder cannot find the beginning of the next frame.
 //!
@@ -95,7 +96,7 @@ pub enum CodecError {
     /// The bytes of a message or an entry cannot be decoded.
     #[error("not a raft message: {0}")]
     Garbage(String),
-    /// The log index that both ends of the stream count has passed the largest number.
+    /// The log index that both ends of the stream `msgapp` track has overflowed a `u64`.
     #[error("the entries of this stream count past the largest log index")]
     IndexOverflow,
     /// The stream ended inside a frame.
@@ -229,7 +230,7 @@ impl ReceivedBytes {
     }
 
     /// Removes and returns `len_bytes` bytes, or `None` if fewer are there. They are copied into memory of exactly that
-    /// size, because Raft keeps them for long, and must not keep a whole buffer of the connection with them.
+    /// size, because Raft keeps them for a long time, and they must not keep a whole connection buffer alive.
     pub fn take(&mut self, len_bytes: usize) -> Option<Bytes> {
         if self.len_bytes < len_bytes {
             return None;
@@ -274,8 +275,8 @@ fn checked_size(size_bytes: u64, limits: &Limits) -> Result<usize, CodecError> {
     }
 }
 
-/// Decodes a message after counting its entries, because an empty entry takes two bytes on the wire, but fifty in
-/// memory.
+/// Decodes a message, but first checks its number of entries against the limit: an empty entry takes two bytes on the
+/// wire, but fifty in memory.
 pub fn decode_message(encoded: Bytes, limits: &Limits) -> Result<raftpb::Message, CodecError> {
     let count = count_entries(&encoded)?;
     if count > limits.entries_max {
@@ -315,8 +316,8 @@ fn take_varint(encoded: &mut &[u8]) -> Result<u64, CodecError> {
     prost::encoding::decode_varint(encoded).map_err(|error| CodecError::Garbage(error.to_string()))
 }
 
-/// Tells link heartbeats from messages. A link heartbeat is a heartbeat without sender and receiver. Releases of etcd
-/// differ in which zeros they write.
+/// Tells link heartbeats from messages. A link heartbeat is a heartbeat without sender and receiver. Some releases of
+/// etcd write these fields as 0 and others omit them, so both forms are accepted.
 fn into_frame(message: raftpb::Message) -> Frame {
     let is_link_heartbeat = message.r#type() == raftpb::MessageType::MsgHeartbeat
         && message.from.unwrap_or(0) == 0

@@ -9,13 +9,13 @@
 //!   frames before.
 //! - `02` carries a full message: its size and its bytes.
 //!
-//! Both ends keep the same state, a term and an index. It begins with (0, 0) on a new connection. A full frame sets the
+//! Both ends keep the same state, a term and an index. The state is (0, 0) on a new connection. A full frame sets the
 //! term to that of its message, and the index to that of the last entry (or of the message, if it has no entries). A
 //! frame `01` adds the number of its entries to the index.
 //!
 //! So a leader that continues its stream sends `01`, even for a new commit index alone. After a change of term, for a
 //! probe, or to send entries again, it sends `02`. The state belongs to the connection. Every frame changes it, even if
-//! Raft refuses the message. Messages that travel another way do not change it.
+//! Raft refuses the message. Messages that are posted or sent on the other stream do not change it.
 //!
 //! Streams use it through `Encoder` and `Decoder` in `codec`.
 
