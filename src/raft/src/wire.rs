@@ -108,8 +108,8 @@ pub fn message_to_raft(
     let known = Type::try_from(message_type).ok().and_then(type_to_raft);
     let Some(known) = known else { return Err(WireError::UnsupportedMessage { message_type }) };
     let term = message.term.unwrap_or(0);
-    // Requests that a follower passes on to the leader have no term. In all other messages raft-rs takes term 0 for a
-    // message of its own.
+    // Requests that a follower passes on to the leader have no term. All other messages must have a term, because
+    // raft-rs treats a message with term 0 as a local one.
     let is_forwarded = matches!(known, eraftpb::MessageType::MsgPropose | eraftpb::MessageType::MsgReadIndex);
     if term == 0 && !is_forwarded {
         return Err(incomplete("term"));
@@ -144,8 +144,9 @@ pub fn message_to_raft(
 /// Translates a message from raft-rs's type to the one that etcd's members read.
 ///
 /// raft-rs fills in more fields than etcd does: priorities, and commit indexes in votes and their answers. They are
-/// left out, so that no member relies on them in a cluster that also has members of etcd. Of the answers only those to
-/// appends carry a commit index. etcd ignores it, and leaders know that members of etcd do not send it.
+/// left out, so that no member relies on them in a cluster that also has members of etcd. The only answer that carries
+/// a commit index is the answer to an append. etcd ignores that field, and a Quorate leader allows for members of etcd,
+/// which do not send it.
 pub fn message_from_raft(message: eraftpb::Message) -> raftpb::Message {
     use eraftpb::MessageType as Type;
     let message_type = message.get_msg_type();

@@ -35,7 +35,7 @@ mod simulated {
     use std::cell::Cell;
     use std::sync::OnceLock;
 
-    /// The bug of all threads, in a process that is not a simulation.
+    /// The bug that is switched on for all threads, in a process that is not a simulation.
     static EVERYWHERE: OnceLock<String> = OnceLock::new();
 
     thread_local! {

@@ -120,8 +120,8 @@ pub fn remove_gently(disk: &(impl Disk + ?Sized), path: &Path) -> io::Result<()>
     disk.remove_file(path)
 }
 
-/// Truncates a file in steps until at most one step is left. A file system frees a whole file at once when its last
-/// name and last handle are gone, and that blocks every sync meanwhile: on ext4 with `discard` for 0.4 s per GiB.
+/// Truncates a file in steps until at most one step is left. Otherwise the file system frees the whole file at once
+/// when its last name and last handle are gone. That blocks every sync, on ext4 with `discard` for 0.4 s per GiB.
 pub fn shrink_gently(file: &dyn File) -> io::Result<()> {
     let mut len_bytes = file.len_bytes()?;
     let step_bytes = crate::tunable!("shrink-step-bytes", SHRINK_STEP_BYTES);

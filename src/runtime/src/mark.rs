@@ -1,8 +1,8 @@
 //! Marks: names for rare branches, to prove that tests reach them.
 //!
-//! [`mark!`](crate::mark!) records that a branch was taken. A large run of the simulator fails if it misses one of the
-//! known marks. So a rare branch cannot silently stop being tested. Without the feature `simulation` the macro does
-//! nothing.
+//! [`mark!`](crate::mark!) records that a branch was taken. A large run of the simulator fails if one of the known
+//! marks was never reached. So a rare branch cannot silently stop being tested. Without the feature `simulation` the
+//! macro does nothing.
 
 /// Records that the branch with this name was taken.
 #[macro_export]

@@ -34,7 +34,7 @@ pub trait Spawn {
     }
 
     /// Starts a task on reactor `reactor`, counted from 0. `start` runs there and returns the task. So a stream or
-    /// timer that it creates belongs to that reactor.
+    /// timer that `start` creates belongs to that reactor.
     fn spawn_on(&self, reactor: usize, start: Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>);
 
     /// Lets other tasks of this reactor run first. Long work calls it between two steps. In a simulation, time may pass
@@ -57,8 +57,8 @@ pub trait Worker: Send + Sync {
     /// Queues `job`. The report that it returns is called when the job's simulated duration is over.
     fn submit(&self, job: Box<dyn FnOnce() -> Report + Send>);
 
-    /// Runs a job that is shorter than a hand-over between two threads. It may run on the calling thread, which then
-    /// waits. So no other job may be queued or running on this worker.
+    /// Runs a job that takes less time than passing it to another thread. The job may run on the calling thread, and
+    /// block it. So the caller must ensure that no other job is queued or running on this worker.
     fn submit_short(&self, job: Box<dyn FnOnce() -> Report + Send>) {
         self.submit(job);
     }

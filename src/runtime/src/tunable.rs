@@ -4,8 +4,8 @@
 //! gives a threshold a name. The simulator can then choose another value for each run and each member. Without the
 //! feature `simulation` the macro is the production value.
 //!
-//! Most thresholds can differ between members, so the effect of a log entry must not depend on them. If it does, the
-//! simulator must give all members the same value.
+//! Most thresholds can differ between members, so the effect of a log entry must not depend on them. If the effect does
+//! depend on a threshold, the simulator must give all members the same value for it.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ macro_rules! tunable {
 
 /// A type that a threshold can have.
 pub trait Amount: Copy {
-    /// Converts a number that the simulator has chosen. For a duration it counts microseconds.
+    /// Converts a number that the simulator has chosen. For a duration, the number is in microseconds.
     fn from_drawn(number: u64) -> Self;
 }
 

@@ -7,8 +7,8 @@
 //!   report of another member is a contradiction.
 //! - After a crash a member still knows what it has promised to others: its vote in a term, and the entries that it
 //!   confirmed.
-//! - After the same entry all members have the same state. They report it periodically, when they write it to disk, and
-//!   when they have read it back.
+//! - After the same entry all members have the same state. They report their state at three times: periodically, when
+//!   they write it to disk, and when they have read it back.
 //!
 //! Without the feature `simulation` all functions do nothing.
 
@@ -236,7 +236,7 @@ mod simulated {
     /// Reports that `member` has made `revision` by applying `request`.
     pub fn makes(member: u64, revision: i64, request: &[u8]) {
         record(|state| {
-            // A member that continues alone after a loss makes other revisions than the lost ones.
+            // A member that was set apart uses the same revisions for other requests, so its reports are ignored.
             if !state.apart.contains(&member) {
                 state.made.insert(revision, request.to_vec());
             }
@@ -248,8 +248,8 @@ mod simulated {
         STATE.with_borrow(|state| state.made.clone())
     }
 
-    /// Reports that `member` applies a request about v2 keys, which is the entry `entry`. `index` is the index of its
-    /// v2 store before that.
+    /// Reports that `member` applies a request about v2 keys. `entry` is the log index of the request, and `index` is
+    /// the index of the member's v2 store before the request.
     pub fn applies_v2(member: u64, entry: u64, index: u64, request: &[u8]) {
         record(|state| {
             if !state.apart.contains(&member) {
@@ -340,8 +340,8 @@ mod simulated {
         });
     }
 
-    /// Forgets all reports of leaders, entries, promises and states. Used when a member continues alone with its own
-    /// data.
+    /// Forgets all reports of leaders, entries, promises and states. The simulator calls it when a member continues
+    /// alone with its own data, after the quorum was lost.
     pub fn forget() {
         STATE.with_borrow_mut(|state| {
             state.leaders.clear();

@@ -10,7 +10,7 @@ use quorate_runtime::clock::{Clock, MonoTime, WallTime};
 
 use crate::TokioRuntime;
 
-/// Later deadlines count as this one. The kernel's clock may not be able to represent them.
+/// The latest deadline. Later deadlines are lowered to it, because the kernel's clock may be unable to represent them.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 impl Clock for TokioRuntime {

@@ -1,4 +1,5 @@
-//! Sends small vectored writes with `send` instead of `writev`. `net` wraps each accepted TCP connection in it.
+//! Sends small vectored writes with `send` instead of `writev`. `net` wraps each accepted TCP connection in
+//! `JoinedWrites`.
 //!
 //! `writev` passes through the kernel's layer for files before it reaches the socket. For the head and the body of a
 //! short answer, that costs more than to copy both into one buffer.
@@ -11,7 +12,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The most bytes that are copied.
+/// The largest write that is copied into one buffer.
 const JOINED_BYTES_MAX: usize = 2048;
 
 /// A connection that joins the parts of small writes.

@@ -1,5 +1,5 @@
 //! The runtime on a real machine: tokio's event loops, kernel sockets, real files and threads. The server, the tools
-//! and the tests on real files and sockets start it, and then use it only as an `Rt`.
+//! and the tests that use real files and sockets start this runtime, and then use it only as an `Rt`.
 //!
 //! [`TokioRuntime::run`] covers the whole life of a process:
 //!

@@ -1,8 +1,8 @@
 //! Implements `Net` of `quorate_runtime` with kernel sockets: TCP and unix.
 //!
-//! TCP connections in both directions send small writes at once (no Nagle), and probe a silent peer after 30 s. After a
-//! restart a listener can bind its old address at once. As in Go, a wildcard address (`0.0.0.0` or `[::]`) listens on
-//! all addresses of the machine, both IPv4 and IPv6.
+//! Incoming and outgoing TCP connections send small writes at once (no Nagle), and probe a silent peer after 30 s.
+//! After a restart a listener can bind its old address at once. As in Go, a wildcard address (`0.0.0.0` or `[::]`)
+//! listens on all addresses of the machine, both IPv4 and IPv6.
 //!
 //! An accepted connection belongs to no reactor until [`Incoming::into_stream`] registers it with the calling one.
 
@@ -219,7 +219,7 @@ struct TcpIncoming {
 }
 
 impl Incoming for TcpIncoming {
-    /// An IPv4 client of a listener for both families has its IPv4 address here.
+    /// Returns a plain IPv4 address for an IPv4 client, even if the listener accepts both IPv4 and IPv6.
     fn peer_address(&self) -> Address {
         Address::Tcp(SocketAddr::new(self.peer.ip().to_canonical(), self.peer.port()))
     }

@@ -32,6 +32,7 @@ impl ActiveAlarms {
         Self { raised: Arc::new(raised) }
     }
 
+    /// All active alarms, ordered by member and kind.
     pub(crate) fn all(&self) -> &[AlarmMember] {
         &self.raised
     }
@@ -61,7 +62,8 @@ impl ActiveAlarms {
         None
     }
 
-    /// Applies a request. Returns what etcd answers: the requested alarms, or the alarm that was raised or cleared.
+    /// Applies a request. Returns the same answer as etcd: the requested alarms, or the alarm that was raised or
+    /// cleared.
     pub(crate) fn apply(&mut self, request: &AlarmRequest) -> Vec<AlarmMember> {
         let named = AlarmMember { member_id: request.member_id, alarm: request.alarm };
         match AlarmAction::try_from(request.action) {

@@ -2,9 +2,9 @@
 //! state. The writer (`store`) calls this module for each committed entry.
 //!
 //! The effect of an entry depends on the state and on the entry only. It depends on no clock, no random number, and no
-//! setting that may differ between members. There are three exceptions, as in etcd. Operators must set the minimum
-//! lease and the learner limit equally on all members. The quota may differ, because it only adds a report to the
-//! answer.
+//! setting that may differ between members. Three settings are exceptions, as in etcd: the minimum time to live of a
+//! lease, the learner limit and the quota. Operators must set the first two equally on all members. The quota may
+//! differ, because it changes only the outcome that is reported, not the state.
 //!
 //! - A refused entry changes nothing but the applied index.
 //! - No content of an entry causes a panic. Some entries would crash the members of an etcd cluster; here all members
@@ -320,8 +320,8 @@ fn start_request(
         let downgrade = DowngradeInfo { target_version: ver, enabled };
         Arc::make_mut(&mut state.membership).set_downgrade(downgrade).map(|()| Response::Empty)
     } else if request.range.is_some() || request.downgrade_version_test.is_some() {
-        // Reads once went through the log. Now the member that was asked answers them. A test of versions changes
-        // nothing.
+        // Reads used to go through the log; now the member that receives a read answers it. A `downgrade_version_test`
+        // changes nothing.
         Ok(Response::Empty)
     } else if let Some(answered) = auth::apply(&mut state.auth, &mut request, state.applied_index.next()) {
         state.is_auth_dirty |= matches!(answered, Ok(AuthAnswer::Done));

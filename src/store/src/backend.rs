@@ -32,7 +32,8 @@ pub(crate) fn open_database(
     if mode != OpenMode::CreateNew {
         let len_bytes = file.len_bytes().map_err(|error| StoreError::io(path, "reading the length", error))?;
         if len_bytes == 0 {
-            // redb would create a new database in an empty file. But there was one before, and its data are lost.
+            // redb would create a new database in an empty file. But this file held a database before, so its data are
+            // lost.
             return Err(StoreError::damaged(path, "the file is empty"));
         }
     }

@@ -1,15 +1,16 @@
-//! The hashes that compactions leave. `HashKV` answers a request for the revision of a compaction with them. `apply`
-//! records each compaction here, the writer (`store`) adds the computed hashes, and `view` reads them.
+//! The hashes that are computed at each compaction. A `HashKV` request for the revision of a compaction is answered
+//! with such a hash. `apply` records each compaction here, the writer (`store`) adds the computed hashes, and `view`
+//! reads them.
 //!
 //! etcd finishes each compaction before it starts the next one. While it deletes rows, it hashes everything that was
 //! written since the compaction before. Here rows are deleted later. By then more compactions may have been applied,
 //! and only the newest of them deletes rows. So each compaction is recorded when its entry is applied, and the hashes
-//! of all recorded ones are computed before the first row is deleted. A request that comes earlier computes the same
-//! hash itself.
+//! of all recorded compactions are computed before the first row is deleted. A request that arrives before then
+//! computes the same hash itself.
 //!
 //! If an etcd has not finished a compaction when the next one comes, it stores no hash for the next one; here each
-//! compaction leaves its hash. Neither program stores a hash for a compaction that a restart has interrupted. The
-//! hashes and the recorded compactions are in the memory of this member only, as in etcd.
+//! compaction gets its hash. Neither program stores a hash for a compaction that a restart has interrupted. The hashes
+//! and the recorded compactions are in the memory of this member only, as in etcd.
 
 use std::collections::VecDeque;
 
@@ -68,8 +69,9 @@ impl CompactionHashes {
         &self.left
     }
 
-    /// A copy without the due hashes, which is kept when a received snapshot replaces the state. The computed hashes
-    /// stay valid, because they cover data that all members share. The rows for the due hashes are gone.
+    /// A copy without the due hashes. The store keeps this copy when a received snapshot replaces the state. The
+    /// computed hashes stay valid, because they cover data that all members share. The rows for the due hashes are
+    /// gone.
     pub(crate) fn without_due(&self) -> Self {
         Self { left: self.left.clone(), due: VecDeque::new() }
     }

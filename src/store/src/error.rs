@@ -107,10 +107,12 @@ impl StoreError {
         }
     }
 
+    /// Wraps an error that the operating system returned for `action` on `file`.
     pub(crate) fn io(file: &Path, action: &'static str, source: io::Error) -> Self {
         Self::Io { file: file.to_path_buf(), action, source }
     }
 
+    /// The error for damage in `file`. `what` says where it is and what is wrong.
     pub(crate) fn damaged(file: &Path, what: impl Into<String>) -> Self {
         Self::Damaged { file: file.to_path_buf(), what: what.into() }
     }

@@ -60,13 +60,14 @@ const FORMAT_WITH_V2: u32 = 3;
 const CRC_BYTES: usize = 4;
 const TOMBSTONE: u8 = 1;
 
-/// The size of a row besides its encoded value, in the sizes that operators see. It is what a row costs in etcd's file
-/// (a leaf element and a revision key), so that a quota means the same here.
+/// The bytes that a row adds to the reported database size, besides its encoded value. This is the overhead of a row in
+/// etcd's file (a leaf element and a revision key), so that a quota means the same here.
 pub(crate) const ROW_OVERHEAD_BYTES: u64 = 16 + 17;
 
 /// The key of a row in the tables `key` and `narrow`.
 pub(crate) type RowKey = [u8; 12];
 
+/// The key under which the row with this revision is stored.
 pub(crate) fn row_key(revision: RowRevision) -> RowKey {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&revision.main.to_be_bytes());
@@ -74,6 +75,7 @@ pub(crate) fn row_key(revision: RowRevision) -> RowKey {
     key
 }
 
+/// The revision of the row that is stored under `key`.
 pub(crate) fn row_revision(key: &RowKey) -> RowRevision {
     let [m0, m1, m2, m3, m4, m5, m6, m7, s0, s1, s2, s3] = *key;
     RowRevision::new(i64::from_be_bytes([m0, m1, m2, m3, m4, m5, m6, m7]), u32::from_be_bytes([s0, s1, s2, s3]))
@@ -176,8 +178,8 @@ pub(crate) fn read_narrow<'a>(key: &RowKey, value: &'a [u8]) -> Option<NarrowRow
     Some(NarrowRow { key: rest, live })
 }
 
-/// The record that every transaction writes: the last entry that the file contains, its revisions, and the rows and
-/// records that the file must have.
+/// The record that every transaction writes. It names the last entry that the file contains, the current and the
+/// compacted revisions, and the rows and records that the file must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StateRecord {
     pub(crate) applied_index: LogIndex,
@@ -215,6 +217,7 @@ impl StateRecord {
         has_v2: false,
     };
 
+    /// Encodes the record, with the oldest format number that can describe the file.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut payload = Vec::with_capacity(68);
         let format = match (self.has_auth, self.has_v2) {

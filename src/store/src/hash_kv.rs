@@ -10,13 +10,13 @@
 //!   versions of etcd keep it and some do not.
 //!
 //! If no key is live at R, etcd counts all rows up to C that its file still has. After the compaction at C is complete,
-//! these are the newest rows of the keys that were live at C. Here exactly those rows count, also before it is
-//! complete.
+//! these are the newest rows of the keys that were live at C. Here exactly those rows count, even before the compaction
+//! is complete.
 //!
-//! etcd also computes this hash at each compaction: R is then its revision, and C the compaction before. In that case,
-//! a tombstone written exactly at R counts as a live key when etcd checks whether any key is live. etcd remembers the
-//! ten newest of these hashes, and answers a later request for such a revision from memory, with the old C. So members
-//! can be compared although some have compacted since. See `compaction_hashes`.
+//! etcd also computes this hash at each compaction: R is then the revision of that compaction, and C the revision of
+//! the compaction before. In that case, a tombstone written exactly at R counts as a live key when etcd checks whether
+//! any key is live. etcd remembers the ten newest of these hashes, and answers a later request for such a revision from
+//! memory, with the old C. So members can be compared although some have compacted since. See `compaction_hashes`.
 
 use quorate_runtime::bug;
 use quorate_types::Revision;
@@ -67,7 +67,7 @@ pub(crate) struct HashComputation {
     purpose: HashPurpose,
     compacted: i64,
     revision: i64,
-    /// Made by the first step, because that walks through the whole index.
+    /// Created by the first step and not by `new`, because creating it walks through the whole index.
     scan: Option<HashScan>,
 }
 

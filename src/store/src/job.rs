@@ -1,12 +1,13 @@
 //! Jobs write to the database. Each one is a single transaction, and runs on a thread that may block on the disk. The
 //! writer (`store`) creates them, and the member's apply loop has a worker run them.
 //!
-//! - A **flush** writes one sealed generation of rows, and everything else that entries up to the same one have
+//! - A **flush** writes one sealed generation of rows, and everything else that the entries up to that point have
 //!   changed: applied index and term, Raft's configuration, the current revision, the compaction bounds, members,
 //!   alarms, leases, users and v2 keys. So the file always holds the exact state after one entry, and the log is needed
 //!   from the next entry on.
 //! - A **compaction slice** deletes rows. Besides them it changes only the numbers in the state record. Before the
-//!   first slice, other jobs compute the hash that the compaction leaves, also slice by slice. They write nothing.
+//!   first slice, other jobs compute the hash that the compaction leaves, also slice by slice. Those jobs write
+//!   nothing.
 //! - A **copy slice** is a part of a defragmentation (`defragment`).
 
 use quorate_proto::raftpb::ConfState;
@@ -87,7 +88,7 @@ pub struct JobOutcome {
 /// What a successful job has done.
 pub(crate) enum JobResult {
     Committed(Box<CommittedJob>),
-    /// Rows were hashed. `hash` is set once all are; until then the next job continues with `hashing`.
+    /// Rows were hashed. `hash` is set once all rows are hashed; until then the next job continues with `hashing`.
     Hashed {
         hashing: Box<HashComputation>,
         hash: Option<CompactionHash>,
@@ -146,8 +147,8 @@ impl Job {
 
     /// The disk space that the rows of this job may take, in bytes. `None` if it only reads the database.
     ///
-    /// A small row takes up to four times its size: it is written to two tables, whose pages may be half empty, and are
-    /// copied before they are changed. A large value has pages of its own.
+    /// A small row takes up to four times its size: it is written to two tables, their pages may be half empty, and a
+    /// page is copied before it is changed. A large value has pages of its own.
     pub fn disk_bytes_max(&self) -> Option<u64> {
         match &self.work {
             JobWork::Flush(flush) => {

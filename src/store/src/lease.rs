@@ -36,10 +36,12 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// The lease as the database and snapshot files store it.
     pub(crate) fn to_record(self, id: LeaseId) -> leasepb::Lease {
         leasepb::Lease { id: id.0, ttl: self.ttl_secs, remaining_ttl: self.remaining_ttl_secs }
     }
 
+    /// Reads the id and the grant from a stored lease.
     pub(crate) fn from_record(record: &leasepb::Lease) -> (LeaseId, Self) {
         (LeaseId(record.id), Self { ttl_secs: record.ttl, remaining_ttl_secs: record.remaining_ttl })
     }
@@ -63,6 +65,7 @@ impl LeaseSnapshot {
         (id.0 as u64 % SHARDS as u64) as usize
     }
 
+    /// The grant of a lease, if the lease exists.
     pub(crate) fn get(&self, id: LeaseId) -> Option<Grant> {
         self.shards[Self::shard(id)].get(&id).copied()
     }
@@ -100,6 +103,7 @@ impl LeaseTable {
         self.grants.clone()
     }
 
+    /// True if the lease was granted and is not revoked.
     pub(crate) fn exists(&self, id: LeaseId) -> bool {
         self.grants.get(id).is_some()
     }
@@ -148,7 +152,7 @@ impl LeaseTable {
         self.attached.get(&id).into_iter().flatten().take(max).cloned().collect()
     }
 
-    /// Removes a lease. Its keys must be deleted before.
+    /// Removes a lease. Its keys must be deleted first.
     pub(crate) fn revoke(&mut self, id: LeaseId) {
         assert!(!self.attached.contains_key(&id), "lease {id} is revoked while keys are attached to it");
         self.grants.shard_mut(id).remove(&id);

@@ -4,11 +4,11 @@
 //! [`Store::start`] as a [`Command`]. Entries change the state in `apply` and nowhere else, and they change it in
 //! memory only: the key index, the pending rows, leases, alarms and members. After each batch of entries the apply loop
 //! calls [`Store::publish`], and then answers the clients whose requests were in the batch. Readers take the newest
-//! [`View`] from a [`StoreReader`], on any thread. A reader that is the first one for some time waits until the current
-//! entry is applied.
+//! [`View`] from a [`StoreReader`], on any thread. If there has been no reader for some time, no view is ready, and the
+//! next reader waits until the current entry is applied.
 //!
-//! **How state becomes durable.** The log is durable before an entry is applied. The database follows it, so that old
-//! parts of the log can be removed. About every 100 ms [`Store::take_job`] seals the pending rows into a [`Job`]. A
+//! **How state becomes durable.** The log is durable before an entry is applied. The database is written later, so that
+//! old parts of the log can be removed. About every 100 ms [`Store::take_job`] seals the pending rows into a [`Job`]. A
 //! thread that may block runs the job, which is one database transaction. [`Store::finish_job`] then lets readers read
 //! these rows from the database, and drops them from memory. So the file always holds the state after exactly one
 //! entry, and the index of that entry. After a crash [`Store::open`] reads the file, and the member applies the later

@@ -9,7 +9,7 @@
 //! The rules are etcd's, and are checked in etcd's order: a removed id never returns, ids and peer URLs are unique, the
 //! number of learners is limited, and only a learner can be promoted. The learner limit is a local flag, so it must be
 //! equal on all members. One rule is added: the last voter cannot be removed. A Raft group without voters could never
-//! change again, and members of etcd crash in it.
+//! change again, and members of etcd crash in such a group.
 
 use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
@@ -114,7 +114,8 @@ impl Membership {
         membership
     }
 
-    /// The membership of a new cluster with these members, which takes over this one's version.
+    /// The membership of a new cluster with these members. It keeps the cluster version and the downgrade state of
+    /// `self`.
     pub(crate) fn of_new_cluster(self, members: Vec<Member>) -> Self {
         Self { cluster_version: self.cluster_version, downgrade: self.downgrade, ..Self::restore(members, Vec::new()) }
     }
@@ -135,14 +136,17 @@ impl Membership {
         self.removed.binary_search(&id).is_ok()
     }
 
+    /// The ids of removed members, in rising order.
     pub(crate) fn removed(&self) -> &[MemberId] {
         &self.removed
     }
 
+    /// The version that all members support, as `major.minor.patch`; `None` until it is set.
     pub(crate) fn cluster_version(&self) -> Option<&str> {
         self.cluster_version.as_deref()
     }
 
+    /// The last downgrade request; `None` if there was never one.
     pub(crate) fn downgrade(&self) -> Option<&DowngradeInfo> {
         self.downgrade.as_ref()
     }
@@ -242,8 +246,8 @@ impl Membership {
         }
     }
 
-    /// Sets the version that all members support, as `major.minor.patch`. The member that proposes it checks whether it
-    /// may be lower than before.
+    /// Sets the version that all members support, as `major.minor.patch`. A lower version than before is accepted here:
+    /// the member that proposes the version checks whether that is allowed.
     pub(crate) fn set_cluster_version(&mut self, version: &str) -> Result<(), Error> {
         check_version(version)?;
         self.cluster_version = Some(version.to_owned());

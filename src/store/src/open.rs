@@ -59,8 +59,8 @@ pub(crate) fn create(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions
     })
 }
 
-/// Creates a database with the content that `fill` writes. After an error or a crash there is no file at `path`. Fails
-/// if there was one before.
+/// Creates a database with the content that `fill` writes. Fails if there is a file at `path` already. An error or a
+/// crash leaves no incomplete file at `path`.
 pub(crate) fn create_with<T>(
     disk: &(dyn Disk + '_),
     path: &Path,

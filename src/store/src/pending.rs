@@ -22,7 +22,7 @@ pub(crate) struct KeyValueRow {
 }
 
 const FIRST_CHUNK_ROWS: usize = if cfg!(test) { 2 } else { 256 };
-/// The number of chunks in a generation. They hold 2^31 rows, far more than the limit on pending bytes allows.
+/// The number of chunks in a generation. They hold almost 2^32 rows, far more than the limit on pending bytes allows.
 const CHUNKS: usize = 24;
 
 type RowChunk = Box<[OnceLock<KeyValueRow>]>;
@@ -79,6 +79,7 @@ impl GenerationPrefix {
         Self { generation: Arc::new(Generation::new()), len: 0 }
     }
 
+    /// True if this prefix has no rows.
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -102,7 +103,7 @@ impl GenerationPrefix {
         (index < self.len).then(|| self.generation.get(index))
     }
 
-    /// The position of the first row with revision `main` or a later one. The length if there is none.
+    /// The position of the first row with revision `main` or later; the number of rows if there is no such row.
     pub(crate) fn place_of(&self, main: i64) -> usize {
         let (mut low, mut high) = (0, self.len);
         while low < high {

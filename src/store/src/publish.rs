@@ -2,8 +2,8 @@
 //! of the readers.
 //!
 //! The writer changes its *state* in place. A reader needs a *view*, which never changes. A view is cheap to make, but
-//! as long as it is the newest one, the writer must copy everything that it changes. So a view is made only if there
-//! are readers:
+//! as long as it shares data with the state, the writer must copy that data before it changes it. So a view is made
+//! only if there are readers:
 //!
 //! 1. The writer changes the state under a lock. After a batch of changes it calls [`PublishedState::announce`]. If a
 //!    reader has taken the last view, `announce` makes the next one at once, so frequent readers never wait. If not,
@@ -25,6 +25,7 @@ pub(crate) struct PublishedState<S, V> {
 }
 
 impl<S, V> PublishedState<S, V> {
+    /// Wraps `state`, without a view yet. `view_of` makes a view of the state.
     pub(crate) fn new(state: S, view_of: fn(&S) -> V) -> Self {
         Self { state: Mutex::new(state), view: ArcSwapOption::empty(), is_read: AtomicBool::new(false), view_of }
     }

@@ -1,5 +1,5 @@
 //! Everything that members agree on except rows, as plain values. The simulator and the tests compare these values
-//! between members, and of one member before and after a restart.
+//! between members. They also compare the values of one member before and after a restart.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

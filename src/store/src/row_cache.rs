@@ -6,8 +6,8 @@
 //!
 //! The cache is set-associative: a row can be in one set only, and a set holds eight rows. The sets are divided into
 //! shards with a lock each, so that threads rarely wait for each other. If a set is full, or if a shard exceeds its
-//! share of the memory, rows are evicted that were not used since the clock hand last passed them (the CLOCK policy). A
-//! set gets its memory with its first row, so a store that is rarely read needs little.
+//! share of the memory, the CLOCK policy evicts rows that were not used since the clock hand last passed them. A set
+//! gets its memory with its first row, so a store that is rarely read needs little.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -21,7 +21,7 @@ const WAYS: usize = 8;
 const PLACE_BYTES: usize = 320;
 /// The memory of a row besides its bytes: its place in the set, the allocator's overhead, and the reference count.
 const ROW_OVERHEAD_BYTES: usize = 96;
-/// A row is not cached if it needs more than this fraction of its shard (1/8).
+/// A row is not cached if it needs more than the memory of its shard divided by this number.
 const LARGEST_PART: usize = 8;
 
 /// The revision of a free place. No row has it.
@@ -102,8 +102,9 @@ impl Shard {
         (!self.sets.is_empty()).then_some(place as usize)
     }
 
-    /// Evicts other rows first, so that the new row is not evicted itself. The new row counts as unused until it is
-    /// read again. So rows that are read once do not replace rows that are read often.
+    /// Puts a row into the set `place`. Other rows are evicted first, so that the new row is not evicted itself. The
+    /// new row counts as unused until it is read again. So rows that are read once do not replace rows that are read
+    /// often.
     fn insert(&mut self, place: usize, revision: RowRevision, row: &Bytes) {
         while self.bytes + cost(row) > self.bytes_max {
             self.sweep();

@@ -1,6 +1,6 @@
 //! Iterates over rows in the order in which they were written. Snapshots, hashes and watches use it.
 //!
-//! A scan owns what it reads, so a worker may pass it on to another one between two rows. It does not use the row
+//! A scan owns what it reads, so another worker may take over the scan between two rows. A scan does not use the row
 //! cache: rows that are read once must not replace rows that are read often.
 
 use std::collections::VecDeque;
@@ -72,7 +72,7 @@ impl RowScan {
     }
 
     /// Returns whether the next row is a tombstone, and the length of its encoded value. Does not verify the checksum:
-    /// the caller reads the row a second time.
+    /// the caller, the export of a snapshot, verifies it in its second pass.
     pub(crate) fn next_len(&mut self) -> Result<Option<(bool, usize)>, StoreError> {
         if let Some((_, value)) = self.next_durable()? {
             let value = value.value();

@@ -26,7 +26,7 @@ pub(crate) struct DurableRows {
     table: ReadOnlyTable<&'static RowKey, &'static [u8]>,
     cache: Arc<RowCache>,
     file: FileName,
-    /// Keeps the database open, also after another one has replaced it.
+    /// Keeps the database open, even after another database has replaced it.
     _reads: std::sync::Arc<()>,
     /// All rows that are not visible at this revision or later are deleted; -1 if no compaction is complete.
     compact_finished: i64,
@@ -103,6 +103,7 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
+    /// The rows of the database, with no pending rows yet.
     pub(crate) fn new(durable: DurableRows) -> Self {
         Self { durable: Arc::new(durable), sealed: None, active: GenerationPrefix::new() }
     }
@@ -139,7 +140,7 @@ impl Rows {
         self.sealed = None;
     }
 
-    /// Replaces the read transaction by a newer one. It may lack only rows that no read can reach any more.
+    /// Replaces the read transaction by a newer one. The newer one may lack only rows that no read can reach any more.
     pub(crate) fn replace_durable(&mut self, durable: Arc<DurableRows>) {
         self.durable = durable;
     }
@@ -182,7 +183,7 @@ impl Rows {
         })
     }
 
-    /// The first revision from which on all rows are complete. Below it, a compaction may have deleted some.
+    /// All rows from this revision on still exist. Below it, a compaction may have deleted rows.
     pub(crate) fn complete_from(&self) -> i64 {
         self.durable.compact_scheduled
     }

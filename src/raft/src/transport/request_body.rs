@@ -1,7 +1,7 @@
 //! Bodies of the requests that this member sends to peers.
 //!
-//! Each request on a dialed connection (`connection`) has one. `pipeline` sends whole bodies, and `snapshot_send` an
-//! upload.
+//! Each request on a dialed connection (`connection`) has such a body. `pipeline` sends bodies that are complete in
+//! memory, and `snapshot_send` sends a snapshot that is read from disk meanwhile.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,7 +1,7 @@
 //! Bodies of this member's answers to peers: a short text, or a stream of messages without end.
 //!
 //! `handler` creates them, and the HTTP server of the peer port polls them. The body of a stream takes its messages
-//! from `outbox`. If its connection breaks, it reports the peer as unreachable.
+//! from `outbox`. If the connection breaks, the body reports the peer as unreachable.
 
 use std::fmt;
 use std::pin::Pin;
@@ -36,6 +36,7 @@ impl ResponseBody {
         Self(ResponseContent::Whole(bytes.into()))
     }
 
+    /// Creates a body that streams messages to a peer.
     pub(super) fn stream(body: StreamBody) -> Self {
         Self(ResponseContent::Stream(Box::new(body)))
     }
@@ -84,7 +85,7 @@ pub struct StreamBody {
     number: u64,
     encoder: Encoder,
     heartbeat: BoxFuture<'static, ()>,
-    /// An empty buffer between two calls, kept to avoid allocations.
+    /// The buffer for messages from the outbox. It is empty between two polls, and is kept to avoid allocations.
     batch: Vec<raftpb::Message>,
     /// The part of the encoded frames that is not passed on yet.
     rest: Bytes,
@@ -118,7 +119,7 @@ impl StreamBody {
         }
         match self.peer.outbox(self.kind).poll_batch(self.number, now, context, &mut self.batch) {
             PolledBatch::Ended => return Poll::Ready(None),
-            // If there are bytes to return, the new timer is polled with the next call.
+            // If `out` holds a heartbeat, it is returned now, and the next call polls the new timer.
             PolledBatch::Nothing if out.is_empty() => return Poll::Pending,
             PolledBatch::Nothing => {}
             PolledBatch::Some { bytes } => {
@@ -153,8 +154,8 @@ impl Body for StreamBody {
 
 impl Drop for StreamBody {
     fn drop(&mut self) {
-        // The body was still attached, so the connection has broken. Messages that it had taken may be lost, even if
-        // none is waiting.
+        // The body was still attached, so the connection has broken. Messages that the connection had taken may be
+        // lost, so Raft is told even if the outbox is empty.
         if self.peer.outbox(self.kind).detach(self.number) {
             self.peer.deactivate(self.kind.name(), "write", "the connection is gone");
             self.peer.report_unreachable();

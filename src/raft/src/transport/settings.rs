@@ -12,8 +12,8 @@ use super::codec;
 /// The smallest value of each of the [`PeerLimits`], which is etcd's fixed value
 /// (`server/etcdserver/api/rafthttp/peer.go`).
 pub const PEER_LIMIT_MIN: Duration = Duration::from_secs(5);
-/// Time between two link heartbeats. It does not follow this member's own limits, because its peers may have shorter
-/// ones.
+/// Time between two link heartbeats, which show a peer that an idle stream is alive. It does not depend on this
+/// member's own timeouts, because a peer's read timeout may be shorter.
 pub(super) const LINK_HEARTBEAT_INTERVAL: Duration = PEER_LIMIT_MIN.checked_div(3).expect("three is not zero");
 
 pub(super) const PATH_POST: &str = "/raft";
@@ -28,11 +28,12 @@ pub struct TransportConfig {
     pub id: MemberId,
     /// The id of this member's cluster.
     pub cluster_id: ClusterId,
-    /// The peer URLs that this member advertises. Peers that do not know this member answer there.
+    /// The peer URLs that this member advertises. A peer that does not know this member yet sends its answers to these
+    /// URLs.
     pub peer_urls: Vec<String>,
-    /// The etcd release that this member claims to be, as `3.7.1`.
+    /// The etcd release that this member claims to be, for example `3.7.1`.
     pub server_version: &'static str,
-    /// The election timeout. A dial may take one second longer.
+    /// The election timeout. The timeout of a dial is one second longer than this.
     pub election_timeout: Duration,
     /// The directory for received databases.
     pub snapshot_dir: PathBuf,
@@ -61,7 +62,7 @@ impl Default for PeerLimits {
 /// Limits on the memory and the time that a peer may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransportLimits {
-    /// Limits on messages that are read.
+    /// Limits on the messages that this member reads from peers.
     pub codec: codec::Limits,
     /// Bytes of messages that may wait for one peer.
     pub queued_bytes_max: usize,

@@ -1,12 +1,12 @@
 //! Receives a snapshot: a POST whose body is the Raft message, followed by the database file. `handler` calls it for
 //! each request to `/raft/snapshot`.
 //!
-//! First the member decides when it can take the snapshot in ([`Inbox::ready_for_snapshot`]). Then the database is
-//! written to `<snapshot dir>/<index, 16 hex digits>-<number>.snap.db`, a name that no other transfer uses. When the
-//! body has ended properly, which only the final chunk of HTTP shows, the member gets the message and the file. In all
-//! other cases the file is removed.
+//! First the transfer waits until the member can accept a snapshot ([`Inbox::ready_for_snapshot`]). Then the database
+//! is written to `<snapshot dir>/<index, 16 hex digits>-<number>.snap.db`, a name that no other transfer uses. If the
+//! body ends properly, with the final chunk of HTTP's chunked encoding, the member gets the message and the file. In
+//! all other cases the file is removed.
 //!
-//! No such file is of use after a crash. At its next start the member removes all files whose names end in
+//! After a crash, received files are of no use. At its next start the member removes all files whose names end in
 //! [`RECEIVED_SUFFIX`].
 //!
 //! A worker thread writes the file in chunks. Each transfer has one chunk in memory.
@@ -43,13 +43,14 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
 /// The file is synced each time that this many bytes were written.
 const SYNC_BYTES: u64 = 4 << 20;
-/// Transfers that may run at once, including those that wait for another one to be installed. Raft needs only one.
+/// Transfers that may run at once, including those that wait until an earlier snapshot is installed. Raft needs only
+/// one.
 const TRANSFERS_MAX: usize = 4;
-/// The longest wait until another snapshot is installed. The sender gives up soon after (`snapshot_send`), and its next
-/// attempt would count as one more of the `TRANSFERS_MAX` transfers.
+/// The longest time that a transfer waits for an earlier snapshot to be installed. The sender gives up soon after
+/// (`snapshot_send`), and its next attempt would count as one more of the `TRANSFERS_MAX` transfers.
 const READY_LIMIT: Duration = Duration::from_secs(25);
 
-/// The end of the names of received files.
+/// The suffix in the name of each received file.
 pub const RECEIVED_SUFFIX: &str = ".snap.db";
 
 /// The answer to a sender whose snapshot was refused.
@@ -145,7 +146,7 @@ where
     Ok(())
 }
 
-/// Reports the end of a transfer when it is dropped, so also if its task is dropped.
+/// A guard that reports the end of a transfer when it is dropped. So the end is reported even if the task is cancelled.
 struct ReceiveReport<'a> {
     local: &'a LocalMember,
     from: MemberId,
@@ -290,7 +291,7 @@ where
     while let Some(chunk) = input.chunk().await? {
         let (file, offset) = (file.clone(), size_bytes);
         size_bytes += chunk.len() as u64;
-        // A single sync at the end would block the disk for all others while the whole file is written.
+        // A single sync at the end would block other users of the disk while the whole file is written.
         let sync_bytes = tunable!("received-sync-bytes", SYNC_BYTES);
         let syncs = size_bytes / sync_bytes > offset / sync_bytes;
         if syncs {
@@ -321,7 +322,7 @@ async fn on_worker<T: Send + 'static>(
     run_on(&**local.worker(), job).await.unwrap_or_else(|_| Err(gone()))
 }
 
-/// A file that is being written. It is removed when this is dropped, for example because the connection has broken.
+/// A file that is being written. Dropping this guard removes the file, for example because the connection has broken.
 struct UnfinishedFile {
     local: Arc<LocalMember>,
     path: Option<PathBuf>,

@@ -3,8 +3,8 @@
 //! The body is the Raft message, as a frame of the codec [`message`](super::codec::message), and then the database up
 //! to the end of the body (`upload`).
 //!
-//! However the transfer ends, the member is told ([`Inbox::snapshot_sent`](super::Inbox::snapshot_sent)), and must tell
-//! Raft, which sends nothing else to the follower until then.
+//! However the transfer ends, the member is told ([`Inbox::snapshot_sent`](super::Inbox::snapshot_sent)). The member
+//! must pass that on to Raft, because Raft sends nothing else to the follower until then.
 
 use std::sync::Arc;
 

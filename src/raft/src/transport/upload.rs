@@ -16,7 +16,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{Worker, WorkerGone, run_on};
 use quorate_runtime::{BoxFuture, Rt};
 
-/// The longest time in which the connection takes no chunk.
+/// The transfer fails if the connection takes no chunk for this long.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
 /// The longest time between the last chunk and the answer. Meanwhile the peer syncs the file.
 const ANSWER_LIMIT: Duration = Duration::from_secs(300);
@@ -34,7 +34,7 @@ pub trait SnapshotBody: Send + 'static {
 /// The progress of an upload.
 pub struct UploadProgress {
     rt: Rt,
-    /// When the connection has taken the last chunk, in nanoseconds of the monotonic clock.
+    /// The time at which the connection last took a chunk, in nanoseconds of the monotonic clock.
     at_ns: AtomicU64,
     complete: AtomicBool,
     sent_bytes: AtomicU64,
@@ -73,7 +73,7 @@ impl UploadProgress {
     }
 }
 
-/// A body that consists of a head and the chunks of a database.
+/// A body that consists of a head, which is the encoded Raft message, and the chunks of a database.
 pub struct Upload {
     head: Option<Bytes>,
     pull: ChunkRead,

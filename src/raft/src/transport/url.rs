@@ -151,8 +151,8 @@ impl UrlPicker {
         *self.state() = UrlChoice { urls: parse_all(urls), picked: 0 };
     }
 
-    /// Returns the URL to try now. If it cannot be used at all, that is an error, and the next call returns the next
-    /// URL.
+    /// Returns the URL to try now. If that URL is malformed, this call returns an error, and the next call tries the
+    /// next URL.
     pub fn pick(&self) -> Result<Arc<PeerUrl>, String> {
         let mut state = self.state();
         match state.urls.get(state.picked).cloned() {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use quorate_runtime::clock::{Elapsed, MonoTime};
 use quorate_runtime::{BoxFuture, Rt, pin, select};
 
-/// Waits for one future after the other, each for at most the same time.
+/// Waits for one future after the other, with the same timeout for each.
 ///
-/// A stream delivers thousands of frames a second. So there is no timer for each of them: one timer runs, and when it
-/// fires, it is set to the present deadline.
+/// A stream delivers thousands of frames a second. So a wait does not start its own timer. A single timer runs, and
+/// when it fires, it is set again to the deadline of the current wait.
 pub struct WaitLimit {
     rt: Rt,
     limit: Duration,

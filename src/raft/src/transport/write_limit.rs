@@ -3,10 +3,11 @@
 //! A peer that stops reading without closing the connection would hold its stream, and all messages that wait for it,
 //! until TCP gives up after many minutes. So every write has a limit: 5 s by default, as in etcd's peer listener.
 //!
-//! etcd also limits reads. That is of no use here, because HTTP keeps a read open while a stream is written. The HTTP
-//! server closes idle connections.
+//! etcd also limits reads. A read limit is of no use here, because the HTTP server keeps a read pending while it writes
+//! a stream. That server closes idle connections itself.
 //!
-//! The server of the peer port (`server` in `quorate-api`) wraps each connection in it. The v2 proxy uses it, too.
+//! The server of the peer port (`server` in `quorate-api`) wraps each connection in a `WriteLimit`, and so does the v2
+//! proxy.
 
 use std::io;
 use std::pin::Pin;

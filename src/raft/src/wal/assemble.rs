@@ -6,10 +6,10 @@
 //! - The last state record counts. The term in state records never falls, and is never below the term of an entry
 //!   before it.
 //! - A log is read from a *snapshot position*, and must have a snapshot record there. Entries up to that position are
-//!   skipped. If the log has no entry there, or one of another term, then the snapshot came from a leader, and the
-//!   entries that stood behind the position before are no longer part of the log.
-//! - Each record has exactly the fields of its type, because the crc does not cover the byte that says which type it
-//!   is.
+//!   skipped. If the log has no entry there, or an entry of another term, then the snapshot came from a leader. In that
+//!   case, entries with higher indexes that were written before the snapshot record are no longer part of the log.
+//! - Each record must have exactly the fields of its type. This is checked because the crc does not cover the type
+//!   byte.
 //!
 //! Only records with a valid crc arrive here. So a record that breaks a rule is damage, not a torn write.
 
@@ -68,12 +68,13 @@ pub(super) struct RecordLocation<'a> {
 }
 
 impl RecordLocation<'_> {
+    /// The error for damage at this location.
     pub(super) fn damaged(self, reason: impl Into<String>) -> WalError {
         WalError::Damaged { file: self.file.to_path_buf(), offset_bytes: self.offset_bytes, reason: reason.into() }
     }
 }
 
-/// Raft's log, as far as it follows from the records so far.
+/// Raft's log, rebuilt from the records that were read so far.
 #[derive(Default)]
 pub(super) struct Assembler {
     /// The snapshot position to read from. `None` reads everything.
@@ -89,12 +90,13 @@ pub(super) struct Assembler {
     /// The term of the entry at `from`, if the log has that entry.
     term_at_from: Option<Term>,
     from_found: bool,
-    /// A snapshot beyond `from` has replaced the log here. The entry after that snapshot does not continue the entries
-    /// that were kept.
+    /// Set if a snapshot beyond `from` has replaced the log since the last entry. The entry after that snapshot does
+    /// not continue the entries that were kept.
     replaced_by: Option<SnapshotPosition>,
 }
 
 impl Assembler {
+    /// Creates an assembler that reads from the snapshot position `from`. With `None` it keeps all entries.
     pub(super) fn new(from: Option<SnapshotPosition>) -> Self {
         Self { from, next_index_max: from.map(|position| position.index.next()), ..Self::default() }
     }
@@ -115,6 +117,7 @@ impl Assembler {
         last_kept.or(self.from.map(|position| position.index)).unwrap_or_default()
     }
 
+    /// Adds the next record, which was found at `at`. Returns an error if the record breaks a rule of the log.
     pub(super) fn on_record(&mut self, record: Record, at: RecordLocation<'_>) -> Result<(), WalError> {
         match record.kind {
             Some(RecordType::Metadata) => self.on_metadata(record.data, at),
@@ -123,7 +126,7 @@ impl Assembler {
             Some(RecordType::Snapshot) => self.on_snapshot(record.data, at),
             // The caller has checked the crc record when it read the segment.
             Some(RecordType::Crc) => Ok(()),
-            // The checksum was right, and it does not cover the type. So this is no torn write.
+            // The checksum was right, and it does not cover the type. So this is not a torn write.
             None => Err(at.damaged("the record is of no known type (a newer one?); this is no torn write")),
         }
     }
@@ -149,7 +152,7 @@ impl Assembler {
         if index == LogIndex(0) || term == Term(0) || raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).is_err() {
             return Err(at.damaged(format!("an entry has index {index}, term {term}, type {:?}", entry.r#type)));
         }
-        // If a snapshot has replaced the log, the entry behind that snapshot does not continue the entries kept. If the
+        // If a snapshot has replaced the log, the entry after that snapshot does not continue the entries kept. If the
         // next entry has any other index, the snapshot was never installed, and the old log went on.
         let index_max = match (self.replaced_by.take(), self.from, self.next_index_max) {
             (Some(snapshot), _, _) if index == snapshot.index.next() => snapshot.index,
@@ -183,7 +186,8 @@ impl Assembler {
         {
             return Err(at.damaged(format!("the term is {}, but entry {index} before it has {term}", state.term())));
         }
-        // A new log begins with an empty state, and Raft needs to know whether there was ever another one.
+        // A new log begins with an empty state, which is skipped: Raft needs to know whether a hard state was ever
+        // written.
         if (state.term(), state.vote(), state.commit()) != (0, 0, 0) {
             self.hard_state =
                 raftpb::HardState { term: Some(state.term()), vote: Some(state.vote()), commit: Some(state.commit()) };
@@ -197,7 +201,7 @@ impl Assembler {
         };
         let position = SnapshotPosition::of(&snapshot);
         self.snapshots.push(snapshot);
-        // A snapshot from a leader can be far beyond the last entry, and the log then continues behind it.
+        // A snapshot from a leader can be far beyond the last entry, and the log then continues after the snapshot.
         self.next_index_max = self.next_index_max.map(|next| next.max(position.index.next()));
         match self.from {
             Some(from) if position.index == from.index && position.term != from.term => {
@@ -237,8 +241,8 @@ impl Assembler {
     /// Returns the log, which ends at `end`.
     ///
     /// # Errors
-    /// The log lacks the snapshot record from which it was to be read, or ends before `consistent_index`, which is the
-    /// last entry that the database holds, or before its own commit index.
+    /// The log lacks the snapshot record from which it was to be read. Or the log ends too early: before its own commit
+    /// index, or before `consistent_index`, the last entry that the database holds.
     pub(super) fn finish(
         mut self,
         dir: &Path,
@@ -262,9 +266,9 @@ impl Assembler {
                 )));
             }
         }
-        // A write can tear between an entry and the state record that came with it. A member that has an entry of a
-        // term is in that term. It cannot have voted in that term, because the state record with the vote would have
-        // been durable first.
+        // A write can tear between an entry and the state record that came with it. The member has then reached the
+        // term of that entry. It cannot have voted in that term, because the state record with the vote would have been
+        // durable first.
         if let Some(last) = self.entries.last()
             && last.term() > self.hard_state.term()
         {

@@ -1,8 +1,8 @@
 //! Reads old entries for followers that are behind, while the log is being written.
 //!
-//! The in-memory log (`crate::log`) keeps the newest entries only. For older ones the member calls
-//! [`EntryReader::read`] on a worker thread. It asks for durable entries only, so everything that is read lies before
-//! the place of the next write.
+//! The in-memory log (`crate::log`) keeps the newest entries only. For older entries the member calls
+//! [`EntryReader::read`] on a worker thread. The member asks for durable entries only, so a read never overlaps the
+//! next write.
 //!
 //! A reader can trust a record only if it has followed the checksum chain from the beginning of the segment. The first
 //! read for a follower does that. Each read leaves a *cursor* (offset and checksum) from which the next read continues.
@@ -55,15 +55,15 @@ impl EntryReader {
         Self { rt, dir: dir.to_path_buf(), cursors: VecDeque::new() }
     }
 
-    /// Returns entries from `wanted.low` on: at least one, and then more until they weigh `bytes_max` or all of
+    /// Returns entries from `wanted.low` on: at least one, and then more until their size reaches `bytes_max` or all of
     /// `wanted` is read.
     ///
     /// # Errors
-    /// The log does not have the entries, or no longer, or they are damaged.
+    /// The entries are not in the log, for example because their segment was removed, or they are damaged.
     pub fn read(&mut self, wanted: &EntryRange, bytes_max: usize) -> Result<Vec<raftpb::Entry>, WalError> {
         match self.try_read(wanted, bytes_max) {
-            // The log cut the segment to its length after this reader had asked for that length. A second attempt sees
-            // the new one.
+            // The writer has truncated the segment since this reader took the length of the file. A second attempt sees
+            // the new length.
             Err(WalError::Io { source, .. }) if source.kind() == io::ErrorKind::UnexpectedEof => {
                 self.try_read(wanted, bytes_max)
             }
@@ -76,7 +76,8 @@ impl EntryReader {
         let cursor = self.cursors.iter().position(|cursor| cursor.next == wanted.low);
         let cursor = cursor.and_then(|which| self.cursors.remove(which));
         let cursor = cursor.filter(|cursor| names.contains(&cursor.segment));
-        // The current entry at an index is never in a segment before the last one that begins at or below that index.
+        // Begin with the last segment whose first index is at or below the wanted one. Earlier segments can hold only
+        // replaced entries at that index.
         let oldest = names.first().map_or(LogIndex(0), |name| name.index);
         let first = match cursor {
             Some(cursor) => names.iter().position(|name| *name == cursor.segment),
@@ -129,7 +130,7 @@ impl FoundEntries<'_> {
         self.next >= self.wanted.high || (self.bytes_left == 0 && !self.entries.is_empty())
     }
 
-    /// Reads until there is enough, or to the end of the segment. Returns the checksum chain there.
+    /// Reads until enough entries are found or the segment ends. Returns the checksum chain at that point.
     fn read_segment(
         &mut self,
         reader: &mut SegmentReader,
@@ -150,8 +151,8 @@ impl FoundEntries<'_> {
                 }
             };
             match record.kind {
-                // A crc record that begins a segment begins the chain. Its link to the previous segment needs no check
-                // here: either recovery has checked it, or this process has written it.
+                // The crc record at the start of a segment sets the chain. Its link to the previous segment needs no
+                // check here: either recovery has checked it, or this process has written it.
                 Some(RecordType::Crc) if chain.is_none_or(|chain| chain == record.crc) => chain = Some(record.crc),
                 Some(RecordType::Crc) => {
                     let at = RecordLocation { file: reader.path(), offset_bytes };

@@ -65,7 +65,7 @@ pub enum WalError {
     Damaged {
         /// The segment.
         file: PathBuf,
-        /// Where the first bad byte can be.
+        /// The lowest offset at which the damage can be.
         offset_bytes: u64,
         /// What is wrong, and how it is known that the bytes had been durable.
         reason: String,
@@ -101,7 +101,7 @@ pub enum WalError {
         first: LogIndex,
     },
 
-    /// An entry's index leaves a gap behind the entry before it.
+    /// An entry's index leaves a gap after the entry before it.
     #[error(
         "wal: {} goes on with entry {found} at offset {offset_bytes} where at most {expected} can follow: entries are \
          missing, or a snapshot was installed there and the log must be opened from its snapshot record. Restore this \
@@ -113,7 +113,7 @@ pub enum WalError {
         file: PathBuf,
         /// Where the record of the entry begins.
         offset_bytes: u64,
-        /// The highest index that can stand there.
+        /// The highest index that is allowed at this offset.
         expected: LogIndex,
         /// The index of the entry.
         found: LogIndex,

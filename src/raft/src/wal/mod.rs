@@ -1,20 +1,20 @@
-//! The write-ahead log of one member: everything that Raft must not forget, durable before any other member or client
-//! hears of it.
+//! The write-ahead log of one member: everything that Raft must not forget. The log makes it durable before any other
+//! member or client hears of it.
 //!
 //! The raft loop in `quorate-member` appends to it on a worker thread (`log_writer`). The member opens it when it
-//! starts (`bootstrap`), and `quorateutl` reads and writes the logs of members that do not run. The files have etcd's
-//! format: etcd's `wal` package reads what is written here, and this module reads what etcd wrote.
+//! starts (`bootstrap`), and `quorateutl` reads and writes the logs of stopped members. The files have etcd's format:
+//! etcd's `wal` package reads what is written here, and this module reads what etcd wrote.
 //!
 //! # How a batch becomes durable
 //!
 //! 1. The caller gives [`Wal::append`] a [`Batch`]: entries, and the hard state if it has changed. The log encodes the
 //!    batch into one buffer: one record for each entry, and then a state record (`record.rs`).
-//! 2. The log writes the buffer behind the last record with one write, and syncs it with one `fdatasync`. The bytes
-//!    that it overwrites are zeros, written ahead of time (`segment.rs`). The batch is durable when the sync has
-//!    returned. Only then may the caller announce it. After a failed write or sync, every later call fails with that
-//!    first error.
-//! 3. A batch that does not fit into the segment goes into the next one. The log cuts the old segment to its length and
-//!    syncs it. It writes the header of the next segment, syncs it, and only then gives that segment its name.
+//! 2. The log writes the buffer after the last record with one write, and syncs it with one `fdatasync`. The bytes that
+//!    it overwrites are zeros, written ahead of time (`segment.rs`). The batch is durable when the sync has returned.
+//!    Only then may the caller announce it. After a failed write or sync, every later call fails with that first error.
+//! 3. A batch that does not fit into the segment goes into the next one. The log truncates the old segment after its
+//!    last record and syncs it. It writes the header of the next segment, syncs it, and only then gives that segment
+//!    its name.
 //! 4. [`Wal::record_snapshot`] writes a *snapshot record*: the database durably holds everything up to that index, so a
 //!    start can read the log from there. [`Wal::release_below`] removes the segments that no start and no follower will
 //!    read again.
@@ -37,14 +37,14 @@
 //! segment has the snapshot record of index 0 before that state. Batches follow.
 //!
 //! The files differ from those that etcd writes in one point: a state record has three more fields, which etcd skips.
-//! Two say up to where the log was known to be durable when the record was written; the third is the checksum chain
-//! before the record. To carry these fields, each batch and each header ends with a state record, even if the hard
-//! state has not changed.
+//! Two of them give the position up to which the log was known to be durable when the record was written; the third is
+//! the checksum chain before the record. To carry these fields, each batch and each header ends with a state record,
+//! even if the hard state has not changed.
 //!
 //! # Invariants
 //!
 //! - A segment that has its name has a durable header, and all segments before it are durable to their last byte.
-//! - When a batch is appended, all bytes behind the last record of the last segment are zero.
+//! - When a batch is appended, all bytes after the last record of the last segment are zero.
 //! - Segments are removed oldest first. A segment stays if it is needed to read the log from the newest snapshot record
 //!   at or below the index given to [`Wal::release_below`].
 //! - The term never falls, and no entry has a higher term than the state record that follows it.
@@ -148,14 +148,14 @@ pub struct Recovered {
     pub torn: Option<TornTail>,
 }
 
-/// The end of a log that a crash interrupted while it was written. Nothing in it was ever acknowledged.
+/// The remains of a write that a crash interrupted, at the end of the log. Nothing in it was ever acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
-    /// The segment that it is in.
+    /// The segment that holds the torn write.
     pub file: PathBuf,
     /// Where the last intact record ends.
     pub offset_bytes: u64,
-    /// Bytes from there to the last one that is not zero.
+    /// The number of bytes from `offset_bytes` to the last byte that is not zero.
     pub lost_bytes: u64,
 }
 

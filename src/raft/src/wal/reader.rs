@@ -21,7 +21,7 @@ const WINDOW_BYTES: u64 = 256 << 10;
 /// The result of reading at the reader's offset.
 #[derive(Debug)]
 pub(super) enum NextRecord {
-    /// An intact record. The reader now stands behind it.
+    /// An intact record. The reader's offset is now at its end.
     Record(Record),
     /// No further record: the file ends, or the next length field is zero. The reader has not moved.
     End,
@@ -41,16 +41,19 @@ pub(super) struct SegmentReader {
 }
 
 impl SegmentReader {
+    /// Opens the segment at `path`, with the offset at its first record.
     pub(super) fn open(rt: &Rt, path: &Path, mode: OpenMode) -> Result<Self, WalError> {
         let file = rt.open(path, mode).map_err(WalError::io("open", path))?;
         let len_bytes = file.len_bytes().map_err(WalError::io("read the length of", path))?;
         Ok(Self { path: path.to_path_buf(), file, len_bytes, offset_bytes: 0, window: Bytes::new(), window_at: 0 })
     }
 
+    /// The path of the segment.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
+    /// The length that the file had when it was opened.
     pub(super) fn len_bytes(&self) -> u64 {
         self.len_bytes
     }
@@ -60,18 +63,19 @@ impl SegmentReader {
         self.offset_bytes
     }
 
-    /// Continues at `offset_bytes`, behind a record that an earlier reader has verified.
+    /// Continues at `offset_bytes`, the end of a record that an earlier reader has verified.
     pub(super) fn skip_to(&mut self, offset_bytes: u64) {
         assert!(offset_bytes <= self.len_bytes, "a segment is not cut before its last record");
         self.offset_bytes = offset_bytes;
     }
 
+    /// Ends the reading and returns the open file, so that the writer can append to it.
     pub(super) fn into_file(self) -> Box<dyn File> {
         self.file
     }
 
     /// Reads the next record. Its checksum must continue `chain`, which is then set to that checksum. A crc record is
-    /// returned unchecked: what it must state depends on where it stands, and the caller knows that.
+    /// returned unchecked: its correct value depends on its position in the log, which only the caller knows.
     pub(super) fn step(&mut self, chain: &mut Option<u32>) -> Result<NextRecord, WalError> {
         let left_bytes = self.len_bytes - self.offset_bytes;
         if left_bytes < FRAME_BYTES as u64 {

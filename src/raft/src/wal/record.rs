@@ -11,8 +11,8 @@
 //! has no data; it only states the chain.
 //!
 //! The chain covers neither the type of a record nor its frame. So readers also check that the data has exactly the
-//! fields of its type (see [`has_shape`]). A record whose type byte is corrupt is then never taken for one of another
-//! type.
+//! fields of its type (see [`has_shape`]). A record whose type byte is corrupt is then never taken for a record of
+//! another type.
 //!
 //! The writer (`writer`) encodes records here. The segment reader (`reader`) and the check of the tail (`tail`) decode
 //! them.
@@ -92,7 +92,7 @@ impl LengthField {
     }
 }
 
-/// A record as it stands in the file. Its reader verifies the crc, because only the reader knows the chain.
+/// A record as it is stored in the file. Its reader verifies the crc, because only the reader knows the chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) kind: Option<RecordType>,
@@ -156,9 +156,9 @@ pub(super) enum FieldEncoding {
     Fixed32 = 5,
 }
 
-/// True if `message` has only fields of `known` (in ascending order), each at most once and in that order. Every
-/// version of etcd writes them so. An entry that is read as a state, or a state that is read as an entry, fails this
-/// test.
+/// True if `message` has only fields that `known` lists, each at most once and in the order of that list. `known` must
+/// be sorted by field number, which is the order in which every version of etcd writes fields. An entry that is read as
+/// a state, or a state that is read as an entry, fails this test.
 pub(super) fn has_shape(message: &[u8], known: &[(u64, FieldEncoding)]) -> bool {
     let mut rest = message;
     let mut known = known.iter();
@@ -230,8 +230,8 @@ impl RecordEncoder {
     }
 
     fn push_with(&mut self, kind: RecordType, data_bytes: usize, write_data: impl FnOnce(&mut Vec<u8>)) {
-        // The crc stands before the data, and its length varies. So the data is written where it belongs if the crc
-        // takes five bytes, and moved down in the one case in sixteen where it takes fewer.
+        // The crc precedes the data, and its length varies. So the data is written where it belongs if the crc takes
+        // five bytes, and moved down in the one case in sixteen where it takes fewer.
         let data_field_bytes = if data_bytes == 0 { 0 } else { 1 + varint_bytes(data_bytes as u64) };
         let fields_bytes_max = 2 + 1 + CRC_VARINT_BYTES_MAX + data_field_bytes;
         let frame_at = self.buffer.len();

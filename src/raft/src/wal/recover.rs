@@ -5,9 +5,9 @@
 //! the last was synced before the next one got its name, so a bad record in it is damage. For a bad record in the last
 //! segment, [`super::tail`] decides whether it is damage or a torn write.
 //!
-//! Recovery writes only after everything else was found to be right. It copies a torn tail aside, overwrites it with
-//! zeros, and syncs. Then it syncs the whole log, because a killed process may have left bytes in the page cache only.
-//! From then on all of the log counts as durable.
+//! Recovery writes nothing until all checks have passed. It copies a torn tail aside, overwrites it with zeros, and
+//! syncs. Then it syncs the whole log, because a killed process may have left bytes in the page cache only. From then
+//! on all of the log counts as durable.
 //!
 //! The member calls `Wal::open` when it starts (`bootstrap` in `quorate-member`). `quorateutl` reads logs with
 //! `visit_records`, which writes nothing.
@@ -143,8 +143,8 @@ pub fn newest_snapshot(rt: &Rt, dir: &Path, at_most: LogIndex) -> Result<Option<
         }
         Ok(())
     })?;
-    // If there is a snapshot record, opening the log from there will examine its end. If there is none, damage may be
-    // the reason.
+    // If there is a snapshot record, opening the log from there will examine the log's end. If there is none, damage
+    // may be the reason, so the end is examined here.
     if newest.is_none() {
         judge(&mut reader, &ending)?;
     }
@@ -203,8 +203,8 @@ impl<'a> SegmentWalk<'a> {
         Self { rt, dir, chain: None }
     }
 
-    /// Gives every intact record of `names` to `visit`. Returns the reader of the last segment, which stands behind its
-    /// last intact record.
+    /// Gives every intact record of `names` to `visit`. Returns the reader of the last segment, with its offset at the
+    /// end of the last intact record.
     fn run(
         &mut self,
         names: &[SegmentName],

@@ -5,7 +5,7 @@
 //!
 //! The [`Preallocator`] makes the next segment on its own worker once the current one is half full. Until then the file
 //! has a name that recovery ignores (`0.tmp` or `1.tmp`). When [`Wal`](super::Wal) begins the segment, it takes the
-//! file, writes the header, and only then gives it its name.
+//! file, writes the header, and only then renames the file to the segment's name.
 //!
 //! The writer (`writer`) owns the preallocator. Recovery (`recover`) and the reader of old entries (`entries`) list the
 //! segments here.
@@ -29,7 +29,7 @@ const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 /// Zeros are written in pieces of this size.
 const FILL_CHUNK_BYTES: usize = 1 << 20;
 
-/// After so many pieces the file is synced, so that no large write-back delays the small ones of the log.
+/// After so many pieces the file is synced, so that a large write-back does not delay the small syncs of the log.
 const FILL_SYNC_CHUNKS: usize = 4;
 
 static ZEROS: [u8; FILL_CHUNK_BYTES] = [0; FILL_CHUNK_BYTES];
@@ -55,6 +55,7 @@ impl SegmentName {
         (parsed.to_string() == name).then_some(parsed)
     }
 
+    /// The path of this segment in the log's directory `dir`.
     pub(super) fn path(self, dir: &Path) -> PathBuf {
         dir.join(self.to_string())
     }
@@ -155,6 +156,7 @@ struct PreallocatorState {
 }
 
 impl Preallocator {
+    /// Starts the worker. It makes no file until `order` is called. With `sync`, the zeros are synced.
     pub(super) fn new(rt: Rt, dir: PathBuf, segment_bytes: u64, sync: bool) -> Self {
         let worker = rt.worker("wal-prealloc");
         Self { rt, dir, segment_bytes, sync, worker, shared: Arc::default(), ordered: None }
@@ -169,7 +171,7 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Starts to make the next file, unless one is ordered already.
+    /// Asks the worker to make the next file, unless that was asked already.
     pub(super) fn order(&mut self) {
         if self.ordered.is_some() {
             return;
@@ -197,7 +199,7 @@ impl Preallocator {
         }));
     }
 
-    /// Returns a file full of zeros: the ordered one if it is ready, else one that is made now.
+    /// Returns a file full of zeros. If the worker has no file ready, the calling thread makes one.
     pub(super) fn take(&mut self) -> Result<PreparedFile, WalError> {
         let finished = self.shared.finished.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(prepared) = finished {
@@ -212,7 +214,7 @@ impl Preallocator {
 
     /// Makes a file full of zeros on the calling thread.
     pub(super) fn prepare_now(&self) -> Result<PreparedFile, WalError> {
-        // The worker may still be writing the file with the ordered name.
+        // The worker may still be writing its file, so this one takes the other name.
         let which = self.ordered.map_or(0, |ordered| 1 - ordered);
         let path = self.dir.join(PREPARED_NAMES[which]);
         prepare(&self.rt, path.clone(), self.segment_bytes, self.sync, &AtomicBool::new(false))
@@ -235,7 +237,8 @@ fn prepare(rt: &Rt, path: PathBuf, segment_bytes: u64, sync: bool, abandoned: &A
     remove_if_there(rt, &path)?;
     let file = rt.open(&path, OpenMode::CreateNew)?;
     if let Err(error) = fill_zeros_unless(&*file, 0, segment_bytes, sync, abandoned) {
-        // If the disk is full, other files need this space. An error here adds nothing to the first one.
+        // If the disk is full, other files need this space. An error of the removal is ignored: the error of the write
+        // is the one to report.
         let _ = rt.remove_file(&path);
         return Err(error);
     }

@@ -1,15 +1,15 @@
 //! Decides what an unreadable end of the last segment is: a torn tail, or damage to bytes that had been durable.
 //! Recovery (`recover`) calls `judge` when it has read the last intact record.
 //!
-//! A power failure keeps any subset of the sectors that were written and not synced. So behind the last intact record
-//! there can be a gap, and behind the gap intact records of the same unsynced batches. That is a torn tail. None of its
+//! A power failure keeps any subset of the sectors that were written and not synced. So a gap can follow the last
+//! intact record, and intact records of the same unsynced batches can follow the gap. That is a torn tail. None of its
 //! batches was acknowledged, so recovery cuts it off. A durable sector that has become corrupt looks the same, but
 //! cutting there would lose acknowledged entries.
 //!
-//! State records tell the two cases apart. The state record at the end of each batch says up to where the log was
-//! durable when that batch was written. It also states the checksum chain before itself, so it can be verified wherever
-//! it is found. If a state record behind the bad record says that the log was durable beyond the bad record, then this
-//! is damage.
+//! State records tell the two cases apart. The state record at the end of each batch gives the position up to which the
+//! log was durable when that batch was written. It also states the checksum chain before itself, so it can be verified
+//! wherever it is found. If a state record after the bad record says that the log was durable beyond the bad record,
+//! then this is damage.
 //!
 //! Logs that etcd wrote have no such state records. For them etcd's own rule decides: segments are filled with zeros
 //! beforehand, so a crash leaves at least one whole sector of zeros in the bad record. A bad record without such a
@@ -35,7 +35,7 @@ const STATE_RECORD_BYTES_MAX: usize = 128;
 /// cache.
 const CHUNK_BYTES: u64 = 128 << 10;
 
-/// The way in which the records of a segment end, as recovery found it.
+/// How the records of a segment end, as recovery found them.
 pub(super) struct SegmentEnd {
     pub(super) segment_seq: u64,
     /// Why the record at the reader's offset is bad. `None` if its length field is zero, or if the file ends.
@@ -87,7 +87,7 @@ fn look_ahead(reader: &SegmentReader, segment_seq: u64) -> Result<TailScan, WalE
     let mut at = bad_at;
     while at < reader.len_bytes() {
         let left_bytes = reader.len_bytes() - at;
-        // Chunks overlap by the longest state record, so that one on the border is found.
+        // Chunks overlap by the longest state record, so that a record across the border is found.
         let chunk_bytes = left_bytes.min(CHUNK_BYTES);
         let overlap_bytes = (left_bytes - chunk_bytes).min((FRAME_BYTES + STATE_RECORD_BYTES_MAX) as u64);
         let chunk = &mut buffer[..(chunk_bytes + overlap_bytes) as usize];
@@ -101,7 +101,7 @@ fn look_ahead(reader: &SegmentReader, segment_seq: u64) -> Result<TailScan, WalE
                 }
                 let Some(durable) = verified_state(&bytes, start) else { continue };
                 let state_at = at + start as u64;
-                // A state record can vouch only for bytes before itself. One that claims more proves nothing.
+                // A state record can vouch only for bytes before itself. A record that claims more proves nothing.
                 if durable.segment_seq == segment_seq
                     && durable.offset_bytes > bad_at
                     && durable.offset_bytes <= state_at

@@ -1,4 +1,5 @@
-//! A runtime for tests and the fuzzer that has nothing but a disk in memory, which can crash.
+//! A runtime that has only a disk in memory, which can crash. Tests of the log and of the member use it, and so do the
+//! fuzz targets.
 //!
 //! The disk assumes no more than [`quorate_runtime::disk`] promises. Between two syncs it remembers every version of
 //! each 512-byte sector, of each length and of each file name. [`TestDisk::crash`] keeps any one version of each,
@@ -50,8 +51,8 @@ impl Dice {
 pub enum Torn {
     /// Each sector gets one of the contents that it had since the last sync.
     OldOrNew,
-    /// In addition, written bytes can have become anything if they were zeros before. The rest of the sector stays as
-    /// it was.
+    /// Like `OldOrNew`, but written bytes that were zeros before can also become random. The rest of the sector stays
+    /// as it was.
     Garbage,
 }
 
@@ -70,7 +71,7 @@ struct MachineState {
     inodes: BTreeMap<u64, Inode>,
     /// The file that each path leads to now.
     names: BTreeMap<PathBuf, u64>,
-    /// The file that each path led to at the last sync of its directory, and all later ones.
+    /// For each path: the file that it led to at the last sync of its directory, and each file that it led to since.
     name_versions: BTreeMap<PathBuf, Vec<Option<u64>>>,
     dirs: BTreeSet<PathBuf>,
     locks: BTreeSet<PathBuf>,
@@ -118,7 +119,7 @@ impl Inode {
         let before = self.now.len();
         self.now.resize(len, 0);
         self.len_versions.push(len);
-        // Bytes that are cut off and written again later are zero in between.
+        // Bytes that are cut off count as zeros until they are written again.
         self.note(len, self.durable.len().max(before));
     }
 

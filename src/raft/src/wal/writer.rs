@@ -2,8 +2,8 @@
 //! on the worker `wal` (`log_writer` in `quorate-member`).
 //!
 //! Every change of the disk goes through [`Wal::change`]. After the first error it refuses all later changes with that
-//! error. After a failed write the contents of the file are unknown. After a failed sync the kernel may have dropped
-//! the bytes and forgotten the error, so a second sync would succeed without making anything durable.
+//! error, for two reasons. After a failed write the contents of the file are unknown. After a failed sync the kernel
+//! may have dropped the bytes and forgotten the error, so a second sync would succeed without making anything durable.
 
 use std::path::{Path, PathBuf};
 
@@ -40,7 +40,7 @@ pub struct Wal {
     tail: Box<dyn File>,
     /// Where the next record goes.
     offset_bytes: u64,
-    /// The last segment has records behind its header. Only then does a new segment give more room.
+    /// True if the last segment has records after its header. If it has none, a new segment would not give more room.
     tail_is_used: bool,
     /// Everything before this place survives a crash.
     durable: FilePosition,
@@ -223,12 +223,12 @@ impl Wal {
     }
 
     /// Writes a snapshot record and syncs it: the database durably holds everything up to `snapshot`, so the log can be
-    /// opened from there. If `snapshot` is beyond the last entry, it came from a leader, and the log continues behind
-    /// it.
+    /// opened from there. If `snapshot` is beyond the last entry, it came from a leader, and the log continues after
+    /// the snapshot.
     ///
     /// # Panics
-    /// If `snapshot` lacks index, term or, beyond index 0, the configuration, because etcd would not read such a
-    /// record.
+    /// If `snapshot` lacks its index or term, or if its index is above 0 and it lacks the configuration. etcd would not
+    /// read such a record.
     pub fn record_snapshot(&mut self, snapshot: walpb::Snapshot) -> Result<(), WalError> {
         assert!(snapshot.index.is_some() && snapshot.term.is_some(), "a snapshot record needs an index and a term");
         assert!(snapshot.index() == 0 || snapshot.conf_state.is_some(), "a snapshot record needs a configuration");
@@ -301,7 +301,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Adds a state record to the batch and writes it. Returns the time at which the write ended, where a sync begins.
+    /// Adds a state record to the batch and writes it. Returns the time at which the write ended, which is the start
+    /// time of a following sync.
     fn write_encoded(&mut self) -> Result<MonoTime, WalError> {
         push_state(&mut self.encoder, &self.hard_state, self.durable);
         let begun_at = self.rt.mono_now();

@@ -78,7 +78,7 @@ pub fn read_answer(query: &[u8], message: &[u8]) -> Option<DnsAnswer> {
     }
     let mut records = Vec::new();
     for _ in 0..answers {
-        // The owner may be another name, to which an alias has led.
+        // The record's name is not checked: an alias (CNAME) may have led to another name.
         reader.skip_name()?;
         let (kind, class) = (reader.u16()?, reader.u16()?);
         let _time_to_live = reader.bytes(4)?;
@@ -127,7 +127,8 @@ impl<'a> MessageCursor<'a> {
     fn name(&mut self) -> Option<Option<String>> {
         let mut name = String::new();
         let (mut is_host, mut len_bytes) = (true, 0);
-        // After a pointer, the name goes on at an earlier place. The reader itself goes on after the first pointer.
+        // A compression pointer continues the name at an earlier offset. When the name is complete, the reader
+        // continues after the first pointer.
         let mut behind_pointer = None;
         loop {
             let start = self.at;

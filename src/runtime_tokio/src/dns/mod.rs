@@ -1,5 +1,5 @@
-//! Looks up DNS service records. The system's own functions (`getaddrinfo`) only find addresses. `net` calls it for
-//! `Net::lookup_srv`, by which members and clients discover a cluster.
+//! Looks up DNS service records. The system's own functions (`getaddrinfo`) only find addresses. `net` calls this
+//! module for `Net::lookup_srv`, by which members and clients discover a cluster.
 //!
 //! The rules are those of Go's resolver, which etcd uses. The servers of `/etc/resolv.conf` are asked in turn, over
 //! UDP, and over TCP if the answer is too long for a packet. The variable `QUORATE_RESOLV_CONF` can name another file
@@ -33,7 +33,7 @@ pub async fn lookup_srv(name: &str, random: impl Fn() -> u64) -> io::Result<Vec<
     let file = env::var(FILE_VARIABLE).unwrap_or_else(|_| RESOLV_CONF.into());
     let text = match fs::read_to_string(&file) {
         Ok(text) => text,
-        // As for the C library, a missing file means the defaults. But a file that an operator has named must exist.
+        // As in the C library, a missing file means the defaults. But a file that an operator has named must exist.
         Err(error) if error.kind() == io::ErrorKind::NotFound && file == RESOLV_CONF => String::new(),
         Err(error) => return Err(io::Error::new(error.kind(), format!("lookup {name}: {file}: {error}"))),
     };
@@ -102,8 +102,8 @@ async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<DnsAnswer>
     read_answer(query, &message).ok_or_else(|| io::Error::other("cannot unmarshal DNS message"))
 }
 
-/// Sorts records by priority. Among equal ones the order is random, and a record with a higher weight is more often
-/// ahead (RFC 2782).
+/// Sorts records by priority. Records of equal priority come in random order, and a record with a higher weight is more
+/// likely to come first (RFC 2782).
 fn sort(records: &mut [SrvRecord], random: impl Fn() -> u64) {
     // Records with the weight 0 come first, so that they are chosen only if the random number is 0.
     records.sort_by_key(|record| (record.priority, record.weight));

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-/// The variable that names another file than `/etc/resolv.conf`.
+/// The environment variable that names a file to read instead of `/etc/resolv.conf`.
 pub const FILE_VARIABLE: &str = "QUORATE_RESOLV_CONF";
 
 const DNS_PORT: u16 = 53;

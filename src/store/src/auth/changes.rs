@@ -2,7 +2,7 @@
 //! entry.
 //!
 //! Requests that only read users and roles go through the log, too, as in etcd. Most requests need the role `root`.
-//! Every user may read their own entry and their own roles.
+//! Every user may read their own user record and their own roles.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,7 +21,7 @@ use super::rights::info_of;
 use super::{Auth, AuthInfo, ROOT, has_no_password, permission_order};
 use crate::sync::Arc;
 
-/// What an entry about users and roles answers.
+/// The answer to an entry about users and roles.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AuthAnswer {
     /// The change was made, or there was nothing to change.
@@ -68,7 +68,7 @@ pub(crate) fn apply(
     } else if request.auth_role_list.is_some() {
         auth.check_admin(&info).map(|()| AuthAnswer::Names(auth.roles.keys().cloned().collect()))
     } else {
-        // From here on all entries are changes. They are made on a copy only if a reader holds the state.
+        // All remaining entries change the state. The state is copied first only if a reader still holds it.
         let changed = change(auth, &info, request, index)?;
         changed.map(|()| AuthAnswer::Done)
     })
@@ -342,7 +342,7 @@ impl Auth {
     }
 }
 
-/// True if a permission has a key, and its range ends behind that key.
+/// True if a permission has a key, and its range is that single key, has no upper limit, or ends above that key.
 fn is_range(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || range_end[..] == *OPEN_END || key < range_end)

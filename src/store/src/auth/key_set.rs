@@ -4,16 +4,16 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-/// The end of a request's or permission's range that has no upper limit.
+/// The `range_end` with which a request or a permission says that its range has no upper limit.
 pub(super) const OPEN_END: &[u8] = &[0];
 
 /// A set of keys, made of ranges.
 ///
 /// Clients may send a range that ends before it begins. Such a range has no keys, so both "covered" and "not covered"
-/// would be correct. But all members must give the same answer, because a transaction can have other operations beside
-/// that range. etcd searches a red-black tree, and for such a range the result depends on the tree's shape. So this is
-/// the same tree (Cormen et al., *Introduction to Algorithms*, chapters 13.3 and 14.3), and the ranges must be added in
-/// etcd's order.
+/// would be correct. But all members must give the same answer, because the answer decides whether the other operations
+/// of the same transaction are applied. etcd searches a red-black tree, and for such a range the result depends on the
+/// tree's shape. So this is the same tree (Cormen et al., *Introduction to Algorithms*, chapters 13.3 and 14.3), and
+/// the ranges must be added in etcd's order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct KeySet {
     nodes: Vec<RangeNode>,

@@ -1,10 +1,10 @@
 //! Users, roles and their rights, and whether clients must log in. `apply` calls this module for each request in the
 //! log, and the API calls it before it answers a read.
 //!
-//! The state changes only through log entries (`changes`), so all members have the same one. Each change raises the
-//! *auth revision*, which has nothing to do with the revision of keys. A request carries the user and the auth revision
-//! of the moment at which a member accepted it. If users or roles change before the request is applied, all members
-//! refuse it.
+//! The state changes only through log entries (`changes`), so all members have the same state. Each change raises the
+//! *auth revision*, which has nothing to do with the revision of keys. A request carries its user, and the auth
+//! revision at which a member accepted the request. If users or roles change before the request is applied, all members
+//! refuse the request.
 //!
 //! - `changes` applies the entries about users and roles.
 //! - `rights` decides who may do what. Members ask it when they apply an entry, and before they answer a read.
@@ -53,7 +53,7 @@ pub struct AuthInfo {
 /// The replicated state about users and roles. Readers share it as a whole.
 #[derive(Clone, PartialEq)]
 pub struct Auth {
-    /// `None` if no client ever had to log in. In etcd's database that differs from `Some(false)`.
+    /// Whether clients must log in; `None` if they never had to. In etcd's database, `None` differs from `Some(false)`.
     enabled: Option<bool>,
     revision: u64,
     users: BTreeMap<String, User>,

@@ -3,17 +3,17 @@
 //!
 //! The list is ordered by key. etcd appends the new permission and calls Go's `sort.Sort`, which is not stable: in
 //! lists of 13 to 49 permissions, those with equal keys can change places. This matters, because a later grant looks
-//! only at the first permission with its key. So such lists are sorted here by the same steps: Go's form of
-//! pattern-defeating quicksort, which it has since version 1.19.
+//! only at the first permission with its key. So such lists are sorted here by the same steps: pattern-defeating
+//! quicksort as Go has implemented it since version 1.19.
 //!
-//! Go changes to heap sort after several unbalanced partitions. A list of this length, which was sorted before its last
-//! permission was appended, never has that many.
+//! Go changes to heap sort after several unbalanced partitions. That step is left out here: a list of this length,
+//! which was sorted before its last permission was appended, never has that many unbalanced partitions.
 
 use std::ops::RangeInclusive;
 
 use quorate_proto::authpb::Permission;
 
-/// The lengths of lists in which equal keys can change places. Shorter and longer ones get a plain insertion.
+/// The lengths of lists in which equal keys can change places. Shorter and longer lists get a plain insertion.
 const UNSTABLE_LENGTHS: RangeInclusive<usize> = 13..=49;
 
 /// Adds `granted` to a list that is in order.
@@ -74,7 +74,7 @@ fn median(list: &[Permission], places: [usize; 3]) -> (usize, bool) {
 }
 
 /// Moves keys below that of `pivot` to the left, and all others to the right. Returns the new place of the pivot, and
-/// whether they were divided like this before.
+/// whether the keys were partitioned like this already.
 fn partition(list: &mut [Permission], from: usize, to: usize, pivot: usize) -> (usize, bool) {
     list.swap(from, pivot);
     let (mut left, mut right) = (from + 1, to - 1);
@@ -114,7 +114,7 @@ fn after_equal(list: &mut [Permission], from: usize, to: usize, pivot: usize) ->
     }
 }
 
-/// Exchanges the three permissions in the middle with others. Go chooses these by xorshift, with the length as its
+/// Exchanges the three permissions in the middle with others. Go chooses the others by xorshift, with the length as its
 /// seed.
 fn scatter(list: &mut [Permission]) {
     let (length, middle) = (list.len(), list.len() / 4 * 2);

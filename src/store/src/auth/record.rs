@@ -32,6 +32,7 @@ pub(crate) enum InvalidRecord {
 }
 
 impl Auth {
+    /// Encodes users and roles as the payload of the record `auth`.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut payload = vec![self.enabled.map_or(NEVER_ENABLED, u8::from)];
         payload.extend_from_slice(&self.revision.to_be_bytes());
@@ -41,6 +42,7 @@ impl Auth {
         payload
     }
 
+    /// Decodes the payload of the record `auth`, and derives the rights of all users.
     pub(crate) fn decode(payload: Vec<u8>) -> Result<Self, InvalidRecord> {
         let mut rest = Bytes::from(payload);
         let cut_short = |_| InvalidRecord::CutShort;

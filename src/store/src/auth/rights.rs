@@ -1,8 +1,8 @@
 //! Decides which requests a user may make. `apply` calls it for each request in the log, and the API calls it for reads
 //! and watches.
 //!
-//! The checks and their order are etcd's. A member makes them twice: before it answers a read, and when it applies an
-//! entry. When an entry is applied, the state is the same on all members, and so is the result.
+//! The checks and their order are etcd's. A member makes them in two places: before it answers a read, and when it
+//! applies an entry. When an entry is applied, the state is the same on all members, and so is the result.
 
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::authpb::{Permission, Role, User};
@@ -14,7 +14,7 @@ use quorate_types::{Error, LeaseId};
 use super::key_set::{KeySet, OPEN_END};
 use super::{Auth, AuthInfo, ROOT};
 
-/// What the roles of a user allow, together.
+/// The keys that a user may read and write, through all of the user's roles.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct UserRights {
     readable: KeySet,
@@ -102,8 +102,8 @@ impl Auth {
         if has_root_role(user) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
-    /// Returns an error unless the user may make all reads of a transaction that only reads. One that writes is checked
-    /// when it is applied.
+    /// Returns an error unless the user may make all reads of a read-only transaction. A transaction that writes is
+    /// checked when it is applied.
     pub fn check_read_txn(&self, info: &AuthInfo, request: &TxnRequest) -> Result<(), Error> {
         self.check_txn(info, request, &|_| Vec::new())
     }
@@ -125,7 +125,7 @@ impl Auth {
                 Some(Request::RequestRange(range)) => self.check_range(info, &range.key, &range.range_end)?,
                 Some(Request::RequestPut(put)) => self.check_put(info, put, lease_keys)?,
                 Some(Request::RequestDeleteRange(delete)) => {
-                    // Here etcd checks the previous values first.
+                    // Inside a transaction, etcd first checks the right to read the previous values.
                     self.check_previous(info, delete)?;
                     self.check_keys(info, KeyAccess::Write, &delete.key, &delete.range_end)?;
                 }

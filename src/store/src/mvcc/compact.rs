@@ -5,11 +5,11 @@
 //! later, in an order that keeps everything readable after a crash at any point:
 //!
 //! 1. A flush makes all rows up to c durable, and stores c as `compact_scheduled`.
-//! 2. Jobs compute the hash that this compaction leaves, and those of earlier compactions that it has overtaken
+//! 2. Jobs compute the hash of this compaction, and the hashes that are still due for earlier compactions
 //!    (`compaction_hashes`).
 //! 3. The index removes rows that no read at c or later can see, slice by slice in key order. After each slice, a job
 //!    deletes those rows from the database. The rows of one key are deleted oldest first. So after a crash the rest of
-//!    its history is complete from some revision on, and the index can be built from it.
+//!    the key's history is complete from some revision on, and the index can be built from it.
 //! 4. The last job stores c as `compact_finished`.
 //!
 //! If a store opens with `compact_finished` below `compact_scheduled`, the compaction starts again at the first key. A
@@ -51,6 +51,7 @@ pub(crate) struct RowDeletion {
 }
 
 impl RunningCompaction {
+    /// A compaction at revision `at` that has deleted no row yet.
     pub(crate) fn new(at: i64, begun_at: MonoTime) -> Self {
         Self { at, begun_at, rows: 0, from: None, walked: false, to_delete: VecDeque::new() }
     }

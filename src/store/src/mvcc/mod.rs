@@ -32,8 +32,8 @@ pub(crate) struct KeySnapshot<'a> {
     pub(crate) revision: i64,
     /// Reads below this revision are refused; -1 if there was no compaction.
     pub(crate) compacted: i64,
-    /// The remaining room for the rows of an answer, in bytes. `None` in the cell means that a row did not fit. Without
-    /// a cell there is no limit.
+    /// The bytes that the rows of an answer may still take; `None` for no limit. The cell is set to `None` when a row
+    /// does not fit.
     pub(crate) room_bytes: Option<&'a Cell<Option<usize>>>,
 }
 

@@ -11,11 +11,11 @@
 //! `count` is the number of keys in the range at that revision. Filters and the limit do not change it.
 //!
 //! Two rules of etcd may surprise. If the sort target is not the key and there is no order, the result is sorted in
-//! ascending order, but only after the limit was applied in key order. And a request for keys only returns no leases,
+//! ascending order, but only after the limit was applied in key order. And a `keys_only` request returns no leases,
 //! unless the sort target is the value.
 //!
 //! Rows are returned as they are stored, encoded. At the current revision, the index knows everything about a key
-//! except its value. So counting needs no walk, filters are applied before rows are read, and a request for keys only
+//! except its value. So counting needs no walk, filters are applied before rows are read, and a `keys_only` request
 //! does not read the database.
 
 use std::cmp::Ordering;
@@ -145,7 +145,8 @@ impl RevisionFilter {
 
 impl RangePlan {
     fn of(request: &RangeRequest) -> Self {
-        // The API refuses unknown numbers. If one comes in an entry all the same, all members treat it as the default.
+        // The API refuses an unknown sort order or target. If a log entry has one all the same, all members treat it as
+        // the default.
         let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
         let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
         let natural = order == SortOrder::None || (target == SortTarget::Key && order == SortOrder::Ascend);
@@ -190,7 +191,7 @@ impl RangePlan {
                 SortTarget::Key | SortTarget::Value => 0,
             }
         };
-        // The sort is stable in both directions: equal keys stay in key order.
+        // The sort is stable in both directions: rows that compare equal stay in key order.
         let directed = |ordering: Ordering| if order == SortOrder::Descend { ordering.reverse() } else { ordering };
         if target == SortTarget::Value {
             kvs.sort_by(|a, b| directed(stored(a).value.cmp(stored(b).value)));

@@ -207,6 +207,7 @@ pub(crate) struct TxnExecution {
 }
 
 impl TxnExecution {
+    /// Prepares the execution along `path`. The transaction must have passed `check`.
     pub(crate) fn new(request: TxnRequest, path: BranchPath) -> Self {
         let mut execution = Self { path, levels: Vec::with_capacity(1), delete: None };
         execution.enter(request);
@@ -215,8 +216,8 @@ impl TxnExecution {
 
     /// True if readers could see the transaction half executed. Call it before the first step.
     ///
-    /// False for puts that read nothing, because they are done in one step that cannot fail. False for ranges only,
-    /// because they write nothing.
+    /// False if the transaction has only puts that read nothing, because they are done in one step that cannot fail.
+    /// Also false if it has only ranges, because they write nothing.
     pub(crate) fn may_stop_halfway(&self) -> bool {
         let ops = self.levels.iter().flat_map(|level| level.ops.as_slice()).filter_map(|op| op.request.as_ref());
         let (mut reads, mut writes) = (false, false);

@@ -72,8 +72,8 @@ impl EntryWrites {
             _ => None,
         };
         // `check_put` sees the state before the transaction, so an earlier delete in the same transaction may have
-        // removed the key. The API and the leader refuse such requests. If one is applied all the same, there is no old
-        // value or lease to keep.
+        // removed the key. The API and the leader refuse such requests. If such a request is applied all the same,
+        // there is no old value or lease to keep.
         let value = match (&previous, request.ignore_value) {
             (Some((_, kv)), true) => stored(kv).value,
             _ => &request.value,
@@ -167,6 +167,7 @@ pub(crate) struct RangeDelete {
 }
 
 impl RangeDelete {
+    /// A delete that has removed no key yet.
     pub(crate) fn new(request: DeleteRangeRequest) -> Self {
         Self { request, next_key: None, deleted: 0, prev_kvs: Vec::new() }
     }

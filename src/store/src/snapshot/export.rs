@@ -1,9 +1,9 @@
 //! Exports a view as a snapshot file, in chunks. The member calls it to send a snapshot to a peer (`snapshot_sender`)
 //! or to an operator (`save`).
 //!
-//! The file begins with its length, so there are two passes over the rows. The first pass reads only their lengths, and
-//! the second one writes them. Both see the same rows: the export keeps the pages of the database and the pending rows
-//! until it is dropped.
+//! The file's header states its length, so there are two passes over the rows. The first pass reads only their lengths,
+//! and the second one writes them. Both see the same rows: the export keeps the pages of the database and the pending
+//! rows until it is dropped.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ pub(crate) struct StateWithoutRows {
 }
 
 /// The content of a snapshot. Unlike a view, it does not hold the key index. While a view holds the index, the writer
-/// must copy what it changes there.
+/// must copy the index nodes that it changes.
 pub struct SnapshotSource {
     pub(crate) state: StateWithoutRows,
     pub(crate) rows: Rows,
@@ -163,8 +163,8 @@ impl SnapshotExport {
     /// Writes one row, one v2 key, or one bucket of another kind.
     fn write_on(&mut self) -> Result<(), StoreError> {
         let Self { file, writer, buckets, rows, v2, has_v2_bucket, .. } = self;
-        // Entries cannot add keys that the writer refuses, because the API limits their size. So the data must be
-        // damaged.
+        // The API limits the size of keys, so no entry can add a key that the file's writer refuses. An error therefore
+        // means that the data are damaged.
         let failed = |error: WriteError| StoreError::damaged(file, format!("making a snapshot: {error}"));
         if let Some(scan) = rows {
             let written =
@@ -209,8 +209,8 @@ impl StateWithoutRows {
             ALARM => self.alarms.iter().map(|alarm| (alarm.encode_to_vec(), Vec::new())).collect(),
             AUTH => {
                 let enabled = self.auth.enabled().map(|enabled| (AUTH_ENABLED.into(), vec![enabled.into()]));
-                // Every etcd has a revision, also if authentication was never used. A member with another one would
-                // later refuse requests that the others accept.
+                // Every etcd has an auth revision, even if authentication was never used. A member with a different
+                // auth revision would later refuse requests that the others accept.
                 let revision = (AUTH_REVISION.into(), self.auth.revision().to_be_bytes().into());
                 enabled.into_iter().chain([revision]).collect()
             }
@@ -254,7 +254,7 @@ impl StateWithoutRows {
             (CONF_STATE.into(), conf_state.expect("numbers become JSON")),
         ];
         for (name, at) in [(SCHEDULED_COMPACT, self.compact_scheduled), (FINISHED_COMPACT, compact_finished)] {
-            // 0 is the revision of a compaction, and -1 means that there was none.
+            // A compaction can be at revision 0. Only -1 means that there was none.
             if at >= 0 {
                 pairs.push((name.into(), SnapshotRowKey::new(RowRevision::new(at, 0), false).bytes().into()));
             }

@@ -6,21 +6,21 @@
 //! megabytes. The members in the file are kept.
 //!
 //! With the file, a member sends a Raft message that names the last entry of the snapshot. The file may contain later
-//! entries than the message says: after a crash, an etcd knows only what its log has as committed, and its database may
-//! be ahead of that. Then the position in the file is used (`SnapshotFile::place`).
+//! entries than the message says: after a crash, an etcd knows only the commit index in its log, and its database may
+//! be ahead of that index. Then the position in the file is used (`SnapshotFile::place`).
 //!
 //! Some data of etcd are left out, because nothing depends on them:
 //!
-//! - `storageVersion`, which tells the versions of etcd that can read the file. All other data are checked for any
-//!   value of it.
+//! - `storageVersion`, which tells the versions of etcd that can read the file. All other data are checked in the same
+//!   way, whatever that version is.
 //! - Buckets and keys that etcd 3.7 does not have. Each one is logged as a warning.
 //!
 //! Files of etcd before 3.5 have neither the term nor Raft's configuration. The term then comes from the message or
 //! from the log.
 //!
-//! The tools also import files for members that do not run: an operator's snapshot as the start of a new cluster
+//! The tools also import files for members that are not running: an operator's snapshot as the start of a new cluster
 //! ([`import_restored`]), and the live database of a stopped member of etcd ([`import_stopped`]). An etcd 2 has no
-//! database, and only keys of the v2 API ([`create_stopped`]).
+//! database to import, only keys of the v2 API ([`create_stopped`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -74,8 +74,9 @@ pub struct ImportOutcome {
 
 /// Builds a database from a snapshot file, to be opened with [`Store::open`](crate::Store::open).
 ///
-/// Fails if there is a file at `new_database`. After an error or a crash there is none. At most a file with the suffix
-/// `.new` is left, which the next attempt removes. `options` are used for memory and syncing only. Blocks on the disk.
+/// Fails if there is a file at `new_database` already. An error or a crash leaves no incomplete file with that name. At
+/// most a file with the suffix `.new` is left, which the next attempt removes. `options` are used for memory and
+/// syncing only. Blocks on the disk.
 pub fn import_snapshot(
     rt: &Rt,
     bolt_file: &Path,
@@ -102,7 +103,7 @@ pub fn import_received(
 pub struct Restoration {
     /// The members of the new cluster. Those in the snapshot are dropped, and so are the ids of removed members.
     pub members: Vec<Member>,
-    /// The last of the entries with which the new log begins. The database counts as the state after it.
+    /// The index of the last initial entry of the new log. The database counts as the state after that entry.
     pub index: LogIndex,
     /// The term of that entry.
     pub term: Term,
@@ -156,7 +157,7 @@ pub fn import_stopped(
 }
 
 /// Builds the database of a stopped etcd 2: with its members, and with the keys of the v2 API if there are any. `last`
-/// is the last entry that they contain.
+/// is the last log entry that was applied to these members and keys.
 pub fn create_stopped(
     rt: &Rt,
     new_database: &Path,
@@ -388,6 +389,7 @@ impl UserOrRole for Role {
 }
 
 impl<'a> SnapshotFile<'a> {
+    /// Opens a snapshot file. Fails if it lacks the bucket `key` or the bucket `meta`.
     pub(super) fn open(disk: &(dyn Disk + '_), file: &'a Path) -> Result<Self, StoreError> {
         let opened =
             disk.open(file, OpenMode::ReadOnly).map_err(|error| StoreError::io(file, "opening the snapshot", error))?;
@@ -435,6 +437,7 @@ impl<'a> SnapshotFile<'a> {
         tracing::warn!(file = %self.file.display(), bucket, key = shown(key), "ignored a key that etcd 3.7 does not have");
     }
 
+    /// Reads and checks the bucket `meta`: the position in the log, Raft's configuration and the compacted revisions.
     pub(super) fn meta(&self) -> Result<MetaBucket, StoreError> {
         let (mut index, mut term, mut conf_state) = (None, None, None);
         let (mut compact_scheduled, mut compact_finished, mut has_storage_version) = (None, None, false);
@@ -478,10 +481,10 @@ impl<'a> SnapshotFile<'a> {
 
     /// The term of the last entry in the file, and Raft's configuration after it.
     ///
-    /// If the Raft message `sent` names the same entry, both come from the message. If it names an earlier entry, its
-    /// configuration may be outdated. `confState` in the file may be outdated too: an etcd 3.6 that replays its log
-    /// writes old configurations there, and a restored file still has the configuration of its former cluster. So then
-    /// the configuration follows from the members in the file, as when an etcd 3.7 starts.
+    /// If the Raft message `sent` names the same entry, term and configuration come from the message. If the message
+    /// names an earlier entry, its configuration may be outdated. `confState` in the file may be outdated too: an etcd
+    /// 3.6 that replays its log writes old configurations there, and a restored file still has the configuration of its
+    /// former cluster. So then the configuration follows from the members in the file, as when an etcd 3.7 starts.
     fn place(
         &self,
         meta: &MetaBucket,
@@ -567,7 +570,8 @@ impl<'a> SnapshotFile<'a> {
     }
 
     fn auth(&self) -> Result<Auth, StoreError> {
-        // A file that was restored and never used has no revision. Its first member would set it to this one.
+        // A file that was restored and never used has no auth revision. The first etcd to start with it would set
+        // `REVISION_FIRST`.
         let (mut enabled, mut revision) = (None, auth::REVISION_FIRST);
         for pair in self.pairs(AUTH) {
             let (key, value) = pair?;

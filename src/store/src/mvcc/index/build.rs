@@ -5,9 +5,9 @@
 //! one into a growing tree is slow. Instead the keys are collected in one buffer and sorted, and full leaves are built
 //! from left to right.
 //!
-//! The sort compares eight cached bytes of each key, which are stored beside the number of its row. Keys often share a
-//! long prefix, and then these bytes are equal. Groups of keys with equal bytes are sorted again, by the bytes after
-//! their common prefix.
+//! The sort compares eight cached bytes for each key, which are stored beside the row's number. Keys often share a long
+//! prefix, and then these bytes are equal. Groups of keys with equal bytes are sorted again, by the bytes after their
+//! common prefix.
 
 use std::ops::Range;
 

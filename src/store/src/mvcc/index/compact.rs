@@ -43,6 +43,7 @@ enum LeafProgress {
     Paused(Arc<[u8]>),
 }
 
+/// Runs one slice of the compaction at `at`, from the key `from` on. `KeyIndex::compact` explains `budget`.
 pub(super) fn compact(tree: &mut IndexTree, at: Revision, from: Option<Arc<[u8]>>, budget: usize) -> CompactSlice {
     let mut budget = SliceBudget { left: budget.max(1) };
     let mut dropped = Vec::new();

@@ -1,10 +1,10 @@
 //! The history of one key: its newest row in full, and the revisions of its older rows. The leaves of `tree` hold one
-//! for each key.
+//! history for each key.
 //!
 //! A *generation* of a key begins with a put when the key does not exist, and ends with the next tombstone. The create
-//! revision is that of its first put, and the versions count from 1. Only the newest row needs these numbers, so only
-//! it has them here. Of each older row, the index keeps the revision and whether it is a tombstone. That shows where
-//! generations end.
+//! revision is that of its first put, and the versions count from 1. The index keeps these numbers for the newest row
+//! only, because no other row needs them. Of each older row, the index keeps the revision and whether it is a
+//! tombstone. That shows where generations end.
 //!
 //! A compaction at revision `at` keeps every row that a read at `at` or later can see: all rows above `at`, and the
 //! newest row up to `at` if it is a value. If that row is a tombstone, the key does not exist at `at`, and the row is
@@ -83,10 +83,12 @@ impl KeyHistory {
         Self::new(row, Some(KeyMetadata { create: row.main, version: 1, lease }))
     }
 
+    /// The revision of the newest row.
     pub(super) fn row(&self) -> RowRevision {
         RowRevision::new(self.main, self.sub)
     }
 
+    /// True if the newest row is a value, false if it is a tombstone.
     pub(super) fn is_alive(&self) -> bool {
         self.alive
     }
@@ -173,12 +175,13 @@ impl KeyHistory {
         rows_count == from_older
     }
 
+    /// Panics if the rows do not rise, or if the create revision, version or lease of the newest row is impossible.
     pub(super) fn check_invariants(&self) {
         if let Some(older) = &self.older {
             older.check_invariants(self.row());
         }
         if self.alive {
-            // The row of a bumped revision has neither number (`snapshot::import`).
+            // A restore that bumps the revision adds a row with neither number (`snapshot::import`).
             let is_bump = (self.create, self.version) == (0, 0);
             let is_sane = self.create <= self.main && self.version >= 1;
             assert!(is_sane || is_bump, "row {} has a wrong create or version", self.row());

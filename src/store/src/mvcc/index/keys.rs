@@ -1,9 +1,9 @@
 //! The keys of one tree node, in one buffer. Copying a node copies this buffer, and updates no reference counts. `tree`
 //! uses it for the keys of leaves and for the separators of branches.
 //!
-//! A search is slow because it waits for memory, and not because it compares. So each key also has a *head*: the four
-//! bytes after the prefix that all keys of the node share. The heads are stored in the node itself, and few keys of a
-//! node have equal heads. A search compares all heads first, and then usually one key.
+//! A search spends its time on memory accesses, not on comparisons. So each key also has a *head*: the four bytes after
+//! the prefix that all keys of the node share. The heads are stored in the node itself, and few keys of a node have
+//! equal heads. A search compares all heads first, and then usually one key.
 
 use std::cmp::Ordering;
 
@@ -36,10 +36,12 @@ fn head(key: &[u8], shared: usize) -> u32 {
 }
 
 impl<const MAX: usize> PackedKeys<MAX> {
+    /// The number of keys.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
+    /// The total length of all keys.
     pub(super) fn bytes_len(&self) -> usize {
         self.bytes.len()
     }
@@ -48,15 +50,18 @@ impl<const MAX: usize> PackedKeys<MAX> {
         index.checked_sub(1).map_or(0, |before| self.ends[before] as usize)
     }
 
+    /// The key at position `index`, which must exist.
     pub(super) fn get(&self, index: usize) -> &[u8] {
         assert!(index < self.len, "there is no such key");
         &self.bytes[self.start_of(index)..self.ends[index] as usize]
     }
 
+    /// The highest key.
     pub(super) fn last(&self) -> Option<&[u8]> {
         self.len.checked_sub(1).map(|last| self.get(last))
     }
 
+    /// All keys, in rising order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.len).map(|index| self.get(index))
     }
@@ -95,10 +100,12 @@ impl<const MAX: usize> PackedKeys<MAX> {
         self.search(key).map_or_else(|index| index, |index| index + 1)
     }
 
+    /// Appends a key. It must be above all others.
     pub(super) fn push(&mut self, key: &[u8]) {
         self.insert(self.len, key);
     }
 
+    /// Inserts a key at position `index`, which must keep the keys in order. Panics if there are `MAX` keys already.
     pub(super) fn insert(&mut self, index: usize, key: &[u8]) {
         assert!(self.len < MAX, "a node that is full was not split");
         let (start, old_len) = (self.start_of(index), self.bytes.len());
@@ -124,6 +131,7 @@ impl<const MAX: usize> PackedKeys<MAX> {
         }
     }
 
+    /// Removes the key at position `index`, and returns it.
     pub(super) fn remove(&mut self, index: usize) -> Box<[u8]> {
         let removed: Box<[u8]> = self.bytes.drain(self.start_of(index)..self.ends[index] as usize).collect();
         self.ends.copy_within(index + 1..self.len, index);
@@ -187,11 +195,12 @@ impl<const MAX: usize> PackedKeys<MAX> {
         }
     }
 
-    /// The position before which about half of the key bytes are.
+    /// The position that divides the bytes of the keys about in half.
     pub(super) fn middle_by_bytes(&self) -> usize {
         self.ends[..self.len].partition_point(|end| (*end as usize) < self.bytes.len() / 2)
     }
 
+    /// Frees the spare memory of the buffer.
     pub(super) fn shrink_to_fit(&mut self) {
         self.bytes.shrink_to_fit();
     }
@@ -202,6 +211,7 @@ impl<const MAX: usize> PackedKeys<MAX> {
         Self { bytes: copy(&self.bytes, more * typical), ..*self }
     }
 
+    /// Panics if the keys do not rise, or if the ends, the shared prefix or a head do not match the keys.
     pub(super) fn check_invariants(&self) {
         assert!(self.iter().is_sorted_by(|left, right| left < right), "the keys of a node do not rise");
         assert_eq!(self.start_of(self.len), self.bytes.len(), "the keys of a node do not fill its bytes");

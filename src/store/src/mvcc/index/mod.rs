@@ -7,7 +7,7 @@
 //! their values. A compaction learns here which rows it may delete.
 //!
 //! [`KeyIndex::clone`] makes a snapshot, at the cost of one pointer. The writer continues with its own index and copies
-//! only what it changes. So a reader can keep a snapshot for any time, and neither waits for the other.
+//! only the nodes that it changes. So a reader can keep a snapshot for any time, and neither waits for the other.
 //!
 //! - `range`: the keys that a request means
 //! - `tree`: the shared nodes, and how they split and join; `keys`: the keys of one node

@@ -1,8 +1,8 @@
 //! The older rows of one key, from the oldest on. `key_history` keeps such a list for each key that has more than one
 //! row.
 //!
-//! Most keys have no older rows, or a few. A counter or a heartbeat has millions. Each row needs 16 bytes: its
-//! revision, and whether it is a tombstone. Nothing else of an old row is ever needed.
+//! Most keys have no older rows, or a few. A key that serves as a counter or a heartbeat has millions. Each row needs
+//! 16 bytes: its revision, and whether it is a tombstone. Nothing else of an old row is ever needed.
 //!
 //! New rows go into a short tail. A full tail becomes a *run*, which is immutable. When there are 32 runs, they become
 //! one long run. So each row is copied three times in its life. A snapshot shares all runs. The first append after a
@@ -50,10 +50,12 @@ struct RowRuns {
 }
 
 impl OldRow {
+    /// A row with this revision. `alive` is true for a value, false for a tombstone.
     pub(super) fn new(row: RowRevision, alive: bool) -> Self {
         Self { main: row.main, sub: row.sub, alive }
     }
 
+    /// The revision of the row.
     pub(super) fn row(self) -> RowRevision {
         RowRevision::new(self.main, self.sub)
     }
@@ -70,6 +72,7 @@ impl OlderRows {
         Self { rows_count: 1, runs: None, tail: vec![row] }
     }
 
+    /// The number of older rows.
     pub(super) fn len(&self) -> usize {
         self.rows_count
     }
@@ -152,6 +155,7 @@ impl OlderRows {
         self.rows_count > 0
     }
 
+    /// Panics if the count or a run is wrong, or if the rows do not rise. All rows must be below `above`.
     pub(super) fn check_invariants(&self, above: RowRevision) {
         let rows: Vec<OldRow> = self.pieces().flatten().copied().collect();
         assert_eq!(rows.len(), self.rows_count, "the count of older rows is wrong");

@@ -1,5 +1,5 @@
-//! The keys that a request means: one key, or all keys between two bounds. Ranges, deletes and comparisons pass it to
-//! the scans and counts of `KeyIndex`.
+//! The keys that a request means: one key, or all keys between two bounds. Ranges, deletes and comparisons pass a
+//! `KeyRange` to the scans and counts of `KeyIndex`.
 
 /// A range of keys, from `start` up to its end, which is not included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +56,12 @@ impl<'a> KeyRange<'a> {
         }
     }
 
+    /// The lowest key that the range can contain.
     pub(super) fn start(&self) -> &'a [u8] {
         self.start
     }
 
+    /// The upper bound of the range.
     pub(super) fn end(&self) -> RangeEnd<'a> {
         self.end
     }

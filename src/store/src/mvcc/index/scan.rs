@@ -12,7 +12,7 @@ use super::key_history::KeyHistory;
 use super::range::{KeyRange, RangeEnd};
 use super::tree::{Branch, ChildNode, IndexTree, Leaf, SubtreeSummary, TreeNode};
 
-/// The bounds of a walk inside one subtree. `None` if the whole subtree is on the inner side of that bound.
+/// The bounds of a walk inside one subtree. A bound is `None` if it excludes no key of the subtree.
 #[derive(Clone, Copy)]
 struct Edges<'a> {
     /// Keys below this one are outside.

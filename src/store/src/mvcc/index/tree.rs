@@ -34,10 +34,10 @@ const _: () = assert!(LEAF_LEN_MAX / 4 >= 2 && BRANCH_LEN_MAX / 4 >= 2);
 /// A node is split if it has more key bytes than this, and more than one key (a branch: more than three children). Only
 /// keys of more than 128 bytes lead to that.
 pub(super) const KEY_BYTES_MAX: usize = if cfg!(test) { 256 } else { 8192 };
-/// The number of children from which on a branch can be split because of its key bytes. With fewer, a split would gain
-/// nothing.
+/// A branch is split because of its key bytes only if it has at least this many children. With fewer, a split would
+/// gain nothing.
 pub(super) const BRANCH_LEN_SPLIT_MIN: usize = 4;
-/// Spare places in a leaf that is copied for an insert, because the next inserts are often near.
+/// Spare places in a leaf that is copied for an insert, because the next inserts often go into the same leaf.
 const COPY_ROOM: usize = 4;
 
 /// The number of keys at which a leaf is full.
@@ -62,21 +62,24 @@ pub(super) struct SubtreeSummary {
     pub live: u64,
     /// The number of all other rows: older ones, and tombstones. A compaction skips a subtree that has none.
     pub stale: u64,
-    /// The highest `main` revision. From this revision on, the live keys are the visible ones.
+    /// The highest `main` revision. A read at this revision or later sees exactly the live keys.
     pub newest: i64,
 }
 
 impl SubtreeSummary {
+    /// Adds the summary of another subtree to this one.
     pub(super) fn add(&mut self, other: Self) {
         self.live += other.live;
         self.stale += other.stale;
         self.newest = self.newest.max(other.newest);
     }
 
+    /// The summary of a single key.
     pub(super) fn of_history(history: &KeyHistory) -> Self {
         Self { live: u64::from(history.is_alive()), stale: history.stale_rows() as u64, newest: history.row().main }
     }
 
+    /// The summary of several subtrees together.
     pub(super) fn of_all(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut sum = Self::default();
         parts.into_iter().for_each(|part| sum.add(part));
@@ -104,7 +107,7 @@ pub(super) struct Branch {
     pub children: Vec<ChildNode>,
 }
 
-/// A child node with its summary. So counting need not read the node itself.
+/// A child node with its summary. The summary is stored here so that a count need not read the node itself.
 #[derive(Clone, Debug)]
 pub(super) struct ChildNode {
     pub node: Arc<TreeNode>,
@@ -163,6 +166,7 @@ impl Default for IndexTree {
 }
 
 impl IndexTree {
+    /// The history of `key`, also if its newest row is a tombstone.
     pub(super) fn get(&self, key: &[u8]) -> Option<&KeyHistory> {
         let mut node = &self.root.node;
         loop {
@@ -204,12 +208,14 @@ impl IndexTree {
 }
 
 impl ChildNode {
+    /// Wraps a node, and computes its summary.
     pub(super) fn new(node: TreeNode) -> Self {
         Self { summary: node.summary(), node: Arc::new(node) }
     }
 }
 
 impl TreeNode {
+    /// The number of keys of a leaf, or of children of a branch.
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.histories.len(),
@@ -321,6 +327,7 @@ fn split_point<const MAX: usize>(len: usize, len_max: usize, grown: usize, keys:
 }
 
 impl Leaf {
+    /// Inserts a key at position `index`. The caller updates the summary, and splits the leaf if necessary.
     pub(super) fn insert(&mut self, index: usize, key: &[u8], history: KeyHistory) {
         self.keys.insert(index, key);
         keys::reserve(&mut self.histories, 1);
@@ -427,7 +434,7 @@ impl Branch {
 
 fn fit_together(left: &TreeNode, separator: &[u8], right: &TreeNode, key_bytes_max: usize) -> bool {
     let key_bytes = left.key_bytes_len() + separator.len() + right.key_bytes_len();
-    // A node that was full again would be split by the next insert.
+    // Leave a quarter free: if the joined node were full, the next insert would split it again.
     left.len() + right.len() <= left.len_max() * 3 / 4 && key_bytes <= key_bytes_max
 }
 
@@ -458,8 +465,8 @@ fn check(child: &ChildNode, low: Option<&[u8]>, high: Option<&[u8]>, is_root: bo
             assert!(depths.iter().all(|depth| *depth == depths[0]), "leaves are not equally deep");
             for (index, pair) in branch.children.windows(2).enumerate() {
                 let (left, right) = (&pair[0].node, &pair[1].node);
-                // Half of the limit for key bytes: separators change their length, so two nodes may fit together only
-                // later.
+                // Checked with half of the limit for key bytes: separators change their length, so two nodes that were
+                // too large to join may fit together later.
                 let could_join = fit_together(left, branch.separators.get(index), right, key_bytes_max() / 2);
                 assert!(!(left.is_small() && right.is_small() && could_join), "two small siblings were not joined");
             }
