@@ -44,7 +44,8 @@ pub(crate) struct StoreState {
     pub(crate) row_bytes_high: u64,
     /// The rows that are not in a flush yet.
     pub(crate) pending: RowTotals,
-    /// What entries have done since the owner last took the counts. Local to this member, and not replicated.
+    /// The operations that entries have done since the last call of `Store::take_operations`. Local to this member, and
+    /// not replicated.
     pub(crate) operations: Operations,
 }
 
@@ -56,6 +57,7 @@ pub(crate) struct RowTotals {
 }
 
 impl StoreState {
+    /// The keys at the current revision, for reads.
     pub(crate) fn snapshot(&self) -> KeySnapshot<'_> {
         KeySnapshot::new(&self.index, &self.rows, self.revision, self.compacted)
     }

@@ -37,14 +37,14 @@ use crate::view::{StoreReader, View};
 /// The replicated state and its database. One task owns it; all others read through a [`StoreReader`].
 pub struct Store {
     options: StoreOptions,
-    /// The most bytes of rows that may wait for the database now.
+    /// The current limit for the size of the pending rows, which are applied but not yet flushed.
     pending_bytes_max: usize,
     pub(crate) published: Arc<PublishedState<StoreState, View>>,
     /// The size that the quota limits. Readers share this counter. Publications and finished jobs update it.
     db_size_bytes: Arc<AtomicU64>,
     /// Users and roles, for readers that need no view. Publications update it.
     auth: Arc<ArcSwap<Auth>>,
-    /// The state that each v2 request checks before it is served. Publications update it.
+    /// The state that is checked before each v2 request is served. Publications update it.
     v2_admission: Arc<ArcSwap<V2Admission>>,
     /// Index and term of the last entry that is completely applied.
     applied: (LogIndex, Term),
@@ -87,11 +87,11 @@ pub struct Defragmented {
     pub old_file: Box<dyn File>,
 }
 
-/// After a flush that took long, the next one begins later: after this many times as long, but at most after
-/// [`PAUSE_MAX`]. Each `fdatasync` of the log waits for a flush on the same disk.
+/// The pause after a flush is this many times the duration of that flush, up to [`PAUSE_MAX`]. The pause is needed
+/// because each `fdatasync` of the log waits for a running flush on the same disk.
 const PAUSE_FACTOR: u32 = 3;
-/// The pause is also at least this long for each v2 key that the flush wrote. Such keys are spread over their whole
-/// table, so one large flush writes far fewer pages than several small ones.
+/// The minimum pause after a flush, for each v2 key that the flush wrote. Such keys are spread over their whole table,
+/// so one large flush writes far fewer pages than several small ones.
 const PAUSE_PER_V2_KEY: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -140,8 +140,8 @@ pub enum Finished {
     Flushed {
         /// The last entry that the database contains.
         index: LogIndex,
-        /// Raft's configuration after that entry. A snapshot record in the log needs this one, and not the newest
-        /// configuration.
+        /// Raft's configuration after that entry. A snapshot record in the log needs this configuration, and not the
+        /// newest one.
         conf_state: raftpb::ConfState,
     },
     /// All rows that a compaction removes are deleted.
@@ -155,7 +155,7 @@ pub struct Compacted {
     pub revision: Revision,
     /// The number of deleted rows.
     pub rows: u64,
-    /// The time from its first job to its last, including pauses and other jobs between them.
+    /// The time from the compaction's first job to its last, including pauses and other jobs between them.
     pub took: Duration,
     /// The hash of the rows up to this revision, if the compaction has left one.
     pub hash: Option<u32>,
@@ -400,7 +400,8 @@ impl Store {
         self.pending_bytes() >= self.pending_bytes_max
     }
 
-    /// Lets only `bytes` of rows wait for the database from now on, or as many as the options say if that is less.
+    /// Sets the limit for the pending rows to `bytes`, but not above the limit in the options. The apply loop derives
+    /// `bytes` from the free disk space.
     pub fn limit_pending(&mut self, bytes: usize) {
         self.pending_bytes_max = bytes.min(self.options.pending_bytes_max);
     }
@@ -567,8 +568,8 @@ impl Store {
         match compaction.next_slice(&mut self.published.lock().index, batch_rows) {
             Some(slice) => Some(JobWork::Compact { slice, before: self.durable }),
             None => {
-                // The slice looked at its limit of keys and found no row to delete. It counts as a slice, so there is a
-                // pause after it.
+                // The walk reached its limit of keys and found no row to delete. It still counts as a slice, so a pause
+                // follows.
                 mark!("compaction_found_nothing_yet");
                 self.jobs.compact_at = now + self.options.compaction_interval;
                 None
@@ -626,8 +627,8 @@ impl Store {
                 // A new view shows the space that a compaction has freed, and releases the old index.
                 View::of(&state)
             } else {
-                // Some entries are applied and not published yet. Readers keep the old state. Only its rows come from
-                // the new read transaction.
+                // Some entries are applied and not published yet. Readers keep the old view, but it now reads its rows
+                // from the new read transaction.
                 view.on_rows(state.rows.clone(), state.compaction_hashes.clone())
             });
         }
@@ -680,7 +681,7 @@ impl Store {
         finished
     }
 
-    /// Continues with the copied database. Pending rows are in neither file yet, so they need no attention here.
+    /// Switches to the copied database. Pending rows are in neither file yet, so they need no attention here.
     fn finish_copy(&mut self, replacement: ReplacementDatabase) {
         let ReplacementDatabase { database, record, durable, old_file } = replacement;
         let old = std::mem::replace(&mut self.database, Arc::new(database));

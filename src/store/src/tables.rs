@@ -47,11 +47,12 @@ pub(crate) fn put_meta(
     Ok(())
 }
 
+/// Commits a write transaction.
 pub(crate) fn commit(transaction: WriteTransaction, file: &FileName) -> Result<(), StoreError> {
     transaction.commit().map_err(|error| StoreError::database(file, "committing", error))
 }
 
-/// Creates the tables `key`, `narrow` and `lease`. The first record creates `meta`.
+/// Creates the tables `key`, `narrow` and `lease`. The table `meta` is created when its first record is written.
 pub(crate) fn create_tables(transaction: &WriteTransaction, file: &FileName) -> Result<(), StoreError> {
     let failed = |error| StoreError::database(file, "creating tables", error);
     transaction.open_table(KEY).map_err(failed)?;
@@ -60,8 +61,8 @@ pub(crate) fn create_tables(transaction: &WriteTransaction, file: &FileName) -> 
     Ok(())
 }
 
-/// Appends rows to `key`, and then to `narrow`. Their revisions are above all that the tables contain, so both trees
-/// grow at their right edge.
+/// Appends rows to `key`, and then to `narrow`. Their revisions are higher than those of all existing rows, so both
+/// trees grow at their right edge.
 pub(crate) fn put_rows<'a, I: Iterator<Item = &'a KeyValueRow>>(
     transaction: &WriteTransaction,
     file: &FileName,
@@ -100,7 +101,7 @@ pub(crate) fn put_lease(
     Ok(())
 }
 
-/// Writes the record of users and roles. The state record must then say that there is one.
+/// Writes the record of users and roles. The caller must also set `has_auth` in the state record.
 pub(crate) fn put_auth(transaction: &WriteTransaction, file: &FileName, auth: &Auth) -> Result<(), StoreError> {
     put_meta(transaction, file, format::AUTH, &auth.encode())
 }

@@ -1,7 +1,7 @@
 //! Examines every byte of a database that no member uses. `quorateutl check` calls it.
 //!
 //! A member reads the table `narrow` at its start, and the rows with the values only when a client asks for them. So it
-//! can run for months with a damaged row. Here all rows are read and compared with each other.
+//! can run for months with a damaged row. This module reads all rows, and compares the tables with each other.
 
 use std::path::Path;
 
@@ -39,7 +39,8 @@ pub fn verify_database(rt: &Rt, path: &Path) -> Result<Vec<String>, StoreError> 
                 .map_err(|error| StoreError::database(&file, "reading v2 keys", error))?;
         }
         drop(reading);
-        // The pages of a damaged row are damaged too, and redb does not say which row it is.
+        // Pages are checked only if all rows are intact. A damaged row also fails the page check, and redb does not
+        // name the row.
         if faults.is_empty() && !database.check_pages()? {
             faults.push("the checksums of its pages are wrong, or pages are lost".to_owned());
         }
@@ -94,7 +95,7 @@ fn rows(
 fn fault_of<'a>(key: &RowKey, value: &'a [u8]) -> Result<(bool, KeyValueRef<'a>), &'static str> {
     let (tombstone, encoded) = format::read_row(key, value).ok_or("checksum mismatch")?;
     let fields = KeyValueRef::parse(encoded).ok_or("not a KeyValue")?;
-    // The row of a bumped revision is empty.
+    // A restore with `--bump-revision` writes an empty row, which has no revision to compare.
     if !tombstone && !encoded.is_empty() && fields.mod_revision != format::row_revision(key).main {
         return Err("belongs to another revision");
     }

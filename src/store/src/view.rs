@@ -81,8 +81,8 @@ impl View {
         }
     }
 
-    /// A copy of this view that finds its rows in `rows`. These must contain all rows of this view. They may contain
-    /// later ones too, because the index does not refer to them.
+    /// A copy of this view that finds its rows in `rows`. These must contain all rows of this view. Later rows do no
+    /// harm, because the view's index does not refer to them.
     ///
     /// The hashes of compactions are replaced as well: they are local to this member, and belong to no entry.
     pub(crate) fn on_rows(&self, rows: Rows, compaction_hashes: Arc<CompactionHashes>) -> Self {
@@ -124,7 +124,7 @@ impl View {
         (self.applied_index, self.applied_term)
     }
 
-    /// Raft's configuration after that entry.
+    /// Raft's configuration after the last entry that this view contains.
     pub fn conf_state(&self) -> &ConfState {
         &self.conf_state
     }
@@ -208,8 +208,8 @@ impl View {
         Some(&downgrade.target_version)
     }
 
-    /// True if a downgrade of the cluster was ever requested. Then entries of the log may have set a higher version
-    /// than the cluster speaks now.
+    /// True if a downgrade of the cluster was ever requested. Then earlier entries of the log may have set a higher
+    /// cluster version than the current one.
     pub fn has_seen_downgrade(&self) -> bool {
         self.membership.downgrade().is_some()
     }
@@ -272,8 +272,8 @@ impl View {
         self.snapshot_source().export()
     }
 
-    /// Gives all rows up to `revision` to `visit`, in the order of writing: all changes that were not compacted yet.
-    /// Blocks on the disk.
+    /// Calls `visit` for each change up to `revision` that is not compacted yet, in the order of writing. Blocks on the
+    /// disk.
     pub fn visit_rows(&self, revision: Revision, mut visit: impl FnMut(Change<'_>)) -> Result<(), StoreError> {
         let mut scan = self.rows.scan(revision.0.min(self.revision))?;
         let mut pass_on = |row: ScannedRow<'_>| {
@@ -350,7 +350,7 @@ impl View {
 pub struct Change<'a> {
     /// The revision of the transaction.
     pub revision: Revision,
-    /// The place in the transaction, from 0.
+    /// The position in the transaction, from 0.
     pub sub: u32,
     /// True if the key was deleted. Then `key` is the only one of the following fields that is set.
     pub is_deletion: bool,
@@ -360,7 +360,7 @@ pub struct Change<'a> {
     pub value: &'a [u8],
     /// The revision at which the key was created.
     pub create_revision: Revision,
-    /// The number of changes since then.
+    /// The version of the key: the number of puts since its creation, including this one.
     pub version: i64,
     /// The lease; 0 for none.
     pub lease: LeaseId,
@@ -397,7 +397,8 @@ impl StoreReader {
         self.auth.load_full()
     }
 
-    /// The newest rows without the key index. Unlike a view, they do not force the writer to copy what it changes next.
+    /// The newest rows without the key index. Unlike a view, the result does not force the writer to copy the parts of
+    /// the index that it changes next.
     pub(crate) fn recent(&self) -> RecentRows {
         let state = self.published.lock();
         RecentRows { revision: state.revision, compacted: state.compacted, rows: state.rows.clone() }
@@ -426,7 +427,7 @@ impl StoreReader {
         state.v2.watch(&state.membership, path, is_recursive, is_stream, since)
     }
 
-    /// The members except `own` that are not known to read entries about v2 keys. Makes no view.
+    /// The members, other than `own`, that are not yet recorded as able to read entries about v2 keys. Makes no view.
     pub fn v2_unproven(&self, own: MemberId) -> Vec<Member> {
         self.v2_admission.load().unproven(own)
     }

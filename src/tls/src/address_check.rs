@@ -48,14 +48,14 @@ fn needed_names(leaf: &CertificateDer<'_>, ip: IpAddr) -> Result<Option<Vec<Stri
     Ok(Some(names))
 }
 
-/// True if `ip` belongs to one of `names`. An error means that no look-up gave an answer that decides it.
+/// True if `ip` belongs to one of `names`. An error means that no look-up matched, and at least one failed.
 async fn is_address_of(net: &(impl Net + Sync + ?Sized), ip: IpAddr, names: &[String]) -> Result<bool, String> {
     let (wildcards, names): (Vec<&String>, Vec<&String>) = names.iter().partition(|name| name.starts_with("*."));
     let mut failure = None;
     match net.lookup_names(ip).await {
         Ok(found) => {
             for name in found.iter().map(|name| name.trim_end_matches('.')) {
-                // The wildcard without its star, as in etcd: it matches any number of labels.
+                // As in etcd, only the suffix after the star is compared. So a wildcard matches any number of labels.
                 if wildcards.iter().any(|wildcard| name.ends_with(&wildcard[1..]))
                     || names.iter().any(|known| *known == name)
                 {

@@ -1,6 +1,6 @@
 //! Parses a certificate, and decides whether it is valid for a host.
 //!
-//! Names match by the rules of Go's `crypto/x509`, and errors have its texts, because etcd's log has them.
+//! Names match by the rules of Go's `crypto/x509`, and errors have Go's texts, because those appear in etcd's log.
 //!
 //! The search for a chain (`chain`), the verifiers (`verifier`) and the other checks of this crate read certificates
 //! through it.
@@ -14,7 +14,7 @@ use x509_parser::prelude::FromDer as _;
 
 use crate::der::SEQUENCE;
 
-/// The number of the extension for alternative names.
+/// The last number in the object identifier of the extension for alternative names (2.5.29.17).
 pub const SUBJECT_ALTERNATIVE_NAME: u8 = 17;
 
 /// A parsed certificate.
@@ -33,7 +33,7 @@ impl<'a> Certificate<'a> {
             return Err("x509: malformed certificate".into());
         }
         match X509Certificate::from_der(der) {
-            // The signature does not cover these fields.
+            // The signature does not cover the outer algorithm identifier or the unused bits, so check them here.
             Ok(([], fields)) if fields.signature_algorithm != fields.tbs_certificate.signature => {
                 Err("x509: inner and outer signature algorithm identifiers don't match".into())
             }
@@ -127,7 +127,7 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// The number of an extension, if RFC 5280 defines it.
+/// The `x` in an extension's object identifier 2.5.29.x (RFC 5280). `None` for other identifiers.
 pub fn number_of(extension: &X509Extension<'_>) -> Option<u8> {
     match extension.oid.as_bytes() {
         [0x55, 0x1d, number] => Some(*number),
@@ -139,7 +139,7 @@ fn has_duplicates(extensions: &[X509Extension<'_>]) -> bool {
     (1..extensions.len()).any(|end| extensions[..end].iter().any(|earlier| earlier.oid == extensions[end].oid))
 }
 
-/// An IP address as certificates contain it.
+/// Decodes an IP address from the 4 or 16 bytes in a certificate.
 pub fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
     match bytes.len() {
         4 => <[u8; 4]>::try_from(bytes).ok().map(|bytes| Ipv4Addr::from(bytes).into()),

@@ -8,12 +8,12 @@
 //! has signed it, directly or through intermediate certificates that the peer has sent.
 //!
 //! - *Each certificate* is valid at this time, and has no critical extension that is unknown here.
-//! - *Each signer* is a CA certificate whose key usage allows signing certificates. No more intermediate certificates
-//!   follow a signer than it permits.
+//! - *Each signer* is a CA certificate whose key usage allows signing certificates. The number of intermediate
+//!   certificates below a signer is within its path length limit.
 //! - *No signer* is in the chain twice, not even with another signature (`ChainLink::has`). So authorities that have
 //!   signed each other cause no loop.
-//! - *In the whole chain*, each extended key usage allows the purpose. No certificate has a name that one above it
-//!   excludes (`names`). All have a common policy, if one of them demands that (`policies`).
+//! - *In the whole chain*, each extended key usage allows the purpose. No certificate has a name that a certificate
+//!   above it excludes (`names`). All certificates have a common policy, if one of them demands that (`policies`).
 //!
 //! If a chain breaks a rule, the search goes on, because another chain may obey them all. The verifiers (`verifier`)
 //! call `Roots::verify` during a handshake.
@@ -104,7 +104,7 @@ impl Roots {
         Self { by_subject, subjects }
     }
 
-    /// The names of the certificates. A server sends them to its clients.
+    /// The subjects of the trusted certificates. A server sends them to its clients.
     pub fn subjects(&self) -> Vec<DistinguishedName> {
         self.subjects.clone()
     }
@@ -142,7 +142,7 @@ impl Roots {
     }
 }
 
-/// Leaves out certificates that have come before. They would count for [`SIGNATURES_MAX`] again.
+/// Leaves out duplicate certificates. Each duplicate would count against [`SIGNATURES_MAX`].
 fn without_repetitions<T: AsRef<[u8]> + Clone>(certificates: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     let mut seen = BTreeSet::new();
     certificates.into_iter().filter(move |certificate| seen.insert(certificate.as_ref().to_vec()))
@@ -337,8 +337,8 @@ impl ChainSearch<'_> {
     }
 }
 
-/// The error if no trusted certificate has signed a certificate. `hint` is an authority with the right name, with the
-/// reason why it was rejected as the signer.
+/// The error if no trusted certificate has signed a certificate. `hint` is an authority that has the right name but was
+/// rejected as the signer, together with the reason.
 fn unknown_authority(hint: Option<(&str, &Certificate<'_>)>) -> Distrust {
     let text = "x509: certificate signed by unknown authority";
     Distrust::UnknownAuthority(match hint {

@@ -30,7 +30,7 @@ pub struct TlsDialer {
     settings: Arc<TlsSettings>,
     /// The certificate for servers that demand one.
     identity: Option<Identity>,
-    /// The authorities of servers. The system's are read when they are needed for the first time.
+    /// The authorities that verify servers. Without a CA file, the system's authorities are read on first use.
     roots: Arc<OnceLock<Arc<Roots>>>,
     protocols: Vec<Vec<u8>>,
     /// The name for which all certificates must be valid, whatever the host is.
@@ -70,7 +70,8 @@ impl TlsDialer {
         })
     }
 
-    /// Offers HTTP/2 to the server. Members of etcd do not speak it on their peer ports.
+    /// Offers HTTP/2 to the server. This is not the default, because members of etcd do not speak it on their peer
+    /// ports.
     pub fn for_http2(self) -> Self {
         Self { protocols: vec![b"h2".to_vec()], ..self }
     }

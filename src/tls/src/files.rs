@@ -1,12 +1,12 @@
 //! Certificate files, which may be replaced at any time.
 //!
 //! As in etcd, a new connection uses the files as they are now, so certificates are renewed without a restart. The
-//! files are small and read each time, but parsed only if their content has changed. Comparing the content cannot miss
-//! a change, which comparing times could. A worker reads them, because a file system that hangs must not stop a
+//! files are small and read each time, but parsed only if their content has changed. The content is compared because
+//! modification times could miss a change. A worker reads the files, because a file system that hangs must not stop a
 //! reactor.
 //!
-//! The own certificate (`identity`) and the list of revoked certificates (`revocation`) are read in this way. The
-//! trusted certificates are read only once (`settings`).
+//! This process's certificate (`identity`) and the list of revoked certificates (`revocation`) are read in this way.
+//! The trusted certificates are read only once (`settings`).
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};

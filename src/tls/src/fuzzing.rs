@@ -17,7 +17,7 @@ pub struct PeerFiles<'a> {
     pub revoked: &'a [u8],
 }
 
-/// Judges a server that has sent the certificates `sent`, its own one first.
+/// Checks whether a server is trusted. `sent` are the certificates that it has sent, with its leaf first.
 ///
 /// # Errors
 /// Why the server is not trusted, or which file cannot be read.

@@ -1,7 +1,7 @@
 //! Certificates that a member generates itself (`--auto-tls`, `--peer-auto-tls`).
 //!
 //! They encrypt connections, but prove nothing: each member trusts every other. They have etcd's form and file names,
-//! so a member of etcd can take over the directory, and the other way round.
+//! so etcd and Quorate can each use the files that the other has generated.
 //!
 //! The program calls `generated` when a member or the gRPC proxy starts (`tls` and `proxies` in `quorate`).
 

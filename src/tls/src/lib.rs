@@ -6,10 +6,10 @@
 //!   checks of clients.
 //! - [`TlsDialer`] makes connections to servers. A runtime uses it for `Net::connect_secure`.
 //!
-//! rustls does the cryptography. Which certificates are trusted, and for which hosts, is decided here by Go's rules
-//! (`chain`, `certificate`), because setups that work with etcd must work without changes. Clock, files and streams
-//! come from the runtime. rustls draws its own random numbers, so a simulation replaces them
-//! ([`Protocol::with_provider`]).
+//! rustls does the cryptography. This crate decides which certificates are trusted, and for which hosts. It follows
+//! Go's rules (`chain`, `certificate`), because setups that work with etcd must work without changes. Clock, files and
+//! streams come from the runtime. rustls does not take its random numbers from the runtime, so a simulation replaces
+//! their source ([`Protocol::with_provider`]).
 //!
 //! The program sets up TLS for a member from its flags (`tls` in `quorate`). Proxies, `quoratectl` and discovery use
 //! this crate, too.

@@ -25,7 +25,7 @@ use crate::verifier::HandshakeNotes;
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// Size of the first read. A client's first message usually fits.
 const HEAD_BYTES: usize = 2048;
-/// Bytes that are enough to recognise a method of HTTP/1.
+/// The number of bytes needed to recognise a method of HTTP/1.
 const METHOD_BYTES: usize = 5;
 /// The answer of Go's HTTP server to a plain request on a TLS connection.
 const PLAIN_HTTP_REFUSED: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
@@ -123,7 +123,7 @@ async fn open(
     }
     refuse("tls: first record does not look like a TLS handshake");
     if is_http(&head) {
-        // The connection ends in any case.
+        // Errors are ignored, because the connection is closed anyway.
         let _ = stream.write_all(PLAIN_HTTP_REFUSED).await;
         let _ = stream.shutdown().await;
     }
@@ -208,7 +208,7 @@ impl AsyncWrite for ServerStream {
         }
     }
 
-    /// A stream without TLS may lack vectored writes. It then writes the first buffer.
+    /// Always true, although a stream without TLS may lack vectored writes. Such a stream writes only the first buffer.
     fn is_write_vectored(&self) -> bool {
         true
     }

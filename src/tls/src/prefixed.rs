@@ -18,6 +18,7 @@ pub struct PrefixedStream {
 }
 
 impl PrefixedStream {
+    /// Wraps `stream`. `head` are the bytes that were already read from it.
     pub fn new(head: Vec<u8>, stream: BoxStream) -> Self {
         Self { head, returned: 0, stream }
     }

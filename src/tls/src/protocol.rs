@@ -58,7 +58,7 @@ impl Default for Protocol {
 
 impl Protocol {
     /// Uses the versions from `lowest` to `highest` (`TLS1.2` or `TLS1.3`; empty for no limit). `suites` are the cipher
-    /// suites for TLS 1.2; without any, all are used.
+    /// suites for TLS 1.2; an empty list enables all of them.
     ///
     /// # Errors
     /// A name is unknown or weak, or the values contradict each other. If etcd refuses the value too, the text is

@@ -1,7 +1,7 @@
 //! Lists of revoked certificates (`--client-crl-file`, `--peer-crl-file`).
 //!
 //! As in etcd, a certificate is refused if its serial number is on the list. Issuer, signature and dates of the list
-//! are not checked. The file is read for each new connection, and open connections go on.
+//! are not checked. The file is read for each new connection, and open connections are not affected.
 //!
 //! The server's side (`server`) checks the client's certificates against the list after each handshake.
 
@@ -20,7 +20,7 @@ use crate::files::FileCache;
 /// The serial numbers of revoked certificates.
 pub struct RevocationList(BTreeSet<Vec<u8>>);
 
-/// Reads a list in DER or PEM.
+/// Reads the file of a list, in DER or PEM. The returned cache reads it again on request.
 pub fn load(rt: &Rt, path: &str) -> Result<FileCache<RevocationList>, String> {
     let name = path.to_owned();
     let parse = move |contents: &[Vec<u8>]| {
@@ -30,6 +30,7 @@ pub fn load(rt: &Rt, path: &str) -> Result<FileCache<RevocationList>, String> {
     FileCache::new(rt, &[path], Box::new(parse))
 }
 
+/// Parses a list in DER or PEM.
 pub fn parse(list: &[u8]) -> Result<RevocationList, String> {
     let from_pem = CertificateRevocationListDer::from_pem_slice(list).ok();
     let der = from_pem.as_ref().map_or(list, AsRef::as_ref);

@@ -7,7 +7,8 @@
 //! 2. On listeners for peers and for metrics, the certificate must be valid for the client's address.
 //! 3. None of the certificates that the client has sent is revoked.
 //!
-//! All of them together may take [`HANDSHAKE_LIMIT`]. The log names each connection that was refused, with the reason.
+//! All checks together must finish within [`HANDSHAKE_LIMIT`]. The log names each connection that was refused, with the
+//! reason.
 //!
 //! The listener (`listener`) calls it for each connection that begins with a TLS record.
 
@@ -169,7 +170,7 @@ impl TlsServer {
         Ok(Box::new(stream))
     }
 
-    /// The configuration for one connection. It is cheap compared with a handshake.
+    /// Builds the configuration for one connection. Building it is cheap compared with a handshake.
     async fn config(&self, seen: &HandshakeNotes) -> Result<ServerConfig, String> {
         let certified = self.identity.now_or_last(&self.rt, &*self.worker).await;
         let protocol = &self.settings.protocol;

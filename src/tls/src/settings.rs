@@ -27,8 +27,8 @@ pub struct TlsSettings {
     pub client_cert_file: String,
     /// The private key of that certificate.
     pub client_key_file: String,
-    /// The certificates that verify the other side (`--trusted-ca-file`). Without this file, the system's are used.
-    /// With it, listeners demand client certificates.
+    /// The certificates that verify the other side (`--trusted-ca-file`). Without this file, the system's trusted
+    /// certificates are used. With it, listeners demand client certificates.
     pub trusted_ca_file: String,
     /// A list of revoked certificates (`--client-crl-file`).
     pub crl_file: String,

@@ -1,7 +1,8 @@
 //! Connects the checks of certificates to rustls.
 //!
 //! The two sides of a handshake (`server`, `dialer`) make a new verifier for each connection, because rustls's errors
-//! have no room for etcd's texts. The verifier puts them into [`HandshakeNotes`], from which they go to the log.
+//! have no room for etcd's texts. The verifier puts these texts into [`HandshakeNotes`], and the caller takes them from
+//! there for the log.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -52,7 +53,7 @@ impl HandshakeNotes {
         let alert = match (reason, purpose) {
             (Distrust::UnknownAuthority(_), CertificatePurpose::Client) => CertificateError::UnknownIssuer,
             (Distrust::Expired(_), CertificatePurpose::Client) => CertificateError::Expired,
-            // rustls translates it to the alert `bad_certificate`.
+            // rustls translates `BadEncoding` to the alert `bad_certificate`.
             _ => CertificateError::BadEncoding,
         };
         self.refuse(format!("tls: failed to verify certificate: {reason}"), alert)
@@ -171,7 +172,8 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Verifies the signature over a handshake. rustls's function for this refuses certificates of version 1.
+/// Verifies the signature over a TLS 1.3 handshake. It passes the raw key, because rustls's usual function refuses
+/// certificates of version 1.
 fn verify_in_1_3(
     message: &[u8],
     leaf: &CertificateDer<'_>,
@@ -183,7 +185,8 @@ fn verify_in_1_3(
     verify_tls13_signature_with_raw_key(message, &key, signed, &protocol.provider().signature_verification_algorithms)
 }
 
-/// Verifies the signature over a handshake. In TLS 1.2 the scheme does not name the curve, so the key decides.
+/// Verifies the signature over a handshake. In TLS 1.2 the scheme does not name the curve, so the algorithm is chosen
+/// by the certificate's key.
 fn verify_in_1_2(
     message: &[u8],
     leaf: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! Durations in the format of Go's `time` package: `1m30s`, `100ms`, `2h0m0s`. Flags have this format, and so have the
+//! Durations in the format of Go's `time` package: `1m30s`, `100ms`, `2h0m0s`. Flags use this format, and so do the
 //! durations in log lines and in the output of the tools.
 
 use std::fmt;
@@ -19,7 +19,7 @@ pub struct GoDuration {
 }
 
 impl From<std::time::Duration> for GoDuration {
-    /// Longer durations become the longest one that Go can represent.
+    /// A duration that is too long for Go becomes Go's maximum.
     fn from(duration: std::time::Duration) -> Self {
         GoDuration { nanos: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX) }
     }

@@ -1,8 +1,8 @@
 //! etcd's errors, each with the gRPC code and the text that clients compare. The store and the member return them, and
 //! the API (`errors` in `src/api`) turns them into gRPC statuses.
 //!
-//! Source: etcd `api/v3rpc/rpctypes/error.go`, and the answers of a real server. Two errors lose their code in etcd's
-//! server, and arrive as `Unknown`.
+//! Source: etcd `api/v3rpc/rpctypes/error.go`, and the answers of a real server. Two errors, `MemberNotEnoughStarted`
+//! and `TooManyRequests`, lose their code in etcd's server, and arrive as `Unknown`.
 
 use std::fmt;
 
@@ -142,7 +142,7 @@ errors! {
     RoleEmpty, InvalidArgument, "etcdserver: role name is empty";
     /// The user does not exist, or the password is wrong.
     AuthFailed, InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
-    /// The request to grant a permission contains none.
+    /// A request to grant a permission contains no permission.
     PermissionNotGiven, InvalidArgument, "etcdserver: permission not given";
     /// The user may not access the keys; or the request needs the role `root`.
     PermissionDenied, PermissionDenied, "etcdserver: permission denied";
@@ -176,7 +176,7 @@ errors! {
     TimeoutDueToLeaderFail, Unavailable, "etcdserver: request timed out, possibly due to previous leader failure";
     /// The request timed out, and the connection to the quorum was lost meanwhile.
     TimeoutDueToConnectionLost, Unavailable, "etcdserver: request timed out, possibly due to connection lost";
-    /// A request about a lease waited more than a second until earlier entries were applied.
+    /// A request about a lease waited more than a second for earlier entries to be applied.
     TimeoutWaitAppliedIndex, Unavailable, "etcdserver: request timed out, waiting for the applied index took too long";
     /// This member was not connected to a quorum during all of the last five seconds. `--strict-reconfig-check` then
     /// refuses to add or remove members.
@@ -185,7 +185,7 @@ errors! {
     Corrupt, DataLoss, "etcdserver: corrupt cluster";
     /// Learners serve only Status, Snapshot and serializable ranges.
     NotSupportedForLearner, FailedPrecondition, "etcdserver: rpc not supported for learner";
-    /// The member that shall become leader does not exist, or is a learner.
+    /// The target of a leader transfer does not exist, or is a learner.
     BadLeaderTransferee, FailedPrecondition, "etcdserver: bad leader transferee";
     /// The target version of a downgrade is malformed.
     WrongDowngradeVersionFormat, InvalidArgument, "etcdserver: wrong downgrade target version format";
@@ -210,7 +210,7 @@ errors! {
     /// A client logs in at a member that can verify signed tokens, but has no private key to sign any.
     TokenVerifyOnly, Unknown, "auth: token signing attempted with verify-only key";
     /// A password was given for a user who has none and logs in with a certificate; or a password hash in a request is
-    /// no base64.
+    /// not base64.
     NoPasswordUser, Unknown, "auth: authentication failed, password was given for no password user";
     /// A lease cannot be renewed, because this member cannot confirm that it leads.
     NotPrimary, Unknown, "not a primary lessor";

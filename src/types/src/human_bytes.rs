@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-/// A number of bytes that is displayed with two digits, or in whole units. Each unit is a thousand times the previous
-/// one.
+/// A number of bytes that is displayed in a unit, with one decimal if the value is below 10 (except for plain bytes).
+/// Each unit is a thousand times the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HumanBytes(pub u64);
 

@@ -1,9 +1,9 @@
 //! URLs of listeners and members. They are checked like in etcd, and keep the text that the user wrote. The URLs in
 //! flags, from discovery and in requests that change members are parsed here.
 //!
-//! Member ids are a hash of the peer URLs' text, and tools print the URLs. So only what etcd normalises is normalised
-//! here: surrounding spaces, and the case of the scheme. A URL library would also remove `:80` and change the host to
-//! lower case.
+//! Member ids are a hash of the peer URLs' text, and tools print the URLs. So, like etcd, this module only trims
+//! surrounding spaces and changes the scheme to lower case. A URL library would also remove `:80` and change the host
+//! to lower case.
 
 use std::collections::BTreeMap;
 use std::fmt;

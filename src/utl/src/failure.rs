@@ -20,7 +20,7 @@ pub enum ExitStatus {
     BadArguments = 128,
 }
 
-/// A failed command. If the command was to create something, nothing is left of it.
+/// A failed command. A command that creates files leaves none of them behind when it fails.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     pub status: ExitStatus,
@@ -34,10 +34,12 @@ pub struct Failure {
 pub type Outcome<T = ()> = Result<T, Failure>;
 
 impl Failure {
+    /// A failure with exit code 1 and no advice.
     pub fn new(what: impl Display) -> Self {
         Self { status: ExitStatus::Error, what: what.to_string(), advice: None }
     }
 
+    /// A failure with the given exit code and no advice.
     pub fn with_status(status: ExitStatus, what: impl Display) -> Self {
         Self { status, ..Self::new(what) }
     }

@@ -80,8 +80,8 @@ pub fn of_file(rt: &Rt, path: &Path, revision: i64) -> Outcome<HashKv> {
     hash.map_err(failed)
 }
 
-/// Turns a read error into a failure without the prefix `etcdserver: `, which etcdutl's texts for refused revisions
-/// lack.
+/// Turns a read error into a failure. Drops the prefix `etcdserver: `, because etcdutl reports a refused revision
+/// without it.
 fn failed(error: ReadError) -> Failure {
     let text = error.to_string();
     Failure::new(text.strip_prefix("etcdserver: ").unwrap_or(&text))

@@ -77,7 +77,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Runs `work`, and prints what the crates below log to stderr, as etcdutl does.
+/// Runs `work`, and meanwhile sends the log lines of all crates to stderr, where etcdutl logs too.
 fn logged<T>(work: impl FnOnce() -> T) -> T {
     let subscriber = tracing_subscriber::fmt()
         .with_writer(std::io::stderr)

@@ -1,8 +1,8 @@
-//! Writes a new data directory, so that a crash leaves one that is recognised as unfinished, or none.
+//! Writes a new data directory. A crash leaves either no directory, or one that is recognised as unfinished.
 //! `snapshot restore` and the backup commands use it.
 //!
 //! A marker file is in the directory until all of its content is durable. A member refuses to start as long as it is
-//! there. The next command that writes to the same directory removes what the interrupted one has left.
+//! there. The next command that writes to the same directory removes the files of the interrupted command.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -35,7 +35,8 @@ impl<'a> NewDir<'a> {
     pub fn check(config: &MemberConfig) -> Outcome {
         let names = names_in(&config.data_dir)?;
         let marker = config.data_dir.join(UNFINISHED);
-        // An interrupted conversion has the same marker, and the member's files, in a folder such as `member.etcd`.
+        // An interrupted conversion leaves the same marker. But it keeps the member's files in a folder such as
+        // `member.etcd`, so its directory must not be reused.
         let is_converted = names.iter().any(|name| name.as_bytes().starts_with(b"member."));
         if is_converted || !names.is_empty() && !marker.exists() {
             return Err(not_empty(&config.data_dir));
@@ -50,7 +51,7 @@ impl<'a> NewDir<'a> {
         }
     }
 
-    /// Creates the directory. What an interrupted command has left there is removed.
+    /// Creates the directory. Removes any files that an interrupted command has left there.
     pub fn begin(rt: &'a Rt, config: &'a MemberConfig) -> Outcome<Self> {
         Self::check(config)?;
         let is_created = !config.data_dir.exists();

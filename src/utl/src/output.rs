@@ -19,6 +19,7 @@ pub enum Format {
 }
 
 impl Format {
+    /// Parses the value of `--write-out`.
     pub fn parse(name: &str) -> Outcome<Self> {
         Ok(match name {
             "simple" => Self::Simple,
@@ -33,7 +34,7 @@ impl Format {
 
 /// An answer with a fixed set of values.
 pub trait CommandOutput: Serialize {
-    /// The heads of the columns, in lower case, and their values.
+    /// The column headings, in lower case, and their values.
     fn columns(&self) -> Vec<(&'static str, String)>;
 
     /// The names and values for the format `fields`.
@@ -62,7 +63,7 @@ pub fn json_line(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("text and numbers become JSON") + "\n"
 }
 
-/// Writes to stdout. A reader that has gone away, such as `head`, is no error.
+/// Writes to stdout. A closed pipe, as with `head`, is not an error.
 pub fn write_out(text: &str) -> Outcome {
     match io::stdout().lock().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::new(format!("write stdout: {error}"))),

@@ -1,9 +1,9 @@
-//! A disk that changes nothing. What is written stays in memory, above the real files. Commands that only read a
+//! A disk that changes nothing. Writes stay in memory, in a layer above the real files. Commands that only read a
 //! member, such as `check`, `dump` and `convert` for its source, get it from `read_only`.
 //!
-//! A member that starts finishes what a crash has interrupted: it cuts off the torn end of its log, renames a received
-//! database, and repairs the database. On this disk the tools run the same code, and see the data as the next start
-//! will see them. The real files stay as they are.
+//! A starting member recovers from a crash: it cuts off the torn end of its log, renames a received database, and
+//! repairs the database. On this disk the tools run the same code, and see the data as the next start will see them.
+//! The real files stay as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -187,7 +187,7 @@ impl File for LayeredFile {
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         let mut layer = locked(&self.0);
         if len_bytes < layer.len_bytes {
-            // What is cut off must read as zeros if the file grows again.
+            // The bytes that are cut off must read as zeros if the file grows again.
             layer.below_bytes = layer.below_bytes.min(len_bytes);
             layer.pages.split_off(&len_bytes.div_ceil(PAGE_BYTES));
             if let Some(last) = layer.pages.get_mut(&(len_bytes / PAGE_BYTES)) {

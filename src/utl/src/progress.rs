@@ -32,7 +32,7 @@ pub fn reading(rt: &Rt, file: &Path, bar: &ProgressBar) -> Rt {
     })
 }
 
-/// The real disk, on which each read of one file moves a progress bar.
+/// Wraps the real disk. Each read of `file` moves a progress bar.
 struct ProgressDisk {
     below: Rt,
     file: PathBuf,

@@ -24,7 +24,7 @@ pub struct SnapFile {
 
 impl SnapFile {
     /// The newest snapshot up to the entry `at_most` that is intact and has a record in the log. After a crash, the log
-    /// can lack the newest one. `log` receives a line for each file that is skipped, with the reason.
+    /// can lack the record of the newest file. `log` receives a line for each file that is skipped, with the reason.
     pub fn newest(
         rt: &Rt,
         snap_dir: &Path,

@@ -27,7 +27,8 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// Finds out whose files are in the directory of a member, which is `member` in its data directory.
+    /// Finds out whose files are in `dir`, a folder such as `member` in a data directory. `None` if it has no member's
+    /// files.
     pub fn of_member_dir(dir: &Path) -> Option<Self> {
         let snap = dir.join("snap");
         if snap.join("quorate.redb").exists() {
@@ -57,8 +58,8 @@ impl Owner {
     }
 }
 
-/// True if there are snapshots or a log, and no database. Only etcd 2 has no database. A member of Quorate that founds
-/// a cluster has already locked its data directory when it creates these files.
+/// True if there are snapshots or a log, and no database. Only etcd 2 has no database. A member of Quorate that is
+/// founding a cluster may also have such files, but it has created `quorate.lock` before them.
 fn is_of_etcd_2(member_dir: &Path, wal_dir: &Path) -> bool {
     let has = |dir: &Path, end: &str| {
         let names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
@@ -78,6 +79,7 @@ pub enum DatabaseKind {
 }
 
 impl DatabaseKind {
+    /// Finds the format from the first bytes of the file. Every file that is not redb's counts as `Bolt`.
     pub fn of(rt: &Rt, path: &Path) -> Outcome<Self> {
         let file = rt.open(path, OpenMode::ReadOnly).map_err(Failure::io("open", path))?;
         let mut magic = [0; 4];
@@ -103,7 +105,7 @@ impl ClaimedMember {
         Self::unless_running(rt, data_dir, wal_dir, patience).await?.ok_or_else(|| runs_on(data_dir))
     }
 
-    /// Locks the directory. `None` if a member still runs on it when the time is over.
+    /// Locks the directory. `None` if a member still runs on it when `patience` has run out.
     pub async fn unless_running(
         rt: &Rt,
         data_dir: &Path,
@@ -129,7 +131,7 @@ impl ClaimedMember {
     }
 }
 
-/// Calls `attempt` until it returns a lock, or until the time is over.
+/// Calls `attempt` until it returns a lock, or until `patience` has run out.
 pub async fn locked<L>(
     rt: &Rt,
     patience: Patience,

@@ -1,9 +1,9 @@
 //! Exports the whole state as a snapshot file, and imports such a file. The member uses this module for snapshots
 //! between peers and for backups, and `quorateutl` to restore and convert data.
 //!
-//! The file has the format of etcd's own database: bbolt, with ten buckets, and one that only this program reads. So
-//! members of etcd can use our snapshots, and we can use theirs. etcd's tools can read the snapshots that an operator
-//! saves.
+//! The file has the format of etcd's own database: bbolt, with etcd's ten buckets. One further bucket is read only by
+//! this program. So members of etcd can use our snapshots, and we can use theirs. etcd's tools can read the snapshots
+//! that an operator saves.
 //!
 //! | bucket | key | value |
 //! |---|---|---|
@@ -26,7 +26,7 @@
 //! - `import` builds a new database beside the one in use. The new file gets its name once it is complete. Invalid data
 //!   are refused, with an error that names the bucket and the key.
 //! - `hash` computes etcd's hash over the whole state, and `file_hash` the hash over the keys of a file.
-//! - `v2` writes the members in the JSON that etcd sends besides the file.
+//! - `v2` writes the members as the JSON that etcd sends along with the file.
 
 mod export;
 mod file_hash;
@@ -61,7 +61,7 @@ const AUTH: &str = "auth";
 const AUTH_USERS: &str = "authUsers";
 const AUTH_ROLES: &str = "authRoles";
 
-/// The bucket for the keys of the v2 API, behind all others. etcd has none with this name, and ignores it.
+/// The bucket for the keys of the v2 API. It is the last bucket of the file. etcd does not know it, and ignores it.
 const V2: &str = "quorate_v2";
 
 /// All buckets of etcd, in the order of the file. An etcd that lacks a bucket crashes when it first writes to it.

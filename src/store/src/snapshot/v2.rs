@@ -3,7 +3,7 @@
 //!
 //! Besides the file, a Raft snapshot has a few bytes of data. etcd puts the JSON of its old v2 store there, which now
 //! contains only the members. etcd 3.7 ignores it. etcd 3.5 and 3.6 load it, and crash if that fails. So the JSON must
-//! have everything that they load, including an event history with no events but with its 1000 places.
+//! have everything that they load, including an event history with 1000 empty slots.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use serde::Serialize;
 
 use crate::membership::{Member, Membership};
 
-/// The number of places in the event history. etcd writes event n to place n modulo this number, without checking how
-/// many places there are.
+/// The number of slots in the event history. etcd writes event n to slot n modulo this number, without checking how
+/// many slots there are.
 const EVENTS: usize = 1000;
 
 const VERSION: u32 = 2;
@@ -63,7 +63,7 @@ struct EventQueue {
     capacity: usize,
 }
 
-/// etcd's counters of requests, which may be missing.
+/// etcd's request counters. The object is empty, because etcd accepts missing counters.
 #[derive(Serialize)]
 struct RequestCounters {}
 

@@ -1,8 +1,8 @@
-//! The state that each request of the v2 API checks before it is served: whether clients must log in, and which members
-//! can read v2 entries. [`StoreReader`](crate::StoreReader) answers from it.
+//! The state that is checked before each request of the v2 API is served: whether clients must log in, and which
+//! members can read v2 entries. [`StoreReader`](crate::StoreReader) answers from it.
 //!
-//! The store publishes it apart from views, and only when it changes. So a request neither waits for the writer's lock
-//! nor makes a view.
+//! The store publishes this state separately from views, and only when it changes. So a request neither waits for the
+//! writer's lock nor makes a view.
 
 use std::sync::Arc;
 
@@ -21,6 +21,7 @@ pub(crate) struct V2Admission {
 }
 
 impl V2Admission {
+    /// Extracts the admission state from the writer's state.
     pub(crate) fn of(state: &V2State, membership: &Arc<Membership>) -> Self {
         Self {
             needs_login: state.needs_login,
@@ -43,7 +44,7 @@ impl V2Admission {
         self.needs_login == Some(true)
     }
 
-    /// The members except `own` that are not known to read entries about v2 keys.
+    /// The members, other than `own`, that are not yet recorded as able to read entries about v2 keys.
     pub(crate) fn unproven(&self, own: MemberId) -> Vec<Member> {
         let members = self.membership.members().iter();
         members.filter(|member| member.id != own && !self.readers.contains(&member.id)).cloned().collect()

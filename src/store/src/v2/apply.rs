@@ -1,4 +1,4 @@
-//! What entries about v2 keys change. The checks have etcd's order, and a refused request changes nothing. The store's
+//! Applies entries about v2 keys. The checks run in etcd's order, and a refused request changes nothing. The store's
 //! `apply` calls this module in a member, and the module `etcd` calls it to replay the log of an etcd.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store/store.go` and `etcdserver/apply_v2.go`.
@@ -19,10 +19,11 @@ use super::statistics::count;
 use crate::error::StoreError;
 use crate::membership::Membership;
 
-/// Requests with this path tell which members can read entries about v2 keys. No client can address it.
+/// A `PUT` to this path records which members can read entries about v2 keys. No client can address the path.
 pub const READERS_PATH: &str = "/0/v2_readers";
 
-/// Dates before 2000-01-01 mean that a new key does not expire. Some old clients of etcd write them.
+/// A new key whose expiration is before this date, 2000-01-01, does not expire. Some old clients of etcd write such
+/// dates.
 const FIRST_EXPIRATION: i64 = 946_684_800_000_000_000;
 
 /// The answer to an entry about v2 keys.
@@ -42,7 +43,7 @@ pub(crate) enum V2Progress {
     More(Box<Removal>),
 }
 
-/// True if clients may write to this path: it is below the keys of clients, or below the users of the v2 API.
+/// True if clients may write to this path: it is in `/1` (the keys of clients) or in `/2` (the users of the v2 API).
 pub fn is_in_reach(path: &str) -> bool {
     let path = path::clean(path);
     ["/1", "/2"]
@@ -71,8 +72,8 @@ struct WriteRequest<'a> {
     index: u64,
     /// The cluster's time when the request was made.
     now: i64,
-    /// How far the time of the member that received the request was behind `now`. It is added to the expiration, so
-    /// that the key does not expire too early.
+    /// How far the time in the request lags behind `now`. The receiving member has set that time. The lag is added to
+    /// the expiration, so that the key does not expire too early.
     behind: i64,
 }
 

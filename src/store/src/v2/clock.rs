@@ -1,27 +1,28 @@
 //! The time by which v2 keys expire. `v2::apply` sets this time from `SYNC` entries, and the member (`v2::clock` in
-//! `src/member`) counts it between two of them.
+//! `src/member`) advances it between two such entries.
 //!
 //! etcd writes dates into the log: the member that gets a request computes when the key expires, by its own clock, and
 //! the leader's clock decides when that date is reached. If the two clocks differ, or if one of them is set, keys
 //! expire too early or too late.
 //!
-//! Here the log has a time of its own. No clock that can be set has an influence on it:
+//! Here the log has a time of its own. No wall clock affects this time:
 //!
 //! - It runs only while there are keys that expire. As long as there are none, it stands still, and all members agree
 //!   on it.
-//! - The leader counts it with its monotonic clock. Every 500 ms it writes it to the log, in an entry with the method
-//!   `SYNC`. That entry removes the keys that have expired, so all members remove them at the same index.
-//! - The other members add the time that has passed since the last such entry. From this sum, the member that gets a
-//!   request computes when the key expires. The result may be a little late, because an entry takes some time to
-//!   arrive, but never early.
+//! - The leader counts it with its monotonic clock. Every 500 ms the leader writes the time to the log, in an entry
+//!   with the method `SYNC`. That entry removes the keys that have expired, so all members remove them at the same
+//!   index.
+//! - The other members take the time of the last such entry, and add the time that has passed since. From this sum, the
+//!   member that gets a request computes when the key expires. The result may be a little late, because an entry takes
+//!   some time to arrive, but never early.
 //! - While no member runs, the time stands still.
 //!
 //! Clients see dates. So the entries also have the date of the member that wrote them, and the store keeps the
 //! difference between that date and the cluster's time. The difference changes only if it is wrong by more than a
 //! second, so that a key keeps its date.
 
-/// The time of a cluster that never had a key that expires: 2001-09-09. It is a date because 0 means that a key does
-/// not expire.
+/// The initial value of the cluster's time: 2001-09-09. The time stays there until a key gets an expiration. It does
+/// not start at 0, because an expiration of 0 means that a key does not expire.
 const FIRST: i64 = 1_000_000_000 * SECOND;
 
 const SECOND: i64 = 1_000_000_000;
@@ -53,7 +54,8 @@ impl ClusterTime {
         left / SECOND + i64::from(left % SECOND > 0)
     }
 
-    /// Notes the date that a member has written into an entry at the time `now`. 0 means that it has written none.
+    /// Updates `date_offset` from the `date` that a member has written into an entry at the cluster's time `now`. A
+    /// date of 0 is ignored. Unless `is_first` is set, the offset changes only if it is wrong by more than a second.
     pub(super) fn dated(&mut self, date: u64, now: i64, is_first: bool) {
         let Some(date) = i64::try_from(date).ok().filter(|date| *date > 0) else { return };
         let offset = date.saturating_sub(now);

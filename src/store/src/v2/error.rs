@@ -34,7 +34,7 @@ macro_rules! error_codes {
 error_codes! {
     /// The key does not exist.
     KeyNotFound = 100, "Key not found";
-    /// The value or the index differs from the given one.
+    /// The key's value or index differs from the one in the request.
     TestFailed = 101, "Compare failed";
     /// The key is a directory.
     NotFile = 102, "Not a file";
@@ -58,9 +58,9 @@ error_codes! {
     ValueRequired = 200, "Value is Required in POST form";
     /// The value to compare with is empty.
     PrevValueRequired = 201, "PrevValue is Required in POST form";
-    /// The time to live is no number.
+    /// The time to live is not a number.
     TtlNaN = 202, "The given TTL in POST form is not a number";
-    /// An index is no number.
+    /// An index is not a number.
     IndexNaN = 203, "The given index in POST form is not a number";
     /// Not used.
     ValueOrTtlRequired = 204, "Value or TTL is required in POST form";

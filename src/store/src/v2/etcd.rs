@@ -1,12 +1,12 @@
-//! The v2 store of an etcd that does not run. `quorateutl` reads it with this module when it converts etcd's data.
+//! The v2 store of a stopped etcd. `quorateutl` reads it with this module when it converts etcd's data.
 //!
 //! etcd up to 3.5 keeps these keys in memory. It writes them whole into each Raft snapshot, as JSON, and replays the
-//! later entries of its log when it starts. [`V2Replay`] does the same, and the entries change the state by the code
-//! that also applies them in a member.
+//! later entries of its log when it starts. [`V2Replay`] does the same. It applies the entries with the code that a
+//! running member uses.
 //!
-//! **Time.** etcd compares the dates in its log with the date of the leader. So the cluster's time (`clock`) is a date
-//! at first, and continues from that date. The snapshot does not contain the time. The time comes from the entries with
-//! the method `SYNC`, which etcd's leader writes every 500 ms as long as there are keys that expire.
+//! **Time.** etcd compares the dates in its log with the date of the leader. So after a conversion, the cluster's time
+//! (`clock`) starts at a real date, and runs on from there. The snapshot does not contain the time. The time comes from
+//! the entries with the method `SYNC`, which etcd's leader writes every 500 ms as long as there are keys that expire.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store`, `store.go` (`Save`), `node.go` and `event_history.go`.
 
@@ -34,14 +34,14 @@ pub struct V2Replay {
     state: V2State,
 }
 
-/// A file below the keys of clients.
+/// A file that a client has written, below `/1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct V2File {
     /// The key as clients write it.
     pub key: String,
     /// The value.
     pub value: String,
-    /// The seconds until the file expires, or a directory above it. `None` if it does not expire.
+    /// The seconds until the file, or a directory above it, expires. `None` if none of them expires.
     pub ttl_secs: Option<i64>,
 }
 
@@ -95,7 +95,8 @@ impl V2Replay {
         Ok(())
     }
 
-    /// Applies an entry. Only what concerns members and v2 keys has an effect. The error says what cannot be applied.
+    /// Applies an entry. Entries that concern neither members nor v2 keys are ignored. The error says what cannot be
+    /// applied.
     pub fn apply(&mut self, command: &Command) -> Result<(), String> {
         let Self { membership, state } = self;
         match command {
@@ -104,7 +105,8 @@ impl V2Replay {
                 if let V2Answer::Refused(error) = answer
                     && error.code == ErrorCode::InvalidField
                 {
-                    // etcd has no such limits, so it has accepted the request.
+                    // The key is too long or too deep for this store. etcd has no such limits, so it has accepted the
+                    // request.
                     return Err(error.cause);
                 }
             }
@@ -117,7 +119,7 @@ impl V2Replay {
             Command::Request(request) => {
                 if let Some(attributes) = &request.cluster_member_attr_set {
                     state.membership_changed(1);
-                    // A member that is not known has no attributes in etcd either.
+                    // The error for an unknown member is ignored: such a member has no attributes in etcd either.
                     let _ = membership.set_attributes(attributes);
                 } else if let Some(version) = &request.cluster_version_set {
                     state.membership_changed(1);
@@ -151,7 +153,7 @@ impl V2Replay {
         self.state.totals.nodes > 0
     }
 
-    /// All files below the keys of clients, ordered by level and path.
+    /// All files of clients (below `/1`), ordered by level and path.
     pub fn files(&self) -> Result<Vec<V2File>, StoreError> {
         let now = self.state.time.last;
         // Directories come before their content.
@@ -175,8 +177,8 @@ impl V2Replay {
         Ok(files)
     }
 
-    /// The store for a new database. `None` if it was never used. With `is_needed` there is always one, because later
-    /// entries write keys and depend on its index and its time.
+    /// Returns the v2 store for a new database, or `None` if it was never used. Set `is_needed` if later entries write
+    /// keys. They depend on the store's index and time, so even an unused store is returned then.
     pub fn finish(mut self, is_needed: bool) -> Option<V2Keys> {
         let is_used = is_needed || self.has_keys() || !self.state.history.events().is_empty();
         let count = self.state.totals.nodes;
@@ -262,7 +264,7 @@ struct EventNodeJson {
 }
 
 impl HistoryJson {
-    /// The events about keys of clients and about users. An event that cannot be read shortens the history.
+    /// The events about keys of clients and about users. If an event cannot be read, the history begins after it.
     fn read(self, current_index: u64) -> V2History {
         let mut from = self.start_index.max(1);
         let Self { queue: QueueJson { events, size, front }, .. } = self;
@@ -313,7 +315,7 @@ impl EventNodeJson {
     }
 }
 
-/// What etcd writes about its members below `/0`.
+/// The members, removed members and cluster version that etcd stores below `/0`.
 #[derive(Default)]
 struct ClusterNodes {
     members: BTreeMap<MemberId, Member>,
@@ -370,11 +372,11 @@ impl ClusterNodes {
     }
 }
 
-/// Visits all nodes of the tree, directories before their content. Returns the text behind the tree.
+/// Visits all nodes of the tree, directories before their content. Returns the text after the tree.
 ///
-/// The tree can be deeper than a recursive parser allows. So this follows the text, which Go always writes in the same
-/// way: a node's own fields, and then its content. Inside a string there is no quotation mark without a backslash, so
-/// the names of the fields cannot be mistaken.
+/// The tree can be deeper than a recursive parser allows. So this function scans the text, which Go always writes in
+/// the same order: a node's own fields, and then its content. Inside a string there is no quotation mark without a
+/// backslash, so the names of the fields cannot be mistaken.
 fn visit_nodes(json: &str, mut visit: impl FnMut(NodeJson, bool) -> Result<(), String>) -> Result<&str, String> {
     const CONTENT: &str = ",\"Children\":";
     const INCOMPLETE: &str = "the tree of keys is incomplete";

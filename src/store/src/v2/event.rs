@@ -76,7 +76,8 @@ pub struct Node {
     /// The seconds that are left until then, rounded up; 0 if the key does not expire, or if it has expired and is
     /// about to be removed.
     pub ttl_secs: i64,
-    /// The content of a directory, ordered by key, without hidden keys. `None` if it was not asked for.
+    /// The content of a directory, ordered by key, without hidden keys. `None` if the request did not ask for the
+    /// content.
     pub nodes: Option<Vec<Node>>,
     /// The index of the last change.
     pub modified_index: u64,

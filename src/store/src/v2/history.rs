@@ -2,7 +2,7 @@
 //! reads them.
 //!
 //! As in etcd, the history covers the last 1,000 indexes of the whole store. Changes of members also take an index, but
-//! have no event here. Events with very large values can shorten the history: all members drop the same ones.
+//! have no event here. Events with very large values can shorten the history. All members then drop the same events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub(crate) struct V2History {
     total_bytes: Arc<AtomicUsize>,
 }
 
-/// What a flush changes in the database's history.
+/// The changes that one flush makes to the history in the database.
 #[derive(Debug, Default)]
 pub(crate) struct HistoryChanges {
     /// The events that were added.
@@ -83,12 +83,12 @@ impl V2History {
         history
     }
 
-    /// The first index that a watch may ask for, if `index` is the last one.
+    /// The first index that a watch may ask for. `index` is the store's current index.
     pub(super) fn start(&self, index: u64) -> u64 {
         self.from.max((index + 1).saturating_sub(tunable!("v2-history-indexes", HISTORY_LEN)))
     }
 
-    /// Adds the event of the index `index`.
+    /// Adds an event, and drops those that no longer fit. `index` is the store's index after the event.
     pub(super) fn push(&mut self, event: Event, index: u64) -> Arc<SharedEvent> {
         let bytes = event.weight_bytes();
         self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -103,7 +103,7 @@ impl V2History {
         event
     }
 
-    /// Forgets events that are too old if `index` is the last index.
+    /// Drops the events that are too old. `index` is the store's current index.
     pub(super) fn forget_old(&mut self, index: u64) {
         let start = self.start(index);
         while self.events.front().is_some_and(|first| first.event.index < start) {

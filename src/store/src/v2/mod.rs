@@ -3,19 +3,19 @@
 //! reads and watches it through `View` and `StoreReader`.
 //!
 //! **Writes** are entries of the log, in the form of etcd's v2 requests. `apply` changes the state for them, and
-//! `removal` removes directories and keys that have expired. Each change has an *index*, and there is one index for all
-//! keys. Paths are complete: clients' keys are below `/1`, and the users of the v2 API below `/2`.
+//! `removal` removes directories and keys that have expired. Each change gets an *index* from one counter for all keys.
+//! Paths include etcd's internal prefix: clients' keys are below `/1`, and the users of the v2 API below `/2`.
 //!
-//! **Nodes** are rows of the database, ordered by level and path (`path`), so each directory lists its content with one
-//! scan. Only changes that are not in the database yet are in memory (`nodes`, `overlay`), and the rows that were
-//! written last (`recent`).
+//! **Nodes** are rows of the database, ordered by level and path (`path`), so one scan lists the content of a
+//! directory. Memory holds only the changes that are not in the database yet (`nodes`, `overlay`), and the most
+//! recently written rows (`recent`).
 //!
-//! **Watchers** (`watch`) get events when the state that they belong to is published. The last 1,000 events are kept
-//! for watches that begin in the past (`history`).
+//! **Watchers** (`watch`) get an event when the state that contains the change is published. The last 1,000 events are
+//! kept for watches that begin in the past (`history`).
 //!
 //! **Time**: keys expire by a time that the log carries (`clock`).
 //!
-//! **Keys of an etcd** come from its last Raft snapshot and its log (`etcd`).
+//! **Conversion**: the v2 keys of a stopped etcd are rebuilt from its last Raft snapshot and its log (`etcd`).
 
 mod admission;
 mod apply;

@@ -17,7 +17,7 @@ use super::record::NodeRecord;
 use crate::error::{FileName, StoreError, guarded};
 use crate::format::{self, V2_NODE_TABLE};
 
-/// What a row costs besides its path and its value, in the sizes that operators see.
+/// The bytes that a row counts in addition to its path and its value, in the sizes that operators see.
 const NODE_OVERHEAD_BYTES: usize = 64;
 
 /// The size of a node, for the quota.
@@ -71,6 +71,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
+    /// The nodes of a database, without any changes in memory.
     pub(super) fn of_database(durable: Option<Arc<DurableNodes>>) -> Self {
         Self { durable, ..Self::default() }
     }
@@ -101,14 +102,15 @@ impl Nodes {
         self.active.insert(path::row_key(path), record.map(Arc::new));
     }
 
-    /// Keeps a node in memory that [`Nodes::get`] has found, because it will be needed again soon.
+    /// Caches a node that [`Nodes::get`] has found, because it will be needed again soon.
     pub(super) fn keep(&mut self, path: &str, record: &Arc<NodeRecord>) {
         if !path::is_fixed(path) {
             self.recent.keep(&path::row_key(path), record);
         }
     }
 
-    /// Iterates over the nodes whose rows have keys that begin with `prefix`, in order. Begins behind the key `after`.
+    /// Iterates over the nodes whose rows have keys that begin with `prefix`, in order. Skips all keys up to and
+    /// including `after`.
     pub(super) fn scan(&self, prefix: Vec<u8>, after: Option<&[u8]>) -> Result<NodeScan<'_>, StoreError> {
         let place = |changes: &ChangedNodes| match after {
             None => changes.place_of(&prefix),
@@ -170,7 +172,7 @@ impl Nodes {
 
 type DurableRow = (AccessGuard<'static, &'static [u8]>, AccessGuard<'static, &'static [u8]>);
 
-/// The rows of the database from some key on, with the next one.
+/// A scan over the rows of the database that reads one row ahead.
 struct DurableScan<'a> {
     durable: &'a DurableNodes,
     rows: Range<'static, &'static [u8], &'static [u8]>,

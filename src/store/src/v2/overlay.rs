@@ -1,12 +1,12 @@
 //! An ordered map whose copies cost one pointer. It holds the rows that are not in the database yet. `nodes` keeps the
 //! changed nodes in it.
 //!
-//! The entries are in chunks, ordered by key. Copies share the chunks. A change after a copy replaces the chunk that it
-//! changes, and the list of chunks. So readers keep their state, and the writer never waits for them.
+//! The entries are in chunks, ordered by key. Copies share the chunks. A write to a shared map copies only the affected
+//! chunk and the list of chunks. So readers keep their state, and the writer never waits for them.
 
 use std::sync::Arc;
 
-/// The most entries of a chunk. Small in tests, so that few entries fill many chunks.
+/// The maximum number of entries in a chunk. Small in tests, so that few entries fill many chunks.
 const CHUNK_LEN_MAX: usize = if cfg!(test) { 4 } else { 64 };
 
 type Chunk<V> = Vec<(Arc<[u8]>, V)>;

@@ -3,7 +3,8 @@
 
 use std::borrow::Cow;
 
-/// The most names in a path. Answers nest as deep as paths do, and every program that reads one needs stack for that.
+/// The maximum number of names in a path. Answers nest as deep as paths do, and a program that parses an answer needs
+/// stack space for each level.
 pub const LEVELS_MAX: usize = 500;
 
 /// The longest path. A snapshot file cannot hold a longer one.
@@ -59,7 +60,7 @@ pub(super) fn as_prefix(dir: &str) -> String {
     if dir == "/" { dir.to_owned() } else { format!("{dir}/") }
 }
 
-/// True if the last name of the path begins with `_`. Lists leave such keys out.
+/// True if the last name of the path begins with `_`. Directory listings leave such keys out.
 pub(super) fn is_hidden(path: &str) -> bool {
     path[path.rfind('/').map_or(0, |slash| slash + 1)..].starts_with('_')
 }
@@ -71,7 +72,7 @@ pub(super) fn is_hidden_below(watched: &str, key: &str) -> bool {
 }
 
 /// The key of a node's row: the number of names in its path, and the path. So the content of a directory is contiguous,
-/// and so is everything on one level below it.
+/// and so are its descendants on each deeper level.
 pub(super) fn row_key(path: &str) -> Vec<u8> {
     row_key_at(levels(path), path)
 }

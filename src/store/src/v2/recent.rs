@@ -1,7 +1,8 @@
-//! The nodes that were written to the database last. Most reads find their node here, without the database. `nodes`
-//! looks here after the pending changes, and adds the changes of each flush.
+//! A cache of the nodes that were most recently written to the database. Most reads find their node here, without the
+//! database. `nodes` looks here after the pending changes, and adds the changes of each flush.
 //!
-//! Everything here is also in the database. So nothing is lost when nodes are dropped, and a start begins without any.
+//! Everything here is also in the database. So nothing is lost when nodes are dropped, and the cache is empty after a
+//! start.
 //!
 //! The hash of a key chooses a bucket, and a full bucket drops its oldest nodes. So a look-up reads one short list,
 //! whatever the keys are. Views share the buckets; a change copies the bucket only if a view has it.
@@ -14,13 +15,13 @@ use quorate_runtime::tunable;
 use super::nodes::ChangedNodes;
 use super::record::NodeRecord;
 
-/// The most bytes that the nodes take. Small in tests, so that they also read nodes from the database.
+/// The maximum size of the cache. Small in tests, so that they also read nodes from the database.
 const BYTES_MAX: usize = if cfg!(test) { 4 << 10 } else { 64 << 20 };
 
-/// The most bytes that the nodes of one bucket take. A larger node is always read from the database.
+/// The maximum size of one bucket. A larger node is always read from the database.
 const BUCKET_BYTES_MAX: usize = if cfg!(test) { 1 << 10 } else { 8 << 10 };
 
-/// What a node costs besides its key and its value.
+/// The memory that a node takes in addition to its key and its value.
 const NODE_OVERHEAD_BYTES: usize = size_of::<NodeRecord>() + 64;
 
 /// The nodes, by the keys of their rows. A copy costs one pointer.
@@ -51,6 +52,7 @@ fn weight_bytes(key: &[u8], record: Option<&NodeRecord>) -> usize {
 }
 
 impl RecentNodes {
+    /// Looks up a node. `None` if the key is not cached; `Some(None)` if the node is known not to exist.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Arc<NodeRecord>>> {
         let hash = crc32c::crc32c(key);
         let bucket = &self.buckets[(hash as usize).checked_rem(self.buckets.len())?];
@@ -65,7 +67,7 @@ impl RecentNodes {
         self
     }
 
-    /// Adds a node as it is in the database, or as it will be before a reader looks for it here.
+    /// Adds a node. The database must have the same record by the time a reader looks for the node here.
     fn insert(&mut self, key: Arc<[u8]>, record: Option<Arc<NodeRecord>>) {
         let bytes_max = tunable!("v2-recent-bytes", BYTES_MAX);
         let buckets = Arc::make_mut(&mut self.buckets);

@@ -1,8 +1,8 @@
 //! Removes nodes: one that a client deletes, or all that have expired. A directory is removed with its whole content.
 //! `apply` calls this module for deletions and for `SYNC` entries.
 //!
-//! A removal can cover a million keys. So it is done in slices, and other tasks run between them. Readers see the state
-//! before the entry until it is complete.
+//! A removal can cover a million keys. So it is done in slices, and other tasks run between them. Until the last slice
+//! is done, readers see the state from before the entry.
 
 use std::sync::Arc;
 
@@ -18,11 +18,12 @@ use super::watch;
 use crate::error::StoreError;
 use crate::mvcc::write::SLICE_ROWS;
 
-/// A removal that may be done in part.
+/// A removal in progress. It may take several slices.
 pub(crate) struct Removal {
     /// The node that is being removed, if there is one.
     current: Option<NodeRemoval>,
-    /// Removes all nodes that expire until this time, one after the other. `None` if a client deletes a single node.
+    /// All nodes that expire at or before this time are removed, one after the other. `None` if a client deletes a
+    /// single node.
     expired_at: Option<i64>,
 }
 
@@ -34,17 +35,17 @@ struct NodeRemoval {
     level: usize,
     /// The key of the last removed row on that level.
     after: Option<Arc<[u8]>>,
-    /// Removed keys below the node that are watched.
+    /// The watched keys below the node that were removed so far.
     watched: Vec<String>,
 }
 
 impl Removal {
-    /// Removes the keys that expire until `now`.
+    /// Prepares the removal of all keys that expire at or before `now`.
     pub(super) fn of_expired(now: i64) -> Self {
         Self { current: None, expired_at: Some(now) }
     }
 
-    /// Removes one node. `index` is the store's index before the removal.
+    /// Prepares the removal of one node. `index` is the store's index before the removal.
     pub(super) fn of_node(
         state: &V2State,
         action: Action,

@@ -31,7 +31,7 @@ const STORE: u8 = b's';
 const PAGE_LEN: usize = if cfg!(test) { 3 } else { 500 };
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// The pairs of the bucket, in order. A clone continues at the position of the original.
+/// Produces the key-value pairs of the bucket, in order. A clone continues at the position of the original.
 #[derive(Clone)]
 pub(crate) struct V2Snapshot {
     record: Option<StoreRecord>,
@@ -49,6 +49,7 @@ pub(crate) struct V2Snapshot {
 type KeyValue = (Vec<u8>, Vec<u8>);
 
 impl V2Snapshot {
+    /// Starts at the first pair of the bucket.
     pub(super) fn new(record: StoreRecord, nodes: Nodes, events: Events) -> Self {
         let (page, after) = (VecDeque::new(), None);
         Self { record: Some(record), event: 0, events, nodes, page, after, is_last_page: false }

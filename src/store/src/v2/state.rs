@@ -53,7 +53,8 @@ pub(crate) struct V2State {
     pub(super) watchers: Arc<Mutex<Watchers>>,
     /// The index that readers can see; `None` if no change was ever published.
     pub(super) published: Option<u64>,
-    /// The size of the changes that are not in the database yet: of the active ones, and of those in a flush.
+    /// The size of the changes that are not in the database yet. Item 0 counts the changes since the last flush began,
+    /// and item 1 those in the running flush.
     pub(super) pending_bytes: [usize; 2],
 }
 
@@ -71,7 +72,7 @@ fn tells_to_log_in(record: &NodeRecord) -> bool {
 }
 
 impl V2State {
-    /// Finds out whether clients have to log in, in a state that was read from a database.
+    /// Sets `needs_login` from its node. Called after the state was read from a database.
     pub(super) fn with_logins(mut self) -> Result<Self, StoreError> {
         self.needs_login = self.nodes.get(LOGINS_PATH)?.as_deref().map(tells_to_log_in);
         Ok(self)
@@ -82,7 +83,7 @@ impl V2State {
         if self.is_used { self.index } else { index_without_keys(membership) }
     }
 
-    /// Counts changes of members, which take an index each, as in etcd.
+    /// Advances the index by `changes`. As in etcd, each change of the members takes an index.
     pub(crate) fn membership_changed(&mut self, changes: u64) {
         if self.is_used {
             self.index += changes;
@@ -115,7 +116,7 @@ impl V2State {
         self.nodes.set(path, new);
     }
 
-    /// Completes a change: its event becomes a part of the history, and its watchers are found. `removed` are the
+    /// Completes a change: its event becomes a part of the history, and is queued for its watchers. `removed` are the
     /// watched keys that were removed with a directory.
     pub(super) fn complete(&mut self, event: &Event, removed: Vec<String>) {
         self.is_used = true;
@@ -148,17 +149,19 @@ impl V2State {
         watch::begin(&self.watchers, &self.history, interest, published, index)
     }
 
-    /// Takes over the watchers and counts of the store that this one replaces. The watches end.
+    /// Takes over the counters and the watcher registry of `old`, the store that this one replaces. Ends all watches.
     pub(crate) fn succeed(&mut self, old: &Self) {
         self.watchers = Arc::clone(&old.watchers);
         self.counters = Arc::clone(&old.counters);
         watch::lock(&self.watchers).end_all();
     }
 
+    /// The cluster's time as of the last `SYNC` entry, and whether it is running.
     pub(crate) fn time(&self) -> V2Time {
         V2Time { last: self.time.last, is_running: !self.expirations.is_empty() }
     }
 
+    /// The request counts, and the current number of watchers.
     pub(crate) fn statistics(&self) -> Statistics {
         self.counters.read(watch::lock(&self.watchers).count() as u64)
     }
@@ -267,7 +270,7 @@ impl V2View {
     }
 }
 
-/// Everything of the v2 store that members agree on.
+/// The replicated content of the v2 store, for comparisons between members.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct V2Content(StoreContent);
 
@@ -283,7 +286,7 @@ enum StoreContent {
 }
 
 impl V2Content {
-    /// False if the disk has failed. Then the content cannot be compared with that of others.
+    /// False if the disk has failed. Then the content cannot be compared with that of other members.
     pub fn is_readable(&self) -> bool {
         self.0 != StoreContent::Unreadable
     }
@@ -305,7 +308,7 @@ impl V2Content {
 }
 
 impl V2View {
-    /// Everything except nodes and events, as snapshots and databases have it.
+    /// The record that snapshots and databases store. It has everything except the nodes and the events.
     pub(super) fn record(&self) -> StoreRecord {
         StoreRecord {
             index: self.index,

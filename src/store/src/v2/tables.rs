@@ -98,7 +98,7 @@ impl V2Flush {
     fn put(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let mut nodes = transaction.open_table(NODE)?;
         let mut expirations = transaction.open_table(EXPIRATION)?;
-        // Most stores have no key that expires. Then there is nothing to look for.
+        // Most stores have no key that expires. Then no old expirations need to be removed.
         let had_expirations = !expirations.is_empty()?;
         for (key, record) in self.nodes.iter() {
             match record {
@@ -157,8 +157,8 @@ fn shown(key: &[u8]) -> String {
     String::from_utf8_lossy(key.get(2..).unwrap_or_default()).into_owned()
 }
 
-/// Reads the state from a database. It reads the expirations and the history, and of the nodes only the one that says
-/// whether clients must log in. `payload` is the record `v2`.
+/// Reads the state from a database. Loads the expirations and the history. The only node that is read is the one that
+/// says whether clients must log in. `payload` is the record `v2`.
 pub(crate) fn restore(
     transaction: &ReadTransaction,
     file: &FileName,

@@ -1,13 +1,14 @@
 //! Watches of v2 keys. Clients begin them through `StoreReader::v2_watch`, and `state` passes in the event of each
 //! change.
 //!
-//! An entry finds the watchers of its event when it is applied. They get the event when the state after the entry is
-//! published, so a client that has received the event of a change can also read it. As in etcd, a watcher has room for
-//! 100 events. If it does not read them in time, it still gets these 100 events and then ends, so a client never misses
-//! an event without noticing.
+//! When an entry is applied, the watchers of its event are looked up. They get the event when the state after the entry
+//! is published, so a client that has received the event of a change can also read it. As in etcd, a watcher has room
+//! for 100 events. If it does not read them in time, it still gets these 100 events and then ends, so a client never
+//! misses an event without noticing.
 //!
-//! Two things differ from etcd, which loses or repeats events there: a stream that begins in the past gets all events
-//! since then, and not only the first. And a stream gets only one event for the deletion of its key.
+//! A *stream* is a watcher that continues after its first event. Streams differ from etcd's in two cases, in which etcd
+//! loses or repeats events. A stream that begins in the past gets all events since then, and not only the first. And a
+//! stream gets only one event for the deletion of its key.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -24,10 +25,11 @@ use super::path;
 /// The events that can wait for one watcher.
 const QUEUE_LEN: usize = 100;
 
-/// The most watchers of one member.
+/// The maximum number of watchers on one member.
 const WATCHERS_MAX: usize = 200_000;
 
-/// A watcher that has not read its last event gets no further one while all events in memory take more than this.
+/// While all events in memory take more than this, a new event ends each of its watchers that still has an unread
+/// event.
 const EVENT_BYTES_MAX: usize = 128 << 20;
 
 /// All watchers of this member.
@@ -43,11 +45,11 @@ pub(crate) struct Watchers {
 #[derive(Debug)]
 struct RegisteredWatcher {
     is_recursive: bool,
-    /// A watcher that is no stream ends after its first event.
+    /// A watcher that is not a stream ends after its first event.
     is_stream: bool,
     /// The first index that the watcher wants.
     since: u64,
-    /// True if the watcher is no stream and its only event is already in `due`.
+    /// True if the watcher is not a stream and its only event is already in `due`.
     is_served: bool,
     events: mpsc::Sender<Arc<SharedEvent>>,
 }
@@ -78,9 +80,9 @@ impl V2Watcher {
         self.index
     }
 
-    /// Waits for the next event. Returns `None` once the watch has ended: it is no stream and has had its event, or it
-    /// has read too slowly, or a snapshot has replaced the store. Then the client can watch again from the last index
-    /// on.
+    /// Waits for the next event. Returns `None` once the watch has ended: it is not a stream and has had its event, or
+    /// the client has read too slowly, or a snapshot has replaced the store. Then the client can watch again from the
+    /// last index on.
     pub async fn next(&mut self) -> Option<Event> {
         self.events.recv().await.map(|event| event.event.clone())
     }
@@ -179,7 +181,7 @@ impl Watchers {
         }
     }
 
-    /// Sends the events that have become visible.
+    /// Sends the events in `due`. Called when the state that contains them is published.
     pub(super) fn send_due(&mut self) {
         for (path, id, event) in std::mem::take(&mut self.due) {
             self.send(&path, id, &event);

@@ -1,5 +1,5 @@
-//! Sends the history to watchers that start in the past or have fallen behind, until they are in step. The hub (`hub`)
-//! calls it in each step.
+//! Sends the history to watchers that start in the past or have fallen behind, until they are *in step*: they were sent
+//! every event up to the hub's revision. `WatchHub::step` calls it each time.
 //!
 //! A *cursor* reads the history once for a group of watchers that need it from about the same revision on. Each turn of
 //! a cursor reads a few rows from the newest state, and then drops that state. So no old view of the database is kept,
@@ -31,12 +31,12 @@ const LONG_CURSORS_MAX: usize = 3;
 /// Watchers whose next revisions differ by less than this number share a cursor.
 const NEAR_REVISIONS: i64 = if cfg!(test) { 20 } else { 10_000 };
 
-/// The events that the next answer to a watcher will have.
+/// The events collected for the next answer to a watcher.
 #[derive(Debug, Default)]
 struct EventBatch {
     events: Vec<Arc<Event>>,
     bytes: usize,
-    /// The number of revisions with matching rows, including those of which the filters leave nothing.
+    /// The number of revisions with matching rows, including revisions whose events were all filtered out.
     revisions: usize,
     last_revision: i64,
 }
@@ -60,7 +60,7 @@ impl HistoryCursor {
 }
 
 impl WatchHub {
-    /// Assigns cursors to waiting watchers, and lets the next cursor read on.
+    /// Assigns cursors to waiting watchers, and gives the next cursor its turn.
     pub(super) fn catch_up(&mut self, reader: &StoreReader, recent: &RecentRows) -> Result<(), StoreError> {
         self.end_those_compacted(recent.compacted);
         self.start_cursors();
@@ -161,8 +161,8 @@ impl WatchHub {
             let gathered =
                 gather(reader, recent, &cursor.interests, &self.held, self.limits, cursor.next_revision..=until)?;
             for (event, interests) in gathered.events() {
-                // A watcher that has left the cursor since has also removed its interest. So the interests are looked
-                // up for each event.
+                // A watcher may leave the cursor during this loop, and its interest may go with it. So the interests
+                // are looked up again for each event.
                 let watchers: Vec<usize> = interests
                     .iter()
                     .filter_map(|interest| cursor.interests.try_interest(*interest))

@@ -14,7 +14,7 @@ use prost::encoding::encode_varint;
 
 use crate::mvcc::encode::KeyValueRef;
 
-/// The field `mod_revision` of a `KeyValue`.
+/// The protobuf tag of the field `mod_revision` of a `KeyValue`.
 const MOD_REVISION_TAG: u8 = 3 << 3;
 
 /// The memory of an event besides its key-values.
@@ -87,7 +87,7 @@ impl Drop for Event {
     }
 }
 
-/// Appends the revision to the row of a deleted key, which has only the key.
+/// Appends the revision to the row of a deletion. Such a row contains only the key.
 fn with_revision(encoded: &Bytes, revision: i64) -> Bytes {
     let mut kv = BytesMut::with_capacity(encoded.len() + 11);
     kv.put_slice(encoded);

@@ -2,11 +2,11 @@
 //! watchers in step, and `catch_up` for each cursor.
 //!
 //! Pending rows come from memory, and others from the database. The rows for watchers in step are usually pending. Rows
-//! that no watcher wants are not copied. A revision is always read completely, because a watcher gets all its events in
-//! one answer.
+//! that no watcher wants are not copied. A revision is always read completely, because a watcher gets all events of a
+//! revision in one answer.
 //!
 //! The previous values are looked up in the writer's own index, under its lock, and once for all writes of a step. A
-//! view would work too, but after each view the writer must copy what it changes next.
+//! view would work too, but after each view the writer must copy the parts of the index that it changes next.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -103,7 +103,7 @@ pub(super) fn gather(
         })?;
         match step.transpose()? {
             Some(true) => {}
-            // The row belongs to the next revision, so the last one is complete.
+            // The row belongs to the next revision, so the revision `last` is complete.
             Some(false) => break last.expect("a row was read"),
             None => break until,
         }

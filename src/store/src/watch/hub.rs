@@ -27,8 +27,8 @@ pub struct WatchLimits {
     pub stream_answers_max: usize,
     /// The size of the events that may wait on a stream, in bytes.
     pub stream_bytes_max: usize,
-    /// The size of all events of the hub that still exist, in bytes. Above it, a stream gets a new answer only if none
-    /// waits there.
+    /// The limit for all events of the hub that still exist, in bytes. Above it, a stream gets a new answer only if its
+    /// queue is empty.
     pub held_bytes_max: usize,
     /// The maximum number of revisions in one answer to a watcher that catches up. This is etcd's number.
     pub answer_revisions_max: usize,
@@ -136,6 +136,7 @@ pub(super) struct HubWatcher {
 }
 
 impl HubWatcher {
+    /// True if the watcher's filters (`no_put`, `no_delete`) let the event through.
     pub(super) fn passes(&self, event: &Event) -> bool {
         if event.is_delete() { !self.no_delete } else { !self.no_put }
     }
@@ -156,7 +157,7 @@ pub struct WatchHub {
     pub(super) held: HeldBytes,
     pub(super) slow: usize,
     pending_events: usize,
-    /// The streams whose queue was empty and has got an answer since.
+    /// The streams whose queue has gone from empty to non-empty since the last `take_woken`.
     woken: Vec<StreamId>,
     /// The events of the current revision for each interest. Empty between two revisions. Kept to reuse its memory.
     lists: Vec<Vec<Arc<Event>>>,
@@ -289,7 +290,7 @@ impl WatchHub {
         is_in_step && self.revision == recent.revision && watcher.start_revision <= recent.revision
     }
 
-    /// Queues a progress notification behind all events up to the hub's revision. Does nothing if the stream has no
+    /// Queues a progress notification after all events up to the hub's revision. Does nothing if the stream has no
     /// room.
     fn push_progress(&mut self, stream: StreamId, watch_id: Option<i64>) {
         if self.streams[stream.0].has_room(self.room()) {
@@ -327,7 +328,8 @@ impl WatchHub {
         !self.waiting.is_empty() || !self.cursors.is_empty()
     }
 
-    /// Sends new events to the watchers in step, and lets one cursor read on. True if there is more work to do at once.
+    /// Sends new events to the watchers in step, and gives one cursor its turn. True if there is more work to do at
+    /// once.
     pub fn step(&mut self, reader: &StoreReader) -> Result<bool, StoreError> {
         if self.watchers.len() == 0 {
             return Ok(false);
@@ -338,7 +340,7 @@ impl WatchHub {
         Ok(self.revision < recent.revision || self.has_work())
     }
 
-    /// Returns the streams whose queue was empty and has got an answer since the last call.
+    /// Returns the streams whose queue has gone from empty to non-empty since the last call.
     pub fn take_woken(&mut self) -> Vec<StreamId> {
         std::mem::take(&mut self.woken)
     }
@@ -372,7 +374,8 @@ impl WatchHub {
         let is_jump = bug!("watcher-goes-back-after-a-snapshot") && recent.revision > from + 20;
         if is_jump || from < recent.rows.complete_from() {
             // Some of these rows may be deleted: a received snapshot has replaced the state, or a compaction was faster
-            // than this hub. So the watchers must catch up. Those that need a deleted row are told so there.
+            // than this hub. So the watchers must catch up. `catch_up` then tells each watcher that needs a deleted row
+            // that its revision is compacted.
             mark!("watchers_in_step_must_catch_up");
             self.revision = recent.revision;
             for watcher in self.in_step.drain() {
@@ -427,8 +430,8 @@ impl WatchHub {
                     let next = &mut self.watchers[*watcher].next_revision;
                     *next = if bug!("watcher-goes-back-after-a-snapshot") { *next } else { revision + 1 };
                 } else {
-                    // The next revision of the watcher is this one or an earlier one. There is no event for it in
-                    // between.
+                    // The watcher resumes at this revision. Its next revision may have been lower, but the revisions in
+                    // between have no event for it.
                     self.watchers[*watcher].next_revision = revision;
                     stalled.push(*watcher);
                 }
@@ -462,6 +465,7 @@ impl WatchHub {
         true
     }
 
+    /// True if the watcher's stream can take another answer.
     pub(super) fn has_room(&self, watcher: usize) -> bool {
         self.streams[self.watchers[watcher].stream.0].has_room(self.room())
     }
@@ -474,6 +478,7 @@ impl WatchHub {
         QueueRoom { answers: self.limits.stream_answers_max, bytes: self.limits.stream_bytes_max }
     }
 
+    /// Queues an answer without checking for room, and records the stream as woken if its queue was empty.
     pub(super) fn push(&mut self, stream: StreamId, answer: WatchAnswer) {
         if self.streams[stream.0].push(answer) {
             self.woken.push(stream);

@@ -1,9 +1,9 @@
 //! Finds the watchers of a key. The hub keeps one such index for its watchers in step, and each cursor keeps one for
 //! its own watchers. `gather` asks it for each row.
 //!
-//! Watchers of the same key or range share an *interest*. An ordered map has the interests in single keys, and an
-//! interval tree has those in ranges. So the cost of a write depends on the number of watchers that want it, and not on
-//! the number of all watchers.
+//! Watchers of the same key or range share an *interest*. An ordered map holds the interests for single keys, and an
+//! interval tree holds those for ranges. So the cost of a write depends on the number of watchers that want it, and not
+//! on the number of all watchers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +62,7 @@ pub(super) struct Interests {
 }
 
 impl Interests {
+    /// Adds a watcher to the interest for `keys`. Creates that interest if it is new.
     pub(super) fn add(&mut self, keys: &WatchedKeys, watcher: usize, with_previous: bool) {
         let slot = self.find(keys).unwrap_or_else(|| {
             let slot = self.interests.insert(Interest { watchers: BTreeSet::new(), with_previous: 0 });
@@ -79,6 +80,7 @@ impl Interests {
         interest.with_previous += usize::from(with_previous);
     }
 
+    /// Removes a watcher, with the arguments with which it was added. Drops the interest with its last watcher.
     pub(super) fn remove(&mut self, keys: &WatchedKeys, watcher: usize, with_previous: bool) {
         let slot = self.find(keys).expect("only keys that were added are removed");
         let interest = &mut self.interests[slot];

@@ -57,7 +57,7 @@ pub(super) struct IntervalTree {
 }
 
 impl IntervalTree {
-    /// The number of exactly this interval.
+    /// The number stored for exactly this interval, if it is in the tree.
     pub(super) fn get(&self, interval: &Interval) -> Option<usize> {
         let mut link = &self.root;
         while let Some(node) = link {

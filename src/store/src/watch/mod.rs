@@ -1,5 +1,5 @@
-//! Watches: which client wants which keys from which revision on, and what it was not sent yet. The member (`watches`
-//! in `src/member`) runs one hub on each reactor.
+//! Watches: tracks which client wants which keys from which revision on, and which events it still has to get. The
+//! member (`watches` in `src/member`) runs one hub on each reactor.
 //!
 //! A [`WatchHub`] serves a number of streams of this member, and each stream has many watches. The hub is a state
 //! machine. The member passes it the requests of clients and calls [`WatchHub::step`], in which the hub reads the

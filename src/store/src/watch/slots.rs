@@ -1,5 +1,5 @@
-//! A list of values with numbers. The number of a removed value is used again. `hub` numbers its watchers and streams
-//! with it, and `interests` its interests.
+//! A slab: a list in which each value has a number. The number of a removed value is used again. `hub` keeps its
+//! watchers and streams in such lists, and `interests` keeps its interests in one.
 
 /// A list in which each value keeps its number until it is removed.
 #[derive(Debug)]
@@ -15,6 +15,7 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
+    /// Adds a value, and returns its number.
     pub(super) fn insert(&mut self, thing: T) -> usize {
         match self.free.pop() {
             Some(slot) => {
@@ -28,6 +29,7 @@ impl<T> Slots<T> {
         }
     }
 
+    /// Removes and returns a value. Panics if the number is not in use.
     pub(super) fn remove(&mut self, slot: usize) -> T {
         self.free.push(slot);
         self.slots[slot].take().expect("the slot is in use")

@@ -103,7 +103,7 @@ pub(super) struct QueueRoom {
 pub(super) struct HubStream {
     /// The watchers by the id that the client knows.
     pub(super) watchers: BTreeMap<i64, usize>,
-    /// The id from which the search for a free one begins.
+    /// The search for a free watch id begins here.
     next_id: i64,
     /// The watchers that are stalled because this queue is full.
     pub(super) stalled: BTreeSet<usize>,
@@ -126,6 +126,7 @@ impl HubStream {
         Some(self.next_id - 1)
     }
 
+    /// True if the queue is below both limits. An empty queue always has room.
     pub(super) fn has_room(&self, room: QueueRoom) -> bool {
         self.queue.is_empty() || (self.queue.len() < room.answers && self.queued_bytes < room.bytes)
     }
@@ -139,6 +140,7 @@ impl HubStream {
         was_empty
     }
 
+    /// Takes the oldest answer from the queue.
     pub(super) fn pop(&mut self) -> Option<WatchAnswer> {
         let answer = self.queue.pop_front()?;
         self.queued_events -= answer.events();

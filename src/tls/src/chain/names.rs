@@ -56,7 +56,7 @@ impl<'a> NameConstraints<'a> {
     }
 
     /// Checks all alternative names of a certificate. The errors have Go's texts. If several names are refused, the
-    /// error is for the same one as in Go.
+    /// error reports the name that Go would report.
     pub fn check(&self, certificate: &Certificate<'_>) -> Result<(), String> {
         let mut names: Vec<_> = certificate.alternative_names().collect();
         names.sort_by_key(|name| match name {
@@ -81,7 +81,7 @@ impl<'a> NameConstraints<'a> {
         })
     }
 
-    /// Checks a name that belongs to `host`.
+    /// Checks a DNS name or a URI by its `host`. `name` is shown in the error, and `of` selects the constraints.
     fn check_text(
         &self,
         kind: &str,
@@ -106,7 +106,7 @@ impl<'a> NameConstraints<'a> {
         let (permitted, excluded) = (&self.permitted.mailboxes, &self.excluded.mailboxes);
         let is_permitted = permitted.is_empty() || permitted.iter().any(|tree| is_in(&tree));
         let shown = format!("{user}@{}", host.to_ascii_lowercase());
-        // As in Go, the mailbox itself comes before its domain in the error.
+        // If both the mailbox and its domain are excluded, the error names the mailbox's constraint, as in Go.
         let excluding = excluded.iter().filter(is_in).min_by_key(|tree| (!tree.contains('@'), tree.len()));
         verdict("email address", &shown, is_permitted, excluding.map(ToString::to_string))
     }
@@ -155,13 +155,13 @@ fn is_below(host: &str, tree: &str) -> bool {
         && (before.is_empty() || tree.is_empty() || tree.starts_with('.') || before.ends_with(b"."))
 }
 
-/// True if `host` is a wildcard that also stands for `tree`.
+/// True if `host` is a wildcard that matches the name `tree`.
 fn is_below_wildcard(tree: &str, host: &str) -> bool {
     let parent = tree.find('.').map(|dot| &tree[dot..]);
     host.strip_prefix('*').is_some_and(|rest| parent.is_some_and(|parent| rest.eq_ignore_ascii_case(parent)))
 }
 
-/// The host of a URI. The error says what the URI has instead of a name.
+/// The host of a URI. If the host is empty or an IP address, the error says which.
 fn host_of(uri: &str) -> Result<&str, &'static str> {
     let authority = uri.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#']).next()).unwrap_or_default();
     let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);

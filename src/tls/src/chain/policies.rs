@@ -14,7 +14,7 @@ use crate::certificate::Certificate;
 /// The policy that stands for all of them (2.5.29.32.0).
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
-/// The policies that all certificates down to some place of a chain have in common.
+/// The policies that are common to all certificates checked so far, from the top of the chain.
 struct CommonPolicies<'a> {
     names: BTreeSet<&'a [u8]>,
     has_any: bool,
@@ -25,7 +25,8 @@ impl<'a> CommonPolicies<'a> {
         self.names.is_empty() && !self.has_any
     }
 
-    /// Goes on to the next certificate, which has these policies.
+    /// Intersects the common policies with the `policies` of the next certificate. `any_counts` says whether that
+    /// certificate may still use `ANY_POLICY`.
     fn limit(&mut self, policies: &BTreeSet<&'a [u8]>, any_counts: bool) {
         let has_any = policies.contains(ANY_POLICY) && any_counts;
         let known = |name: &&[u8]| *name != ANY_POLICY && (self.has_any || self.names.contains(name));
@@ -37,8 +38,8 @@ impl<'a> CommonPolicies<'a> {
     }
 }
 
-/// True if the certificates have a common policy, or if none is demanded. The first certificate is the peer's, the last
-/// one is trusted and sets no rules.
+/// True if the certificates have a common policy, or if none is demanded. The first certificate is the peer's. The last
+/// one is the trusted certificate, whose policy extensions are ignored.
 pub fn have_common_policy(chain: &[&Certificate<'_>]) -> bool {
     let Some((_trusted, others)) = chain.split_last() else { return true };
     // Two countdowns of certificates: until a common policy is needed, and until `ANY_POLICY` no longer counts.

@@ -71,8 +71,8 @@ pub fn allows(certificate: &Certificate<'_>, purpose: CertificatePurpose) -> boo
     })
 }
 
-/// Checks the names of each certificate by the constraints of all that are above it. The first certificate is the
-/// peer's.
+/// Checks the names of each certificate against the constraints of all certificates above it. The first certificate is
+/// the peer's.
 pub fn check_names(chain: &[&Certificate<'_>]) -> Result<(), String> {
     for (place, certificate) in chain.iter().enumerate() {
         for extension in chain[place + 1..].iter().filter_map(|issuer| issuer.extension(NAME_CONSTRAINTS)) {
@@ -83,8 +83,8 @@ pub fn check_names(chain: &[&Certificate<'_>]) -> Result<(), String> {
     Ok(())
 }
 
-/// Orders certificates that may have signed `child`: first those whose key has the identifier that `child` names, and
-/// last those with another one. As in Go.
+/// The sort key of a certificate that may have signed `child`, as in Go. It is 0 if the candidate's key identifier
+/// equals the one that `child` names, 1 if only one of the two identifiers is present, and 2 if they differ.
 pub fn plausibility(candidate: &Certificate<'_>, child: &Certificate<'_>) -> u8 {
     let (mut own, mut wanted) = (None, None);
     for extension in candidate.fields.extensions() {

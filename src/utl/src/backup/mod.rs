@@ -8,7 +8,8 @@
 //! | of a running member | `new_cluster` | `new_cluster` |
 //! | of an etcd | refused | `of_etcd` |
 //!
-//! The copy of a running member is never the same member: the original goes on to vote and to confirm entries.
+//! The copy of a running member never keeps the member's id, because the original continues to vote and to acknowledge
+//! entries.
 
 mod new_cluster;
 mod of_etcd;
@@ -54,7 +55,8 @@ pub struct BackupRequest {
 /// `quoratectl backup`: copies a data directory of Quorate or of etcd. The copy is the first member of another cluster.
 /// `log` receives a line for each entry that is left out, and one with the new ids.
 ///
-/// # Errors The text says what is wrong, and what the operator can do.
+/// # Errors
+/// The text says what is wrong, and what the operator can do.
 pub async fn back_up(rt: &Rt, request: BackupRequest, log: &dyn Fn(&str)) -> Result<(), String> {
     let copied = copy_with_new_ids(rt, request, log).await;
     copied.map_err(|failure| [Some(failure.what), failure.advice].into_iter().flatten().collect::<Vec<_>>().join("\n"))

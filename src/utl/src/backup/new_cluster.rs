@@ -18,7 +18,7 @@ use crate::ownership::give_to_owner_of;
 use crate::stopped::ClaimedMember;
 use crate::{progress, snapshot};
 
-/// The name of the snapshot, beside the new database until that is complete.
+/// The file name of the temporary snapshot. It lies beside the new database until the database is complete.
 const SNAPSHOT: &str = "backup.db";
 
 /// Copies the member that runs on `data_dir`.
@@ -29,7 +29,8 @@ pub async fn copy_running(rt: &Rt, data_dir: &Path, new: MemberConfig, log: &dyn
     // The snapshot is about as large as the database.
     let bar = progress::bar("saving", rt.metadata(&database).map_err(Failure::io("stat", &database))?.len_bytes);
     let request = SnapshotRequest::create(rt, data_dir).await.map_err(Failure::new)?;
-    // If the request's file cannot be removed, its name is gone: the member has opened the file already.
+    // The member must be able to write the request's file. A failed change of its owner is harmless if the file cannot
+    // be removed either: then the member has already opened the file and removed its name.
     if let Err(failure) = give_to_owner_of(&database, &request.path())
         && rt.remove_file(&request.path()).is_ok()
     {
@@ -50,7 +51,8 @@ pub fn copy_stopped(rt: &Rt, claimed: &ClaimedMember, new: MemberConfig, log: &d
     let new_dir = NewDir::begin(rt, &new)?;
     let snapshot = new.snap_dir().join(SNAPSHOT);
     if member.store.durable_index() == LogIndex(0) {
-        // An empty database has no valid snapshot. Entry 1 always adds an old member in term 1, so it counts as empty.
+        // A database without any entry has no valid snapshot, so apply entry 1 as an empty entry. That is safe: entry 1
+        // always has term 1 and adds a member of the old cluster, and the copy leaves such entries out.
         member.store.start(LogIndex(1), Term(1), Command::Empty)?;
         member.store.publish();
     }
@@ -62,7 +64,7 @@ pub fn copy_stopped(rt: &Rt, claimed: &ClaimedMember, new: MemberConfig, log: &d
     new_dir.finish()
 }
 
-/// Writes the new member's files for the owner of `data_dir`, and removes the snapshot.
+/// Writes the new member's files, removes the snapshot, and gives the files to the owner of `data_dir`.
 fn write_member(rt: &Rt, backup: &Backup<'_>, data_dir: &Path, new: &MemberConfig, log: &dyn Fn(&str)) -> Outcome {
     let snapshot = backup.snapshot;
     let bar = progress::bar("copying", rt.metadata(snapshot).map_err(Failure::io("stat", snapshot))?.len_bytes);

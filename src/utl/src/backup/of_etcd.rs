@@ -2,10 +2,10 @@
 //! through `back_up`.
 //!
 //! The copy is the newest Raft snapshot and the log after it, with new ids. So a member that starts on it with
-//! `--force-new-cluster` is the first one of another cluster, and never disturbs the old one. Entries about members are
-//! replaced by empty ones. The keys of the v3 API are copied only with `with_v3`.
+//! `--force-new-cluster` is the first member of another cluster, and never disturbs the old cluster. Entries about
+//! members are replaced by empty ones. The keys of the v3 API are copied only with `with_v3`.
 //!
-//! etcd may run meanwhile. Only the v3 keys need its database, which is locked until it stops.
+//! etcd may run meanwhile. Only the v3 keys need its database, which is locked until etcd stops.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -106,12 +106,12 @@ struct V2RequestFields {
     path: String,
 }
 
-/// Any message of which only the presence matters.
+/// Stands for a message whose content is ignored. Only its presence matters.
 #[derive(Clone, PartialEq, Message)]
 struct AnyMessage {}
 
-/// The fields of a request in the log that decide whether it is copied. Requests of the v2 API stand alone, or in this
-/// message.
+/// The fields of a request in the log that decide whether it is copied. A request of the v2 API is either logged by
+/// itself, or wrapped in this message.
 #[derive(Clone, PartialEq, Message)]
 struct RequestFields {
     #[prost(message, optional, tag = "2")]
@@ -123,8 +123,8 @@ struct RequestFields {
     attributes: Option<AnyMessage>,
 }
 
-/// Empties the entries about the old cluster's members, and those of the v3 API unless `with_v3` is set. Tells `log` of
-/// each one.
+/// Empties the entries about the old cluster's members, and those of the v3 API unless `with_v3` is set. Reports each
+/// emptied entry to `log`.
 pub fn leave_out(entries: &mut [raftpb::Entry], with_v3: bool, log: &dyn Fn(&str)) {
     for entry in entries {
         if let Some(what) = left_out(entry, with_v3) {

@@ -1,8 +1,8 @@
 //! `check`: examines the files of a stopped member, and changes none of them. `execute` in `lib.rs` runs the command.
 //!
-//! The command reads everything that the member would ever read. It makes the repairs of a start in memory only. So
-//! only real damage is reported, and not the traces of a crash. Then log and database are compared: they must belong to
-//! the same member, and agree about the last entry that both have.
+//! The command reads everything that the member would ever read. It repairs the files as a starting member would, but
+//! in memory only. So only real damage is reported, and not the traces of a crash. Then log and database are compared:
+//! they must belong to the same member, and agree about the last entry that both have.
 
 #[cfg(test)]
 mod tests;
@@ -29,7 +29,7 @@ use crate::stopped::{Patience, locked, runs_on};
 const ADVICE: &str = "Restore this member from a snapshot or a backup, or remove it from the cluster and add it again with an \
                       empty data directory";
 
-/// No limit on the number of learners, because the cluster has accepted all changes in the log before.
+/// The log is replayed without a limit on the number of learners, because the cluster has already accepted its changes.
 const ANY_LEARNERS: usize = usize::MAX;
 
 /// The result of an examination.
@@ -105,7 +105,8 @@ pub async fn examine(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patienc
     Ok(findings)
 }
 
-/// True if there is a database that was in use. An interrupted first start may leave an empty one.
+/// True if there is a database that was in use. An interrupted first start may leave an empty database, which does not
+/// count.
 fn has_applied(rt: &Rt, config: &MemberConfig) -> bool {
     let database = config.database_path();
     database.exists()
@@ -213,7 +214,7 @@ fn agreement(member: &StoppedMember, config: &MemberConfig, findings: &mut Check
         if entry.r#type() == EntryType::EntryConfChange
             && let Ok(change) = ConfChange::decode(entry.data.clone().unwrap_or_default())
         {
-            // A change that is refused here was refused when it was proposed.
+            // The error is ignored: the cluster has refused such a change too.
             let _ = membership.apply(&change, ANY_LEARNERS);
         }
     }

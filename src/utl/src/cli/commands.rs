@@ -4,7 +4,7 @@
 use clap::builder::ValueParser;
 use clap::{Arg, ArgAction, Command, ValueHint};
 
-/// The default of `--initial-cluster`. As in etcdutl, it does not follow `--name`.
+/// The default of `--initial-cluster`. As in etcdutl, it does not change with `--name`.
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Describes all commands and flags to clap.
@@ -155,7 +155,7 @@ fn value(name: &'static str, shown: &'static str, help: &'static str) -> Arg {
         .overrides_with(name)
 }
 
-/// A flag that is on or off. A value must follow with `=`.
+/// A flag that is on or off. An explicit value must be attached with `=`.
 fn switch(name: &'static str, help: &'static str) -> Arg {
     value(name, "BOOL", help)
         .num_args(0..=1)
@@ -165,7 +165,7 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
         .hide_default_value(true)
 }
 
-/// The arguments that are no flags.
+/// The positional arguments.
 fn words(shown: &'static str) -> Arg {
     Arg::new("words")
         .value_name(shown)

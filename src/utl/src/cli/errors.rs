@@ -5,7 +5,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::CliAction;
 use crate::failure::{Failure, Outcome};
 
-/// Returns the help text, if clap's "error" is one, or else etcdutl's sentence for the error.
+/// Returns the help text if the user asked for help, which clap reports as an error. Otherwise fails with etcdutl's
+/// text for the error.
 pub fn translate(program: &str, error: &clap::Error) -> Outcome<CliAction> {
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),

@@ -1,8 +1,9 @@
-//! The command line: which commands and flags there are, and the errors of etcdutl for wrong ones. `run` in `lib.rs`
+//! The command line: which commands and flags there are, and etcdutl's errors for invalid input. `run` in `lib.rs`
 //! calls `parse` before it runs a command.
 //!
-//! clap only splits the command line. Values are read here, because their errors are Go's. Both forms of a value are
-//! accepted (`--name=x` and `--name x`), flags may stand anywhere, and the beginning of a command's name is enough.
+//! clap only splits the command line. This module parses the values, because their errors must have Go's texts. Both
+//! forms of a value are accepted (`--name=x` and `--name x`), flags may stand anywhere, and the beginning of a
+//! command's name is enough.
 
 mod commands;
 mod errors;
@@ -20,7 +21,7 @@ use crate::failure::Outcome;
 
 /// A command line that clap has accepted.
 pub enum CliAction {
-    /// The names of the command and its subcommands, and the innermost values.
+    /// The names of the command and its subcommands, and the flags and arguments of the last subcommand.
     Command(Vec<String>, Box<Values>),
     /// Help was asked for, or no command was given. The text belongs on stdout.
     Help(String),

@@ -28,12 +28,12 @@ impl Values {
         self.matches.get_one(name)
     }
 
-    /// The arguments that are no flags.
+    /// The positional arguments.
     pub fn words(&self) -> Vec<PathBuf> {
         self.matches.get_many::<OsString>("words").into_iter().flatten().map(PathBuf::from).collect()
     }
 
-    /// The only argument that is no flag. Fails unless there is exactly one.
+    /// The only positional argument. Fails unless there is exactly one.
     pub fn only_word(&self) -> Outcome<PathBuf> {
         let words = self.words();
         match <[PathBuf; 1]>::try_from(words) {

@@ -20,7 +20,7 @@ pub struct CopiedLog {
     pub entries: Vec<raftpb::Entry>,
 }
 
-/// Reads the log behind the snapshot `base`. `None` if it is the log of a member.
+/// Reads the log after the snapshot `base`. `None` if the log is a member's own, and not such a copy.
 pub fn read(rt: &Rt, wal_dir: &Path, base: SnapshotPosition) -> Outcome<Option<CopiedLog>> {
     let (mut log, mut first_entry, mut is_copy) = (CopiedLog::default(), None, false);
     visit_records(rt, wal_dir, |record| match record {

@@ -9,7 +9,8 @@
 //! renames the file. After a crash in between, the received file is the database.
 //!
 //! The keys of the v2 API are not in the database. They are rebuilt from the last Raft snapshot and the log, up to the
-//! same entry (`v2_keys`). An etcd 2 has no database, so for it that entry is the last one that was committed.
+//! database's last entry (`v2_keys`). An etcd 2 has no database, so its keys are rebuilt up to the last committed
+//! entry.
 
 use std::path::{Path, PathBuf};
 
@@ -51,11 +52,11 @@ pub struct EtcdMember {
     to_v3: Option<ToV3>,
     /// etcd holds this lock on its database as long as it runs.
     _lock: Option<Box<dyn FileLock>>,
-    /// Its locks keep an etcd 2 from starting. `None` for a copy that `etcdctl backup` made.
+    /// The open log. Its locks keep an etcd 2 from starting. `None` for a copy that `etcdctl backup` made.
     _wal: Option<Wal>,
 }
 
-/// The keys that `--to-v3` converts, and whether the member leaves its cluster by that.
+/// The keys that `--to-v3` converts, and whether the conversion takes the member out of its cluster.
 struct ToV3 {
     files: Vec<V2File>,
     /// True if the cluster has other members, which will not have the new keys.
@@ -105,7 +106,7 @@ impl EtcdMember {
                 (position, Some(keys), bytes)
             }
         };
-        // etcdctl leaves entries about members out of a copy, and gives the later ones lower indexes.
+        // etcdctl leaves entries about members out of a copy, and gives the later entries lower indexes.
         let consistent = if has_members { until } else { base.index };
         let opened =
             locked(rt, patience, || match Wal::open(above.clone(), &wal, base, consistent, WalOptions::default()) {
@@ -170,8 +171,8 @@ impl EtcdMember {
 }
 
 impl ToV3 {
-    /// Applies all entries that stay in the log, and takes the requests of the v2 API out of them. Entries that may not
-    /// be committed are dropped, unless this member is the only one of its cluster.
+    /// Applies all entries that stay in the log, and empties those that hold a request of the v2 API. Entries that may
+    /// not be committed are dropped, unless this member is the only one of its cluster.
     fn take(
         data_dir: &Path,
         replay: Option<&mut V2Replay>,

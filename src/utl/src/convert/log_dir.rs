@@ -8,8 +8,9 @@
 //! ```
 //!
 //! Such a directory is often a volume, which cannot be renamed. So the files move one by one. This begins when
-//! [`Swap`](super::swap::Swap) has exchanged the member's directories. The new directory has a marker, with which no
-//! member starts. After a crash the next conversion finds the marker, and moves the other files.
+//! [`Swap`](super::swap::Swap) has exchanged the member's directories. The new `member` directory has a marker file,
+//! which keeps a member from starting. After a crash the next conversion finds the marker, and moves the remaining
+//! files.
 
 use std::fs;
 use std::io;
@@ -46,6 +47,7 @@ pub struct LogDir {
 }
 
 impl LogDir {
+    /// The paths for converting the log in `dir` for `to`.
     pub fn new(dir: &Path, to: Owner) -> Self {
         let from = name(other(to));
         Self {
@@ -71,7 +73,7 @@ impl LogDir {
         &self.kept
     }
 
-    /// Gives the new files to the owner of the old ones. They must be complete and durable.
+    /// Gives the new files to the owner of the log's directory. The new files must be complete and durable.
     pub fn prepare(&self, rt: &Rt) -> Outcome {
         give_to_owner_of(&self.dir, &self.new)?;
         rt.sync_dir(&self.dir).map_err(Failure::io("sync", &self.dir))

@@ -7,7 +7,7 @@
 //!    Keys of the v2 API, which etcd has only in its snapshots and its log, get into the database too (`v2_keys`), or
 //!    become keys of the v3 API (`to_v3`).
 //! 3. `swap` exchanges the two directories in one step. So a crash leaves the old member or the new one, both complete.
-//!    The original gets a name of its own, and stays. A log with a directory of its own follows: `log_dir`.
+//!    The original is renamed and kept. If the log has a directory of its own, `log_dir` replaces it afterwards.
 //!
 //! `execute` in `lib.rs` calls `run` for the command. The server program calls `convert_for_start` before a member
 //! starts.
@@ -72,7 +72,7 @@ struct DatabaseHashes {
     after: HashKv,
 }
 
-/// What [`convert_for_start`] has done.
+/// The result of [`convert_for_start`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conversion {
     /// The directory has no files of etcd, and was not changed.
@@ -122,7 +122,7 @@ pub struct ConvertOptions {
     pub patience: Patience,
     /// Turn keys of the v2 API into keys of the v3 API.
     pub to_v3: bool,
-    /// End after the plan.
+    /// Only print the plan.
     pub dry_run: bool,
 }
 

@@ -9,11 +9,11 @@
 //!
 //! Both directories are complete when they are exchanged. So a crash before the exchange leaves the old member and some
 //! new files, which the next conversion removes. A crash after it leaves the new member, and the old files under the
-//! wrong name, which the next conversion changes. The next conversion tells the two cases apart by the kind of files in
+//! wrong name. The next conversion renames them. The next conversion tells the two cases apart by the kind of files in
 //! `member.to-quorate`: Quorate's or etcd's.
 //!
-//! Some members need more steps after the exchange: those whose log has a [directory of its own](super::log_dir). Then
-//! the new directory has a marker with the path of that directory, and no member starts until the last step is done.
+//! If the log has a [directory of its own](super::log_dir), more steps follow the exchange. Then the new `member`
+//! directory has a marker file with the path of the log's directory, and no member starts until the last step is done.
 //!
 //! A file system that cannot exchange two names needs two steps. Between them there is no `member`. A marker in the
 //! data directory then keeps a member from starting there, and from founding a new cluster.
@@ -90,7 +90,7 @@ impl Swap {
         self.log.as_ref()
     }
 
-    /// True if a conversion was interrupted after it had replaced the member. Then only names are wrong.
+    /// True if a conversion was interrupted after it had replaced the member. Then only renames remain to be done.
     pub fn is_interrupted(&self) -> bool {
         if self.member.join(UNFINISHED).exists() {
             return Owner::of_member_dir(&self.member) == Some(self.to);
@@ -107,12 +107,12 @@ impl Swap {
         [Some(member), log].iter().flatten().try_for_each(|path| check_missing(path))
     }
 
-    /// Creates the directory for the new files. What an interrupted conversion has written there is removed.
+    /// Creates the directory for the new files. Removes any files that an interrupted conversion has left there.
     pub fn begin(&self, rt: &Rt) -> Outcome<&Path> {
         self.discard()?;
         rt.create_dir_all(&self.new).map_err(Failure::io("mkdir", &self.new))?;
         if let Some(log) = &self.log {
-            // The next conversion may be started in another working directory.
+            // The path must be absolute, because the next conversion may be started in another working directory.
             let path = path::absolute(log.dir()).map_err(Failure::io("stat", log.dir()))?;
             mark(rt, &self.new, path.as_os_str().as_bytes())?;
         }

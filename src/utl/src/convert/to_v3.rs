@@ -5,7 +5,7 @@
 //! succeed.
 //!
 //! Other members would not have these entries. So a member of a larger cluster must then start with
-//! `--force-new-cluster`, and becomes the first one of a new cluster.
+//! `--force-new-cluster`, and becomes the first member of a new cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,7 +25,7 @@ use super::v2_keys;
 use crate::failure::{Failure, Outcome};
 use crate::overlay;
 
-/// The most keys, and the most bytes of keys and values, that one transaction puts.
+/// The limits for one transaction: the number of keys, and the bytes of keys and values.
 const KEYS_MAX: usize = 1000;
 const BYTES_MAX: usize = 1 << 20;
 
@@ -131,7 +131,7 @@ impl NewEntries {
 pub fn apply(store: &mut Store, entry: &raftpb::Entry) -> Outcome<ApplyOutcome> {
     let command = match v2_keys::command(entry)? {
         Command::ConfChange { change, .. } => match store.check_conf_change(&change) {
-            // Raft's configuration has no effect here.
+            // Raft's configuration does not matter for this trial run, so the old one is passed on.
             Ok(()) => Command::ConfChange { change, conf_state: raftpb::ConfState::clone(&store.conf_state()) },
             Err(error) => Command::RefusedConfChange(error),
         },

@@ -32,7 +32,7 @@ pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) 
     };
     let SnapFile { path, position, data, .. } = snapshot;
     let keys = match data.is_empty() {
-        // etcd 3.7 has no such keys.
+        // A snapshot of etcd 3.7 has no keys of the v2 API.
         true => V2Replay::default(),
         false => V2Replay::from_snapshot(&data).map_err(|what| {
             Failure::new(format!("{} has keys of the v2 API that cannot be converted: {what}", path.display())).advise(
@@ -80,8 +80,8 @@ pub fn is_write(entry: &raftpb::Entry) -> bool {
     matches!(command(entry), Ok(Command::V2(request)) if is_put(&request))
 }
 
-/// The date that the log tells for the entry `at`, in nanoseconds since 1970: from the last entry before it that has a
-/// date, or from the first one after it.
+/// Estimates the date of the entry `at`, in nanoseconds since 1970. Uses the last `SYNC` entry up to `at`, or else the
+/// first `SYNC` entry after it.
 pub fn date_at(rt: &Rt, wal_dir: &Path, at: LogIndex) -> Outcome<Option<i64>> {
     let (mut before, mut after) = (None, None);
     visit_records(rt, wal_dir, |record| {

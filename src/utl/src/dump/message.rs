@@ -1,6 +1,6 @@
-//! Turns a request of the log into values that can be printed. Any kind of request works, because the fields are read
-//! from the descriptions of the messages. `dump wal` calls it for each entry. Passwords, their hashes and tokens are
-//! never shown.
+//! Turns a request of the log into values that can be printed. Any kind of request works, because the fields are found
+//! through the protobuf descriptors. `dump wal` calls it for each entry. Passwords, their hashes and tokens are never
+//! shown.
 
 use std::sync::LazyLock;
 
@@ -30,6 +30,7 @@ pub struct ShownRequest {
 }
 
 impl ShownRequest {
+    /// Decodes a request of the v3 API.
     pub fn of(request: &InternalRaftRequest) -> Self {
         let message = DynamicMessage::decode(REQUEST.clone(), &request.encode_to_vec()[..]);
         let message = message.expect("the bytes are an encoded request");

@@ -26,6 +26,7 @@ pub struct DumpPrinter {
 }
 
 impl DumpPrinter {
+    /// A printer to stdout. Fails unless the format is `simple` or `json`.
     pub fn new(format: Format) -> Outcome<Self> {
         let is_json = match format {
             Format::Simple => false,
@@ -38,6 +39,7 @@ impl DumpPrinter {
         Ok(Self { out: BufWriter::new(io::stdout()), is_json, first_error: None })
     }
 
+    /// Prints one line. After a write error, further lines are dropped, and `finish` reports the error.
     pub fn print(&mut self, line: DumpLine) {
         if self.first_error.is_some() {
             return;
@@ -46,7 +48,7 @@ impl DumpPrinter {
         self.first_error = writeln!(self.out, "{text}").err();
     }
 
-    /// Writes what is buffered, and returns the first error. A reader that has gone away is no error.
+    /// Writes what is buffered, and returns the first error. A closed pipe is not an error.
     pub fn finish(mut self) -> Outcome {
         match self.first_error.take().or_else(|| self.out.flush().err()) {
             Some(error) if error.kind() != io::ErrorKind::BrokenPipe => {

@@ -15,7 +15,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The size of a database is a multiple of this. So the length of a file shows whether a checksum follows.
 const SECTOR_BYTES: u64 = 512;
 
-/// The result of `verify` for a file that has no wrong checksum.
+/// The result of a successful `verify`. A wrong checksum is an error instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checksum {
     Right,

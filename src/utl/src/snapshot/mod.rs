@@ -37,7 +37,7 @@ pub fn refuse_live(path: &Path) -> Outcome {
             Err(Failure::new(format!("{} is in use by a running etcd", path.display()))
                 .advise("Save a snapshot with `etcdctl snapshot save`, or stop the etcd first"))
         }
-        // A file system without locks has no running etcd either.
+        // Other errors are ignored: etcd cannot run on a file system without locks.
         _ => Ok(()),
     }
 }

@@ -19,7 +19,7 @@ use crate::progress;
 /// The length of a row's key, whose first 8 bytes are its revision. The key of a deletion has one byte more.
 const ROW_KEY_BYTES: usize = 17;
 
-/// What etcdutl tells about a snapshot.
+/// The facts that etcdutl prints about a snapshot.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotStatus {
@@ -59,7 +59,7 @@ pub fn run(rt: &Rt, path: &Path, format: Format) -> Outcome {
     output::print(&read(rt, path)?, format)
 }
 
-/// Reads the whole snapshot. Memory is needed for the names of its keys.
+/// Reads the whole snapshot. Keeps all its keys in memory, without their values, to count them.
 pub fn read(rt: &Rt, path: &Path) -> Outcome<SnapshotStatus> {
     let len_bytes = rt.metadata(path).map_err(Failure::io("stat", path))?.len_bytes;
     super::refuse_live(path)?;
