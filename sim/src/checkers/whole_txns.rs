@@ -77,7 +77,8 @@ impl Checker for WholeTxnsChecker {
     }
 }
 
-/// Checks that a revision that was read from the store contains every put of its transaction.
+/// Checks a tap: the changes of one revision, as the harness has read them from the store. They must contain every put
+/// of their transaction.
 fn check_tap(revision: i64, diff: &RevisionDiff, together: &KeysByValue) -> Result<(), String> {
     for row in diff.values().flatten() {
         let row = decode_row(row)?;

@@ -1,9 +1,10 @@
 //! The fault `crash_in_call`: the power fails inside a disk call of a member. This may be in the middle of a log write,
 //! between the steps of a database commit, while a log segment is made, or during the recovery from an earlier crash.
-//! `run` starts the fault if the plan of the run includes it.
+//! The module `run` starts the fault if the plan of the run includes it.
 //!
-//! Budget: the same as for a power failure at any other time. The call is chosen by counting calls, not by time, so
-//! calls that take no simulated time are hit too. A second crash often comes during the recovery from the first.
+//! Its budget, that is what it may break and what must still hold: the same as for a power failure at any other time.
+//! The call is chosen by counting calls, not by time, so calls that take no simulated time are hit too. A second crash
+//! often comes during the recovery from the first.
 //!
 //! The disk cuts the power by a *fuse*: it lets a number of changing calls (those that write to the disk) pass, and
 //! cuts the power inside the next one. Scenarios also use fuses, by [`burn_down`].

@@ -1,9 +1,10 @@
-//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO. `run` starts the fault
-//! if the plan of the run includes it.
+//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO. The module `run` starts
+//! the fault if the plan of the run includes it.
 //!
-//! Budget: any call may fail. After a failed sync, the data that it should have made durable may be lost for good. The
-//! member may stop; then its supervisor starts it again, after a reboot if a sync had failed. The member must not go on
-//! as if nothing had happened. Acknowledged writes must stay.
+//! Its budget, that is what it may break and what must still hold: any call may fail. After a failed sync, the data
+//! that it should have made durable may be lost for good. The member may stop; then its supervisor starts it again,
+//! after a reboot if a sync had failed. The member must not go on as if nothing had happened. Acknowledged writes must
+//! stay.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again. `run` starts the fault
-//! if the plan of the run includes it.
+//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again. The module `run` starts
+//! the fault if the plan of the run includes it.
 //!
-//! Budget: the disk has little free space, for as long as an operator would take to notice. Meanwhile the member may
-//! raise its alarm, so that the cluster refuses requests that need space. It may also stop, and fail to start. Reads
-//! that it answers must be right, and acknowledged writes must stay. When there is room again, everything must go on
-//! without help.
+//! Its budget, that is what it may break and what must still hold: the disk has little free space, for as long as an
+//! operator would take to notice. Meanwhile the member may raise its alarm, so that the cluster refuses requests that
+//! need space. It may also stop, and fail to start. Reads that it answers must be right, and acknowledged writes must
+//! stay. When there is room again, everything must go on without help.
 
 use std::sync::Arc;
 use std::time::Duration;

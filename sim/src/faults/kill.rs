@@ -1,8 +1,9 @@
 //! The fault `kill`: a member's process is killed, or its machine loses power, at any time and without warning. After a
-//! while the member is started again. `run` starts the fault if the plan of the run includes it.
+//! while the member is started again. The module `run` starts the fault if the plan of the run includes it.
 //!
-//! Budget: a killed process loses nothing that it has written. A power failure may lose any part of what was not
-//! synced. Afterwards the member must start, and every acknowledged write must still be there.
+//! Its budget, that is what it may break and what must still hold: a killed process loses nothing that it has written.
+//! A power failure may lose any part of what was not synced. Afterwards the member must start, and every acknowledged
+//! write must still be there.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,12 @@
 //! The fault `membership`: an operator adds voters and learners, promotes learners, removes members, changes their peer
-//! URLs, and replaces members whose disks are thrown away. `run` starts the fault if the plan of the run includes it.
+//! URLs, and replaces members whose disks are thrown away. The module `run` starts the fault if the plan of the run
+//! includes it.
 //!
-//! Budget: one change at a time. The operator looks at the list of members before and after each change, and goes on
-//! although answers get lost. A machine whose member was removed gets an empty disk before a new member runs on it. The
-//! cluster itself must refuse a change that would cost it the quorum. Afterwards every acknowledged write must be on
-//! the remaining and the new members, and removed members must have no influence.
+//! Its budget, that is what it may break and what must still hold: one change at a time. The operator looks at the list
+//! of members before and after each change, and goes on although answers get lost. A machine whose member was removed
+//! gets an empty disk before a new member runs on it. The cluster itself must refuse a change that would cost it the
+//! quorum. Afterwards every acknowledged write must be on the remaining and the new members, and removed members must
+//! have no influence.
 //!
 //! The fault `versions` uses the [`Operator`], too. So does `run` at the end of a run, where it needs a complete
 //! cluster.

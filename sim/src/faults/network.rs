@@ -1,8 +1,9 @@
 //! The fault `network`: for a while all connections have long latencies, lose segments, break, and pass on reads and
-//! writes in small pieces. `run` starts the fault if the plan of the run includes it.
+//! writes in small pieces. The module `run` starts the fault if the plan of the run includes it.
 //!
-//! Budget: the bytes of one connection arrive in order, or the connection breaks. It may break at any time. An
-//! operation that was under way then has an unknown outcome; nothing else may be harmed.
+//! Its budget, that is what it may break and what must still hold: the bytes of one connection arrive in order, or the
+//! connection breaks. It may break at any time. An operation that was under way then has an unknown outcome; nothing
+//! else may be harmed.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The fault `partition`: links between one member and other machines are cut for a while, in one direction or in both.
-//! `run` starts the fault if the plan of the run includes it.
+//! The module `run` starts the fault if the plan of the run includes it.
 //!
-//! Budget: any subset of the member's links. Data that waits at a cut link arrives later. A client that is cut off from
-//! its member times out.
+//! Its budget, that is what it may break and what must still hold: any subset of the member's links. Data that waits at
+//! a cut link arrives later. A client that is cut off from its member times out.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,11 @@
 //! The fault `quorum_lost`: all members but one are lost for ever, with their disks. An operator starts the survivor
-//! with `--force-new-cluster`, and it goes on alone. `run` starts the fault if the plan of the run includes it.
+//! with `--force-new-cluster`, and it goes on alone. The module `run` starts the fault if the plan of the run includes
+//! it.
 //!
-//! Budget: at most once a run, and only if there are at least three members. Afterwards only data that the survivor
-//! does not hold may be missing. It is declared as lost, and the checkers do not ask for it. All data that the survivor
-//! holds must be there, and the survivor must be the only member. Other faults go on meanwhile, so the survivor may die
-//! during the change; then the operator tries again.
+//! Its budget, that is what it may break and what must still hold: at most once a run, and only if there are at least
+//! three members. Afterwards only data that the survivor does not hold may be missing. It is declared as lost, and the
+//! checkers do not ask for it. All data that the survivor holds must be there, and the survivor must be the only
+//! member. Other faults go on meanwhile, so the survivor may die during the change; then the operator tries again.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! The fault `slow_disk`: for a while, each call to a member's disk takes many times as long as usual. `run` starts the
-//! fault if the plan of the run includes it.
+//! The fault `slow_disk`: for a while, each call to a member's disk takes many times as long as usual. The module `run`
+//! starts the fault if the plan of the run includes it.
 //!
-//! Budget: delays only. They fill queues, and a crash is more likely to find bytes that are not synced yet.
+//! Its budget, that is what it may break and what must still hold: delays only. They fill queues, and a crash is more
+//! likely to find bytes that are not synced yet.
 
 use std::sync::Arc;
 use std::time::Duration;

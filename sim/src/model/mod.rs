@@ -1,5 +1,5 @@
 //! A model of the store: etcd's rules for the KV service, over an ordered map that keeps the whole history of each key.
-//! The checkers compare all answers with it.
+//! The replay (`checkers::replay`) builds it, and the checkers compare all answers with it.
 //!
 //! It is simple and slow, and shares no code with `quorate-store`. It keeps every version of every key, and answers any
 //! request at any revision. Writes are executed in the order of their revisions, and reads at the revision in their
@@ -35,7 +35,7 @@ pub struct Model {
     leases: BTreeSet<i64>,
 }
 
-/// One version of a key. Without a row the key is deleted.
+/// One version of a key. A version without a key-value is a deletion.
 #[derive(Clone, Debug)]
 struct KeyVersion {
     revision: i64,
@@ -394,7 +394,7 @@ fn check_txn_shape(txn: &pb::TxnRequest, ops_max: usize) -> Result<(), Error> {
 }
 
 /// Checks that no key is put twice, or put and deleted, on one path through the transaction. Deleting twice is allowed.
-/// Here etcd takes an end of one zero byte literally, so such a range covers nothing; everywhere else it means
+/// Here etcd takes a `range_end` of one zero byte literally, so such a range covers nothing; everywhere else it means
 /// "everything from the key on".
 fn check_overlap(txn: &pb::TxnRequest) -> Result<(), Error> {
     written(&txn.success)?;

@@ -90,7 +90,7 @@ pub fn parse(path: &str, source: &str) -> Result<Scenario, ScenarioError> {
     }
 }
 
-/// True if the deed of some line of the timeline prints as `text`.
+/// True if some line of the timeline, without its time, prints as `text`.
 fn has_deed(lines: &[TimelineLine], text: &str) -> bool {
     lines.iter().any(|line| match &line.deed {
         Deed::Repeat(_, inner) => has_deed(inner, text),
@@ -191,7 +191,8 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
 }
 
 /// Reads a `bug:` line of the header. If the text after `caught by` names no checker, it must be a line of the
-/// timeline. Then this returns that text, and the error to report if the timeline lacks the line.
+/// timeline. The timeline is read later, so this returns that text with a prepared error. The caller reports the error
+/// if the timeline lacks the line.
 fn seeded_bug(scenario: &mut Scenario, mut words: LineWords) -> Result<Option<(String, ScenarioError)>, ScenarioError> {
     let name = words.one_of("a seeded bug", bugs::ALL.iter().map(|bug| bug.name))?;
     words.need("caught by")?;

@@ -1,6 +1,6 @@
 //! `/metrics`: every metric of the process, in Prometheus' text format.
 //!
-//! `router` calls it, for the client port and for listeners for metrics.
+//! `router` calls it on the client port and on the metrics listeners.
 
 use bytes::Bytes;
 use http::{Response, StatusCode};

@@ -1,7 +1,8 @@
 //! Loads the certificate of this process with its chain and private key, and checks that key and certificate match.
 //! Errors have Go's texts, and name the file.
 //!
-//! Both sides of a handshake (`server`, `dialer`) get their own certificate from here.
+//! Both sides of a handshake (`server`, `dialer`) get their own certificate from here. `settings` reads trusted
+//! certificates with the same parser.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::certificate::Certificate;
 use crate::files::{self, FileCache};
 use crate::protocol::Protocol;
 
-/// The files of a certificate and its key.
+/// A certificate and its key, parsed from their files and cached.
 pub type Identity = FileCache<CertifiedKey>;
 
 /// Reads a certificate with its chain, and its key, from PEM files.
@@ -103,7 +104,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
     text.windows(part.len()).any(|window| window == part)
 }
 
-/// Answers every request for a certificate with the same one, as Go does.
+/// Presents the same certificate in every handshake, whatever the other side asks for, as Go does.
 #[derive(Debug)]
 pub struct FixedCertificate(pub Arc<CertifiedKey>);
 

@@ -91,7 +91,7 @@ impl KeyMetrics {
         }
     }
 
-    /// Counts ranges that one request has read without an entry in the log. More than one range is a transaction.
+    /// Counts ranges that one request has read without an entry in the log. Several ranges count as a transaction.
     pub fn ranges_read(&self, ranges: usize) {
         self.ranges.inc_by(ranges as u64);
         if ranges > 1 {

@@ -8,11 +8,11 @@
 //! ```
 //!
 //! The crc is a chain: the CRC-32C of this record's data, continued from the crc of the record before it. A crc record
-//! has no data; it only states the chain.
+//! has no data; it only carries the current value of the chain.
 //!
-//! The chain covers neither the type of a record nor its frame. So readers also check that the data has exactly the
-//! fields of its type (see [`has_shape`]). A record whose type byte is corrupt is then never taken for a record of
-//! another type.
+//! The chain covers neither the type of a record nor its frame. So recovery (`assemble`) also checks that the data has
+//! exactly the fields of its type (see [`has_shape`]). A record whose type byte is corrupt is then never taken for a
+//! record of another type.
 //!
 //! The writer (`writer`) encodes records here. The segment reader (`reader`) and the check of the tail (`tail`) decode
 //! them.
@@ -230,8 +230,8 @@ impl RecordEncoder {
     }
 
     fn push_with(&mut self, kind: RecordType, data_bytes: usize, write_data: impl FnOnce(&mut Vec<u8>)) {
-        // The crc precedes the data, and its length varies. So the data is written where it belongs if the crc takes
-        // five bytes, and moved down in the one case in sixteen where it takes fewer.
+        // The crc precedes the data, and its length varies. The data is first written behind room for five bytes of
+        // crc. In one case in sixteen the crc is shorter, and the data is then moved down.
         let data_field_bytes = if data_bytes == 0 { 0 } else { 1 + varint_bytes(data_bytes as u64) };
         let fields_bytes_max = 2 + 1 + CRC_VARINT_BYTES_MAX + data_field_bytes;
         let frame_at = self.buffer.len();

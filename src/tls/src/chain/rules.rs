@@ -1,6 +1,7 @@
-//! The rules for the certificates of a chain: extensions, path length, key usage and name constraints.
+//! The rules for the certificates of a chain: extensions, path length, extended key usage and name constraints.
 //!
-//! The search for a chain (`chain`) applies them, and checks signatures and times itself.
+//! The search for a chain (`chain`) applies them, and checks signatures, times and the right to sign certificates
+//! itself.
 
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
 
@@ -11,9 +12,9 @@ use crate::certificate::{Certificate, SUBJECT_ALTERNATIVE_NAME, number_of};
 /// The number of the extension for name constraints.
 const NAME_CONSTRAINTS: u8 = 30;
 
-/// The extensions that a chain depends on: key usage, alternative names, basic constraints, policy mappings and
-/// constraints, extended key usage, and `inhibitAnyPolicy`. If one cannot be read, the certificate is refused, critical
-/// or not.
+/// The extensions that a chain depends on: key usage (15), alternative names, basic constraints (19), policy mappings
+/// (33) and constraints (36), extended key usage (37), and `inhibitAnyPolicy` (54). If one cannot be read, the
+/// certificate is refused, critical or not.
 const NECESSARY: [u8; 7] = [15, SUBJECT_ALTERNATIVE_NAME, 19, 33, 36, 37, 54];
 
 /// Checks that this program knows an extension, or may ignore it.
@@ -84,7 +85,8 @@ pub fn check_names(chain: &[&Certificate<'_>]) -> Result<(), String> {
 }
 
 /// The sort key of a certificate that may have signed `child`, as in Go. It is 0 if the candidate's key identifier
-/// equals the one that `child` names, 1 if only one of the two identifiers is present, and 2 if they differ.
+/// equals the one that `child` names or both are missing, 1 if only one of the two identifiers is present, and 2 if
+/// they differ.
 pub fn plausibility(candidate: &Certificate<'_>, child: &Certificate<'_>) -> u8 {
     let (mut own, mut wanted) = (None, None);
     for extension in candidate.fields.extensions() {
