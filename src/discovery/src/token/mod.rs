@@ -101,7 +101,7 @@ pub async fn join(rt: &Rt, settings: &TokenSettings, founder: &Founder) -> Resul
 /// Waits until all founders have registered, and returns them. A proxy calls this, because it is not a founder itself.
 ///
 /// # Errors
-/// The same errors as [`join`], except that a full cluster is no error.
+/// Returns the errors of [`join`], except that a full cluster is no error.
 pub async fn all_founders(rt: &Rt, settings: &TokenSettings) -> Result<Founders, JoinError> {
     TokenDiscovery::new(rt, settings, None)?.all_founders().await
 }

@@ -53,7 +53,7 @@ pub async fn join(rt: &Rt, url: &str, proxy: &str, founder: &Founder) -> Result<
 /// itself.
 ///
 /// # Errors
-/// The same errors as [`join`], except that a full cluster is no error.
+/// Returns the errors of [`join`], except that a full cluster is no error.
 pub async fn all_founders(rt: &Rt, url: &str, proxy: &str) -> Result<Founders, JoinError> {
     UrlDiscovery::new(rt, url, proxy, None)?.all_founders().await
 }
