@@ -61,6 +61,36 @@ pub trait Disk {
     /// Removes a file. Durable only after [`Disk::sync_dir`] on the parent.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
+    /// Removes an empty directory. Durable only after [`Disk::sync_dir`] on the parent.
+    fn remove_dir(&self, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Exchanges two names of one directory in one step. Returns `Unsupported` if the file system cannot do that.
+    fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Makes `path` a symbolic link to `target`. Returns `Unsupported` if the file system has no links.
+    fn symlink(&self, _target: &Path, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// True if `path` is a symbolic link or a mount point. Then its content may be on another disk than its parent.
+    fn leads_elsewhere(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Returns the absolute path of an existing file or directory, without links.
+    fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        self.metadata(path).map(|_| path.to_path_buf())
+    }
+
+    /// Opens a directory, to notice later that another one has taken its name. `None` if this disk cannot tell.
+    fn pin_dir(&self, _path: &Path) -> io::Result<Option<Box<dyn PinnedDir>>> {
+        Ok(None)
+    }
+
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
@@ -76,6 +106,11 @@ pub trait Disk {
     /// the process dies. Returns `WouldBlock` if the lock is held already, by another process or by this one.
     fn lock_exclusive(&self, path: &Path) -> io::Result<Box<dyn FileLock>>;
 
+    /// True if a process holds an exclusive lock on `path`. Needs only the right to read it.
+    fn is_locked(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// True if `path` exists.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         match self.metadata(path) {
@@ -88,6 +123,12 @@ pub trait Disk {
 
 /// A lock that [`Disk::lock_exclusive`] has taken. Dropping it releases the lock.
 pub trait FileLock: Send + Sync {}
+
+/// A directory that [`Disk::pin_dir`] has opened.
+pub trait PinnedDir: Send + Sync {
+    /// True if the path by which the directory was opened now leads to another one.
+    fn is_replaced(&self) -> bool;
+}
 
 /// An open file. Calls take an offset; there is no cursor.
 pub trait File: Send + Sync {
@@ -135,6 +176,18 @@ pub fn shrink_gently(file: &dyn File) -> io::Result<()> {
         file.sync_data()?;
     }
     Ok(())
+}
+
+/// Removes a file, or a directory with everything in it. Does not follow links. Succeeds if `path` is missing.
+pub fn remove_all(disk: &(impl Disk + ?Sized), path: &Path) -> io::Result<()> {
+    match disk.remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(_) if disk.metadata(path).is_ok_and(|found| found.is_dir) => {
+            disk.list_dir(path)?.iter().try_for_each(|name| remove_all(disk, &path.join(name)))?;
+            disk.remove_dir(path)
+        }
+        removed => removed,
+    }
 }
 
 /// Reads a whole file.

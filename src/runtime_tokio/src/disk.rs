@@ -6,10 +6,12 @@
 
 use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 
-use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
+use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode, PinnedDir, parent_dir};
+use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
+use rustix::io::Errno;
 
 use crate::TokioRuntime;
 
@@ -58,6 +60,41 @@ impl Disk for TokioRuntime {
         fs::remove_file(path)
     }
 
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir(path)
+    }
+
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(|error| match error {
+            Errno::INVAL | Errno::NOSYS | Errno::XDEV => io::ErrorKind::Unsupported.into(),
+            error => error.into(),
+        })
+    }
+
+    fn symlink(&self, target: &Path, path: &Path) -> io::Result<()> {
+        std::os::unix::fs::symlink(target, path).map_err(|error| match Errno::from_io_error(&error) {
+            Some(Errno::PERM | Errno::OPNOTSUPP) => io::ErrorKind::Unsupported.into(),
+            _ => error,
+        })
+    }
+
+    fn leads_elsewhere(&self, path: &Path) -> io::Result<bool> {
+        let found = fs::symlink_metadata(path)?;
+        // A directory that is mounted from the same file system has its parent's device. Linux tells it since 5.8.
+        let is_mounted = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty())
+            .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
+        let is_on_another_device = found.is_dir() && found.dev() != fs::metadata(parent_dir(path))?.dev();
+        Ok(found.is_symlink() || is_mounted || is_on_another_device)
+    }
+
+    fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        fs::canonicalize(path)
+    }
+
+    fn pin_dir(&self, path: &Path) -> io::Result<Option<Box<dyn PinnedDir>>> {
+        Ok(Some(Box::new(RealPinnedDir { open: fs::File::open(path)?, path: path.to_path_buf() })))
+    }
+
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         fs::File::open(path)?.sync_all()
     }
@@ -70,6 +107,11 @@ impl Disk for TokioRuntime {
     fn volume_bytes(&self, path: &Path) -> io::Result<u64> {
         let about = rustix::fs::statvfs(path)?;
         Ok(about.f_blocks.saturating_mul(about.f_frsize))
+    }
+
+    fn is_locked(&self, path: &Path) -> io::Result<bool> {
+        // Other errors mean a file system without locks, on which no member runs.
+        Ok(matches!(fs::File::open(path)?.try_lock_shared(), Err(TryLockError::WouldBlock)))
     }
 
     fn lock_exclusive(&self, path: &Path) -> io::Result<Box<dyn FileLock>> {
@@ -88,6 +130,21 @@ struct RealLock {
 }
 
 impl FileLock for RealLock {}
+
+/// As long as a directory is open, no other one gets its inode number.
+struct RealPinnedDir {
+    open: fs::File,
+    path: PathBuf,
+}
+
+impl PinnedDir for RealPinnedDir {
+    fn is_replaced(&self) -> bool {
+        match (self.open.metadata(), fs::metadata(&self.path)) {
+            (Ok(pinned), Ok(found)) => (pinned.dev(), pinned.ino()) != (found.dev(), found.ino()),
+            _ => false,
+        }
+    }
+}
 
 struct RealFile {
     file: fs::File,
