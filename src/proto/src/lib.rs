@@ -5,7 +5,9 @@
 //! keys and values, are [`bytes::Bytes`], so decoding from a `Bytes` copies nothing. Answers and events contain encoded
 //! [`mvccpb::KeyValue`]s as `Bytes`; `build.rs` has the reason.
 //!
-//! This crate has no logic. The crates that use a message define its meaning.
+//! The crates that use a message define its meaning. [`lenient`] decodes what etcd writes and prost refuses.
+
+pub mod lenient;
 
 /// Includes the generated code of a protobuf package as a module of the same name.
 macro_rules! package {
