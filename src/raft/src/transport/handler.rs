@@ -21,6 +21,7 @@ use http_body_util::BodyExt as _;
 
 use super::codec::{ReceivedBytes, StreamKind, decode_message};
 use super::headers::{self, CLUSTER_ID, SERVER_VERSION};
+use super::old_form::PeerProgram;
 use super::response_body::{ResponseBody, StreamBody};
 use super::settings::{PATH_POST, PATH_PROBING, PATH_SNAPSHOT, PATH_STREAM};
 use super::wait_limit::WaitLimit;
@@ -122,7 +123,7 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
         tracing::warn!(%from, to, own = %local.config.id, "refused a stream that is meant for another member");
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
-    StreamBody::attach(peer, kind).ok_or(not_found)
+    StreamBody::attach(peer, kind, PeerProgram::of_request(headers)).ok_or(not_found)
 }
 
 async fn post<B>(transport: &Transport, request: Request<B>) -> Response<ResponseBody>

@@ -27,9 +27,17 @@ pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 /// The peer URLs of the sender, separated by commas.
 pub const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 
-/// The oldest release that this member works with.
-const OLDEST: EtcdVersion = EtcdVersion { major: 3, minor: 0 };
-const OLDEST_TEXT: HeaderValue = HeaderValue::from_static("3.0.0");
+/// Says that the sender is a member of Quorate.
+pub const QUORATE: HeaderName = HeaderName::from_static("x-quorate");
+
+/// The header with which a member asks at `/version` whether another one can read entries about v2 keys. If it can, its
+/// answer has the same header.
+pub const READS_V2: &str = "x-quorate-reads-v2";
+
+/// The oldest etcd that this member works with. Older ones stop at the entry with which this member publishes its name.
+/// Each request names this version, so they refuse this member's requests, too.
+pub const OLDEST_PEER: EtcdVersion = EtcdVersion { major: 3, minor: 5 };
+const OLDEST_TEXT: HeaderValue = HeaderValue::from_static("3.5.0");
 
 /// The text of a refusal with status 412, if the versions are incompatible. Peers match this exact text.
 pub const INCOMPATIBLE_VERSION: &str = "incompatible version";
@@ -102,7 +110,8 @@ pub fn check_compatible(headers: &HeaderMap, config: &TransportConfig) -> Result
     let remote = EtcdVersion::from_header(headers, &SERVER_VERSION);
     let remote_oldest = EtcdVersion::from_header(headers, &MIN_CLUSTER_VERSION);
     let own = EtcdVersion::parse(config.server_version);
-    let fits = remote.is_some_and(|remote| remote >= OLDEST) && remote_oldest.is_some() && remote_oldest <= own;
+    let is_too_old = remote.is_some_and(|remote| remote < OLDEST_PEER) && !bug!("peer-of-etcd-3.4-accepted");
+    let fits = remote.is_some() && !is_too_old && remote_oldest.is_some() && remote_oldest <= own;
     if !fits {
         let shown =
             |version: Option<EtcdVersion>| version.map_or("unreadable".to_owned(), |version| version.to_string());
@@ -111,6 +120,10 @@ pub fn check_compatible(headers: &HeaderMap, config: &TransportConfig) -> Result
             version = shown(remote),
             needs_at_least = shown(remote_oldest),
             own_version = config.server_version,
+            advice = is_too_old.then_some(
+                "an etcd before 3.5 cannot be in one cluster with Quorate: stop it and convert it too, or convert this \
+                 member back with `quorateutl convert --to etcd`"
+            ),
             "refused a request of a member whose version does not fit ours"
         );
         return Err(INCOMPATIBLE_VERSION);
@@ -187,6 +200,7 @@ impl OwnHeaders {
         headers.insert(SERVER_VERSION, self.version.clone());
         headers.insert(MIN_CLUSTER_VERSION, OLDEST_TEXT);
         headers.insert(CLUSTER_ID, self.cluster.clone());
+        headers.insert(QUORATE, HeaderValue::from_static("true"));
         if let Some(urls) = &self.peer_urls {
             headers.insert(PEER_URLS, urls.clone());
         }

@@ -15,6 +15,7 @@ use quorate_types::MemberId;
 use super::frames::Carrier;
 use super::headers::OwnHeaders;
 use super::inbox::{Full, Inbox};
+use super::old_form::unwrap_entries;
 use super::settings::TransportConfig;
 
 /// The time limit for connecting is this plus the election timeout.
@@ -73,7 +74,7 @@ impl LocalMember {
 
     /// Delivers a message to Raft. As in etcd, messages that a member only sends to itself are dropped. A `MsgSnap` is
     /// refused here, because Raft cannot use it without its database, which `snapshot_receive` delivers.
-    pub(super) fn deliver(&self, message: raftpb::Message) -> Result<(), &'static str> {
+    pub(super) fn deliver(&self, mut message: raftpb::Message) -> Result<(), &'static str> {
         if is_local(&message) {
             tracing::debug!(message_type = message.r#type.unwrap_or(0), "dropped a message that no member sends");
             return Ok(());
@@ -81,6 +82,7 @@ impl LocalMember {
         if message.r#type() == raftpb::MessageType::MsgSnap {
             return Err("a snapshot came without its database");
         }
+        unwrap_entries(&mut message.entries);
         self.inbox.deliver(message).map_err(|Full| "Raft's queue is full")
     }
 

@@ -18,6 +18,7 @@
 //!
 //! - Snapshots have connections of their own (`snapshot_send`, `snapshot_receive`).
 //! - `probe` measures round trips and the difference of clocks.
+//! - `old_form` wraps the entries that a member of etcd cannot read.
 //! - `handler` answers everything that peers ask of this member.
 //! - Instead of streams, a [`Carrier`] can deliver the messages (`frames`).
 //!
@@ -38,6 +39,7 @@ mod handler;
 mod headers;
 mod inbox;
 mod local;
+mod old_form;
 mod outbox;
 mod peer;
 mod pipeline;
@@ -67,8 +69,9 @@ use quorate_types::MemberId;
 
 pub use connection::{CallError, Connection};
 pub use frames::{CarriedFrame, Carrier, Refusal};
-pub use headers::EtcdVersion;
+pub use headers::{EtcdVersion, OLDEST_PEER, READS_V2};
 pub use inbox::{Full, Inbox, ReceivedSnapshot, SavedIn, SnapshotWay};
+pub use old_form::{PeerProgram, unwrap_entries};
 pub use peer::PeerStatus;
 pub use probe_results::RoundTrips;
 pub use request_body::RequestBody;
@@ -316,6 +319,15 @@ impl Transport {
     /// member is unknown.
     pub fn active_since(&self, id: MemberId) -> Option<MonoTime> {
         self.member(id).and_then(|peer| peer.active_since())
+    }
+
+    /// A member that was an etcd when it last dialed a stream of this member, with its release.
+    pub fn etcd_member(&self) -> Option<(MemberId, EtcdVersion)> {
+        let peers = self.peers();
+        peers.by_id.iter().find_map(|(id, handle)| match handle.peer.program() {
+            Some(PeerProgram::Etcd(version)) => Some((*id, version)),
+            _ => None,
+        })
     }
 
     /// The status of each peer, in order of their ids.

@@ -19,6 +19,7 @@ use quorate_types::MemberId;
 
 use super::codec::StreamKind;
 use super::local::LocalMember;
+use super::old_form::PeerProgram;
 use super::outbox::{Outbox, PushResult};
 use super::probe_results::{ProbeResults, RoundTrips};
 use super::queue::{ByteLimit, PostQueue};
@@ -77,6 +78,8 @@ pub struct Peer {
 struct Reachability {
     since: Option<MonoTime>,
     disconnects: u64,
+    /// The program that has dialed a stream last.
+    program: Option<PeerProgram>,
 }
 
 impl Peer {
@@ -163,6 +166,15 @@ impl Peer {
 
     fn activity(&self) -> MutexGuard<'_, Reachability> {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The program that has last dialed a stream of this member under the peer's id.
+    pub(super) fn program(&self) -> Option<PeerProgram> {
+        self.activity().program
+    }
+
+    pub(super) fn set_program(&self, program: PeerProgram) {
+        self.activity().program = Some(program);
     }
 
     /// Marks the peer as active, because an exchange with it has succeeded.

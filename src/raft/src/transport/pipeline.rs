@@ -10,15 +10,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::{HeaderValue, Method};
 use prost::Message as _;
 use quorate_proto::raftpb;
-use quorate_runtime::select;
+use quorate_runtime::{clock, select};
 
-use super::answer::check_answer;
+use super::answer::{check_answer, read_text};
 use super::connection::{CallError, Connection};
+use super::headers::{EtcdVersion, READS_V2, plain_request};
+use super::old_form::{PeerProgram, has_old_entry};
 use super::peer::Peer;
 use super::request_body::RequestBody;
 use super::settings::PATH_POST;
+use super::url::PeerUrl;
 
 /// How long an idle connection is kept: less than [`PEER_LIMIT_MIN`](super::PEER_LIMIT_MIN), after which the peer's
 /// listener closes it.
@@ -30,7 +34,7 @@ pub const WORKERS: usize = 4;
 pub async fn work(peer: Arc<Peer>) {
     let mut kept: Option<Connection> = None;
     loop {
-        let message = match &mut kept {
+        let mut message = match &mut kept {
             None => peer.pipeline.next().await,
             Some(connection) => {
                 let idle = peer.rt().sleep(IDLE_LIMIT);
@@ -48,7 +52,7 @@ pub async fn work(peer: Arc<Peer>) {
                 }
             }
         };
-        match post(&peer, &mut kept, &message).await {
+        match post(&peer, &mut kept, &mut message).await {
             Ok(sent_bytes) => {
                 peer.activate();
                 peer.count_sent(sent_bytes);
@@ -64,7 +68,7 @@ pub async fn work(peer: Arc<Peer>) {
 }
 
 /// Posts one message on the kept connection. If no usable connection is kept, dials a new connection and keeps it.
-async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &raftpb::Message) -> Result<usize, CallError> {
+async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &mut raftpb::Message) -> Result<usize, CallError> {
     let url = peer.urls.pick().map_err(CallError::Unusable)?;
     let result = async {
         let usable = match kept {
@@ -78,6 +82,9 @@ async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &raftpb::Mess
             Some(connection) => connection,
             None => kept.insert(Connection::dial(peer.rt(), url.clone(), peer.local().dial_limit()).await?),
         };
+        if has_old_entry(message) {
+            program_at(peer, connection, &url).await?.adapt(&mut message.entries);
+        }
         let encoded = Bytes::from(message.encode_to_vec());
         let sent_bytes = encoded.len();
         let body = RequestBody::Whole(encoded);
@@ -91,4 +98,20 @@ async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &raftpb::Mess
         peer.urls.failed(&url);
     }
     result
+}
+
+/// Asks which program is at the other end of `connection`.
+async fn program_at(peer: &Peer, connection: &mut Connection, url: &PeerUrl) -> Result<PeerProgram, CallError> {
+    let mut request = plain_request(Method::GET, url, "/version", RequestBody::Empty);
+    request.headers_mut().insert(READS_V2, HeaderValue::from_static("?"));
+    let limit = peer.local().read_limit();
+    let (head, body) = connection.call(peer.rt(), request, limit).await?.into_parts();
+    let reading = clock::timeout(&**peer.rt(), limit, read_text(body));
+    let text = connection.drive(reading).await.map_err(|_| CallError::Timeout(limit))??;
+    if head.headers.contains_key(READS_V2) {
+        return Ok(PeerProgram::Quorate);
+    }
+    let page: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let version = page["etcdserver"].as_str().and_then(EtcdVersion::parse);
+    version.map(PeerProgram::Etcd).ok_or_else(|| CallError::Refused(format!("it tells no version: {text}")))
 }

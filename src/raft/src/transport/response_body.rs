@@ -14,6 +14,7 @@ use quorate_proto::raftpb;
 use quorate_runtime::BoxFuture;
 
 use super::codec::{Encoder, StreamKind};
+use super::old_form::PeerProgram;
 use super::outbox::PolledBatch;
 use super::peer::Peer;
 use super::settings::LINK_HEARTBEAT_INTERVAL;
@@ -82,6 +83,8 @@ impl fmt::Debug for ResponseBody {
 pub struct StreamBody {
     peer: Arc<Peer>,
     kind: StreamKind,
+    /// The program that reads this stream.
+    program: PeerProgram,
     number: u64,
     encoder: Encoder,
     heartbeat: BoxFuture<'static, ()>,
@@ -93,7 +96,8 @@ pub struct StreamBody {
 
 impl StreamBody {
     /// Attaches a new body to one stream of `peer`. `None` if the peer was removed meanwhile.
-    pub fn attach(peer: Arc<Peer>, kind: StreamKind) -> Option<Self> {
+    pub fn attach(peer: Arc<Peer>, kind: StreamKind, program: PeerProgram) -> Option<Self> {
+        peer.set_program(program);
         let (number, replaced) = peer.outbox(kind).attach()?;
         if replaced {
             tracing::info!(peer = %peer.id(), stream = kind.name(), "the peer dialed again; its old stream is closed");
@@ -102,7 +106,8 @@ impl StreamBody {
         tracing::info!(peer = %peer.id(), stream = kind.name(), "the peer reads our stream");
         peer.activate();
         let heartbeat = peer.rt().sleep(LINK_HEARTBEAT_INTERVAL);
-        Some(Self { kind, number, encoder: Encoder::new(kind), heartbeat, batch: Vec::new(), rest: Bytes::new(), peer })
+        let encoder = Encoder::new(kind);
+        Some(Self { kind, program, number, encoder, heartbeat, batch: Vec::new(), rest: Bytes::new(), peer })
     }
 
     /// Returns the next bytes to write; `None` at the end of the stream.
@@ -124,7 +129,8 @@ impl StreamBody {
             PolledBatch::Nothing => {}
             PolledBatch::Some { bytes } => {
                 out.reserve(bytes);
-                for message in self.batch.drain(..) {
+                for mut message in self.batch.drain(..) {
+                    self.program.adapt(&mut message.entries);
                     self.encoder.message(&message, &mut out);
                 }
             }
