@@ -9,6 +9,7 @@
 //! | `waiting` | logs what a member that cannot serve yet waits for |
 //! | `corruption` | compares the members' rows |
 //! | `disk_room` | raises and takes back the NOSPACE alarm for the disk |
+//! | `files_guard` | stops the member if its files are removed |
 //! | `leases` | revokes leases that have ended |
 //! | `v2` | lets v2 keys expire |
 //! | `auto_compaction` | compacts without being asked |
@@ -23,13 +24,14 @@ use crate::auto_compaction::AutoCompactor;
 use crate::backup::BackupResponder;
 use crate::cluster_version::VersionMonitor;
 use crate::corruption::CorruptionMonitor;
-use crate::defragment;
+use crate::disk_room::DiskRoom;
 use crate::disk_room::monitor::DiskRoomMonitor;
 use crate::leases::LeaseRevoker;
 use crate::parts::{Core, MemberParts};
 use crate::publish::Publisher;
 use crate::v2::ExpiryProposer;
 use crate::waiting::StartReporter;
+use crate::{defragment, files_guard};
 
 /// Spawns all tasks. `ready` is set once the member may serve.
 pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>) {
@@ -99,6 +101,8 @@ pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>) {
         stopping: stopping(),
     };
     rt.spawn(Box::pin(disk_room_monitor.run()));
+    let room = DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: rt.worker("files-guard") };
+    rt.spawn(Box::pin(files_guard::guard(room, stopping())));
     let lease_revoker = LeaseRevoker {
         rt: rt.clone(),
         lessor: Arc::clone(&parts.leases.lessor),

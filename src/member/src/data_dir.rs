@@ -1,5 +1,4 @@
-//! Claims a data directory for this process, and finds out what it holds. The start of a member (`bootstrap`) calls it,
-//! and so do the tools, through `offline`.
+//! Claims a data directory for this process, and finds out what it holds.
 //!
 //! | path in the data directory | content |
 //! |---|---|
@@ -8,21 +7,19 @@
 //! | `quorate.lock` | the lock that the member's process holds |
 //! | `quorate.unfinished` | a tool has not finished writing this directory |
 //! | `member/quorate.unfinished` | a conversion has not finished moving the files of the log |
-//! | `member/snap/db` | etcd's database |
+//! | `member/snap/db` | a second name of the database (`etcd_db`), or etcd's database |
 //!
-//! A directory with etcd's database belongs to etcd. The start is refused, and changes nothing in it; it does not even
-//! take the lock.
+//! A directory that has etcd's database and not Quorate's belongs to etcd. The start is refused, and changes nothing in
+//! it; it does not even take the lock.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_runtime::disk::{FileLock, OpenMode};
+use quorate_runtime::disk::FileLock;
 use quorate_runtime::{Rt, bug};
 
 use crate::config::MemberConfig;
-
-/// The number at offset 16 of a bbolt file, in little-endian order.
-const BBOLT_MAGIC: u32 = 0xED0C_DAED;
+use crate::etcd_db;
 
 /// What a data directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,19 +162,21 @@ fn refuse_unusable(rt: &Rt, config: &MemberConfig) -> Result<(), DataDirError> {
             return Err(DataDirError::Unfinished { path: unfinished });
         }
     }
-    let bbolt = config.snap_dir().join("db");
-    if rt.exists(&bbolt).map_err(at(&bbolt))? {
-        let file = rt.open(&bbolt, OpenMode::ReadOnly).map_err(at(&bbolt))?;
-        let mut magic = [0; 4];
-        // A file that is too short to hold `BBOLT_MAGIC` is not Quorate's, so it is refused as well.
-        if file.read_exact_at(&mut magic, 16).is_err() || u32::from_le_bytes(magic) == BBOLT_MAGIC {
-            return Err(DataDirError::Etcd { path: bbolt });
+    let (snap_dir, database) = (config.snap_dir(), config.database_path());
+    if let Some(path) = etcd_db::find(rt, &snap_dir).map_err(at(&snap_dir))? {
+        if !rt.exists(&database).map_err(at(&database))? {
+            return Err(DataDirError::Etcd { path });
+        }
+        // An etcd has been started on a directory of Quorate 0.1.0, and may still run.
+        if rt.is_locked(&path).map_err(at(&path))? {
+            return Err(DataDirError::Locked { path });
         }
     }
     Ok(())
 }
 
-fn has_log(rt: &Rt, dir: &Path) -> Result<bool, DataDirError> {
+/// True if `dir` has a segment of a log.
+pub fn has_log(rt: &Rt, dir: &Path) -> Result<bool, DataDirError> {
     match rt.list_dir(dir) {
         Ok(names) => Ok(names.iter().any(|name| name.ends_with(".wal"))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -32,7 +32,7 @@ use quorate_raft::wal;
 use quorate_runtime::disk::{self, File, OpenMode};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug, mark};
-use quorate_store::{StoreError, StoreOptions, import_received};
+use quorate_store::{StoreError, StoreOptions, import_sent};
 use quorate_types::LogIndex;
 
 use crate::config::MemberConfig;
@@ -100,12 +100,13 @@ pub fn build(
     options: &StoreOptions,
 ) -> Result<raftpb::Message, BuildError> {
     let ReceivedSnapshot { mut message, file, .. } = received;
-    let sent = message.snapshot.get_or_insert_default().metadata.get_or_insert_default();
-    let path = database_path(snap_dir, LogIndex(sent.index()));
+    let path = database_path(snap_dir, index_of(&message));
+    let snapshot = message.snapshot.get_or_insert_default();
     // One snapshot is received at a time, so a leftover database belongs to a snapshot that Raft has ignored.
     remove_left_over(rt, snap_dir)?;
     let unsafe_no_fsync = options.unsafe_no_fsync || bug!("received-snapshot-not-synced");
-    let built = import_received(rt, &file, &path, sent, &StoreOptions { unsafe_no_fsync, ..options.clone() });
+    let built = import_sent(rt, &file, &path, snapshot, &StoreOptions { unsafe_no_fsync, ..options.clone() });
+    let sent = snapshot.metadata.get_or_insert_default();
     // The file is not needed any more, whether the database was built or not.
     let removed = disk::remove_gently(&**rt, &file);
     let imported = built.map_err(|error| match error {

@@ -39,6 +39,8 @@ mod data_dir;
 mod defragment;
 mod disk_room;
 mod downgrade;
+mod etcd_db;
+mod files_guard;
 mod gates;
 mod hasher;
 mod heard;
@@ -240,8 +242,8 @@ impl Member {
 
 /// Keys of the v2 API. Paths are complete: clients' keys are below `/1`, and the users of the v2 API below `/2`.
 impl Member {
-    /// Puts a request into the log and waits until it is applied here and visible. Its method is `PUT`, `POST`,
-    /// `DELETE`, or `QGET` for a linearizable read. It gets an id. Its `expiration` is a date by this member's wall
+    /// Answers a request linearizably: `PUT`, `POST`, `DELETE`, or `QGET` for a read. Only a write that is not refused
+    /// beforehand enters the log, and gets an id. Its `expiration` is a date by this member's wall
     /// clock, at the moment of the call.
     ///
     /// # Errors

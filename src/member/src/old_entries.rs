@@ -1,5 +1,5 @@
-//! Decodes the request in a log entry, also if it has the old form of etcd's v2 requests. The apply loop calls it for
-//! each request, and `quorateutl` calls it through `offline`.
+//! Decodes the request in a log entry, also if it has the old form of etcd's v2 requests, or bytes that only etcd accepts
+//! ([`lenient`]).
 //!
 //! Requests of the v2 API have this form. Members of etcd up to 3.5 also publish their name and client URLs, and the
 //! cluster's version, as such requests; these are translated. An entry has this form if it cannot be decoded as an
@@ -12,7 +12,9 @@ use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use prost::{DecodeError, Message as _};
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Request, RequestHeader};
+use quorate_proto::lenient;
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
+use quorate_runtime::bug;
 use serde::Deserialize;
 
 const CLUSTER_VERSION_PATH: &str = "/0/version";
@@ -35,11 +37,25 @@ impl LoggedRequest {
     /// # Errors
     /// The data have neither form.
     pub fn decode(data: Bytes) -> Result<Self, DecodeError> {
-        match InternalRaftRequest::decode(data.clone()) {
-            Ok(request) => Ok(Self::V3(Box::new(request))),
-            Err(error) => read(data).ok_or(error),
+        // etcd 2.2 and 2.3 can put the old form into field 2, which no later release has.
+        if data.first() == Some(&0x12)
+            && let Some(request) = Enclosing::decode(data.clone()).ok().and_then(|enclosing| read(enclosing.request))
+        {
+            return Ok(request);
         }
+        let error = match InternalRaftRequest::decode(data.clone()) {
+            Ok(request) => return Ok(Self::V3(Box::new(request))),
+            Err(error) => error,
+        };
+        let as_etcd_reads = |data| lenient::request(data).filter(|_| !bug!("entries-read-more-strictly-than-etcd"));
+        read(data.clone()).or_else(|| Some(Self::V3(Box::new(as_etcd_reads(data)?)))).ok_or(error)
     }
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Enclosing {
+    #[prost(bytes = "bytes", tag = "2")]
+    request: Bytes,
 }
 
 /// The texts of a request as bytes. Go's strings can have any bytes, and etcd writes them as they are.
@@ -170,6 +186,13 @@ mod tests {
         }
         assert_eq!(read(old("GET", "/1/key", "")), None);
         assert_eq!(read(Bytes::from_static(b"\x1a\x01/")), None);
+    }
+
+    #[test]
+    fn the_old_form_is_also_read_inside_the_new_one() {
+        let data = old("PUT", "/1/key", "value");
+        let enclosed = Enclosing { request: data.clone() }.encode_to_vec();
+        assert_eq!(LoggedRequest::decode(enclosed.into()), LoggedRequest::decode(data));
     }
 
     #[test]

@@ -136,8 +136,15 @@ impl MemberParts {
                 rt: rt.clone(),
                 reader: reader.clone(),
                 proposer: Arc::clone(&proposer),
+                linearizer: Arc::clone(&linearizer),
                 clock: Arc::new(V2Clock::new(reader.v2_time(), rt.mono_now())),
-                readers: Arc::new(V2Readers::new(rt.clone(), own, reader.clone(), config.peer_dial_timeout())),
+                readers: Arc::new(V2Readers::new(
+                    rt.clone(),
+                    own,
+                    reader.clone(),
+                    Arc::clone(transport),
+                    config.peer_dial_timeout(),
+                )),
                 stopping: Arc::clone(stopping),
             },
             members: Reconfigurer {

@@ -87,8 +87,9 @@ pub use operations::Operations;
 pub use options::StoreOptions;
 pub use replicated::Replicated;
 pub use snapshot::{
-    ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped, hash_kv_of_file,
-    import_received, import_restored, import_snapshot, import_stopped, position_of_stopped,
+    EtcdV2Store, ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped,
+    difference, hash_kv_of_file, import_converted, import_received, import_restored, import_sent, import_snapshot,
+    import_stopped, member_ids_of_file, membership_of_stopped, position_of_stopped,
 };
 pub use store::{Compacted, Defragmented, Finished, Retired, Store};
 pub use verify::verify_database;

@@ -114,10 +114,19 @@ impl Membership {
         membership
     }
 
-    /// The membership of a new cluster with these members. It keeps the cluster version and the downgrade state of
-    /// `self`.
-    pub(crate) fn of_new_cluster(self, members: Vec<Member>) -> Self {
-        Self { cluster_version: self.cluster_version, downgrade: self.downgrade, ..Self::restore(members, Vec::new()) }
+    /// The members, the removed ids and the version of `truth`, with the downgrade state of `self`. A member that has
+    /// no name in `truth` keeps the one that it has here.
+    pub(crate) fn corrected_by(self, truth: &Self) -> Self {
+        let mut corrected = truth.clone();
+        for member in corrected.members.iter_mut().filter(|member| member.name.is_empty()) {
+            member.name = self.get(member.id).map(|known| known.name.clone()).unwrap_or_default();
+        }
+        Self { downgrade: self.downgrade, ..corrected }
+    }
+
+    /// Makes these members learners.
+    pub(crate) fn keep_learners(&mut self, ids: &[u64]) {
+        self.members.iter_mut().for_each(|member| member.is_learner |= ids.contains(&member.id.0));
     }
 
     /// Returns this membership without the cluster's version, so that the leader determines a new one. The leader would
@@ -137,12 +146,12 @@ impl Membership {
     }
 
     /// The ids of removed members, in rising order.
-    pub(crate) fn removed(&self) -> &[MemberId] {
+    pub fn removed(&self) -> &[MemberId] {
         &self.removed
     }
 
     /// The version that all members support, as `major.minor.patch`; `None` until it is set.
-    pub(crate) fn cluster_version(&self) -> Option<&str> {
+    pub fn cluster_version(&self) -> Option<&str> {
         self.cluster_version.as_deref()
     }
 

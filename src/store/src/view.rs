@@ -13,6 +13,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use quorate_proto::etcdserverpb::Request as V2Request;
 use quorate_proto::etcdserverpb::{
     AlarmMember, InternalRaftRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
@@ -230,6 +231,11 @@ impl View {
         self.v2.get(path, is_recursive, now)
     }
 
+    /// Checks a write of the v2 API against this state. A refusal counts in the statistics.
+    pub fn v2_check_write(&self, request: &V2Request) -> Result<(), v2::V2ReadError> {
+        self.v2.check_write(request)
+    }
+
     /// The number of keys and directories of the v2 API. `None` if there was never one.
     pub fn v2_key_count(&self) -> Option<u64> {
         self.v2.key_count()
@@ -430,6 +436,13 @@ impl StoreReader {
     /// The members, other than `own`, that are not yet recorded as able to read entries about v2 keys. Makes no view.
     pub fn v2_unproven(&self, own: MemberId) -> Vec<Member> {
         self.v2_admission.load().unproven(own)
+    }
+
+    /// True if the newest state would refuse this write of the v2 API. Only a hint: that state may be old, or hold half
+    /// of an entry. Makes no view.
+    pub fn v2_may_refuse(&self, request: &V2Request) -> bool {
+        let state = self.published.lock();
+        state.v2.refuses(&state.membership, request)
     }
 
     /// The time by which v2 keys expire, as of the last `SYNC` entry. Makes no view.

@@ -14,9 +14,8 @@
 //! member's list shows that the member with these URLs was removed, and a new one added.
 //!
 //! Differences from etcd: if one member's list does not match, the others are asked as well, because a follower that
-//! lags behind may have an old list. And the oldest cluster that can be joined has version 3.6, not 3.0. Members of
-//! older versions publish their names in entries that 3.7 cannot read, and they stop when they read this member's
-//! entries.
+//! lags behind may have an old list. And the oldest cluster that can be joined has version 3.5, not 3.0. Members of
+//! older versions stop when they read this member's entries.
 //!
 //! Source: etcd `server/etcdserver/bootstrap.go` (`bootstrapExistingClusterNoWAL`), `cluster_util.go`,
 //! `api/membership/cluster.go` (`ValidateClusterAndAssignIDs`).
@@ -24,7 +23,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_raft::transport::EtcdVersion;
+use quorate_raft::transport::{EtcdVersion, OLDEST_PEER};
 use quorate_runtime::{Rt, bug};
 use quorate_store::Member as StoredMember;
 use quorate_types::{ClusterId, MemberId};
@@ -38,9 +37,6 @@ use crate::start_error::StartError;
 
 /// The time that each other member has to list the members.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
-
-/// The oldest version of a cluster that this member can join.
-const OLDEST_CLUSTER: EtcdVersion = EtcdVersion::new(3, 6);
 
 /// The ids and the other members of the cluster that this member joins.
 pub struct JoinPlan {
@@ -140,10 +136,11 @@ async fn is_compatible(rt: &Rt, config: &MemberConfig, others: &[StoredMember]) 
     let asked = others.iter().map(|member| others::cluster_version(rt, member, limit));
     let answers = join_all(asked).await;
     let own = EtcdVersion::parse(config.server_version).expect("a release has a version");
-    let (mut oldest, mut newest) = (OLDEST_CLUSTER, own);
+    let (mut oldest, mut newest) = (OLDEST_PEER, own);
     if ask_about_downgrade(rt, others, limit).await {
         // During a downgrade, a member that joins must already have the version that the others will get.
         (oldest, newest) = (own, own.next_minor());
+        tracing::info!("the cluster is being downgraded; if this member is refused, run `quoratectl downgrade cancel`");
     }
     let mut is_known = false;
     for (member, version) in others.iter().zip(answers).filter_map(|(member, text)| Some((member, text?))) {

@@ -43,7 +43,7 @@ use crate::config::{ClusterState, MemberConfig};
 use crate::data_dir::{self, DataDirError, DirContent};
 use crate::disk_room::volume;
 use crate::start_error::StartError;
-use crate::{incoming, testify};
+use crate::{etcd_db, incoming, testify};
 pub use alone::{FORCING_NEW_CLUSTER, UNKNOWN_PEER_URL, check_finished};
 pub use founding::{FoundingPlan, plan_restored};
 use joining::JoinPlan;
@@ -103,7 +103,7 @@ async fn plan(rt: &Rt, config: &Arc<MemberConfig>, worker: &Arc<dyn Worker>) -> 
 /// Carries out `plan`. Blocking.
 fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, StartError> {
     let (found, lock) = data_dir::claim(rt, config)?;
-    match (found, plan) {
+    let data = match (found, plan) {
         (DirContent::Member, _) => restart(rt, config, lock),
         (DirContent::Nothing, StartPlan::Found(founding)) => {
             found_cluster(rt, config, &founding, lock).map_err(|error| volume::explain(rt, config, error))
@@ -114,7 +114,12 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, S
         (DirContent::Nothing, StartPlan::Restart) => {
             Err(StartError::mismatch(&config.wal_path(), "the log was there a moment ago, and is gone"))
         }
+    }?;
+    // A full disk must not keep a member from starting. The next start tries again.
+    if let Err(error) = etcd_db::link(rt, &config.snap_dir()) {
+        tracing::warn!(%error, "cannot create member/snap/db, which scripts for etcd look for");
     }
+    Ok(data)
 }
 
 fn found_cluster(

@@ -1,11 +1,10 @@
-//! Requests of the v2 API: writes and quorum reads go through the log, and all other reads are answered from this
-//! member's own state. The API's v2 endpoints call this module through `Member`.
+//! Requests of the v2 API. Writes go through the log. Reads, and writes that would be refused, are answered from this
+//! member's own state: after a quorum has confirmed it, unless the read does not ask for that.
 //!
-//! The store defines what the requests do (`quorate_store::v2`). A member adds three things:
+//! The store defines what the requests do (`quorate_store::v2`). A member adds two things:
 //!
 //! - the time by which keys expire, which the leader writes to the log (`clock`, `expiry`)
-//! - a check that all members can read v2 entries. Members of etcd 3.6 and later stop when they find one (`readers`)
-//! - a quorum read: an entry that changes nothing. Once it is applied here, the caller reads the published state.
+//! - a check that all members can apply v2 entries (`readers`)
 
 mod clock;
 mod expiry;
@@ -19,12 +18,14 @@ use quorate_store::StoreReader;
 use quorate_store::v2::{self, ErrorCode, V2Answer, V2ReadError, V2Watcher};
 use quorate_types::Error;
 
+use crate::linearizer::Linearizer;
 use crate::proposer::Proposer;
 use crate::stopping::StopSignal;
 
 pub use clock::V2Clock;
 pub use expiry::ExpiryProposer;
-pub use readers::{READS_V2, V2Readers};
+pub use quorate_raft::transport::READS_V2;
+pub use readers::V2Readers;
 
 /// Why a request of the v2 API has failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -42,13 +43,14 @@ pub struct V2Handler {
     pub rt: Rt,
     pub reader: StoreReader,
     pub proposer: Arc<Proposer>,
+    pub linearizer: Arc<Linearizer>,
     pub clock: Arc<V2Clock>,
     pub readers: Arc<V2Readers>,
     pub stopping: Arc<StopSignal>,
 }
 
 impl V2Handler {
-    /// Puts a request into the log and waits for its answer; see [`Member::v2_do`](crate::Member::v2_do).
+    /// Answers a write or a quorum read; see [`Member::v2_do`](crate::Member::v2_do).
     pub async fn apply(&self, mut request: Request) -> Result<v2::Event, V2Error> {
         let is_read = match request.method.as_str() {
             "PUT" | "POST" | "DELETE" => false,
@@ -62,8 +64,17 @@ impl V2Handler {
             let index = self.reader.view().v2_index();
             return Err(v2::Error { code: ErrorCode::RootReadOnly, cause: "/".to_owned(), index }.into());
         }
-        if is_read && bug!("v2-quorum-read-without-quorum") {
+        if is_read {
+            if !bug!("v2-quorum-read-without-quorum") {
+                self.linearize().await?;
+            }
             return Ok(self.get(&request.path, request.recursive)?);
+        }
+        if self.reader.v2_may_refuse(&request) {
+            if !bug!("v2-write-refused-without-quorum") {
+                self.linearize().await?;
+            }
+            self.reader.view().v2_check_write(&request).map_err(|error| self.refusal(error))?;
         }
         self.readers.check().await?;
         let (now, date) = (self.clock.now(&self.rt), self.rt.wall_now().unix_nanos());
@@ -75,32 +86,40 @@ impl V2Handler {
             request.expiration = i64::try_from(expiration).expect("it was limited");
         }
         (request.time, request.since) = (now, date);
-        let path = is_read.then(|| (request.path.clone(), request.recursive));
-        let answer = self.proposer.propose_v2(None, request).await?;
-        match (answer, path) {
-            (V2Answer::Event(event), _) => {
+        match self.proposer.propose_v2(None, request).await? {
+            V2Answer::Event(event) => {
                 self.readers.remember(&self.proposer);
                 Ok(*event)
             }
-            (V2Answer::Refused(error), _) => Err(error.into()),
-            // The entry is applied and published, so this read sees every write that was acknowledged before.
-            (V2Answer::Done, Some((path, is_recursive))) => Ok(self.get(&path, is_recursive)?),
-            (V2Answer::Done, None) => unreachable!("a write has an event"),
+            V2Answer::Refused(error) => Err(error.into()),
+            V2Answer::Done => unreachable!("a write has an event"),
+        }
+    }
+
+    /// Waits until the view shows every acknowledged write. The v2 API has no error for a change of the leader.
+    async fn linearize(&self) -> Result<(), Error> {
+        loop {
+            match self.linearizer.linearize().await {
+                Err(Error::LeaderChanged) => {}
+                linearized => return linearized,
+            }
         }
     }
 
     /// Reads a key from this member's own state.
     pub fn get(&self, path: &str, is_recursive: bool) -> Result<v2::Event, v2::Error> {
-        let view = self.reader.view();
-        match view.v2_get(path, is_recursive, self.clock.now(&self.rt)) {
-            Ok(event) => Ok(event),
-            Err(V2ReadError::Refused(error)) => Err(error),
-            Err(V2ReadError::Store(error)) => {
+        self.reader.view().v2_get(path, is_recursive, self.clock.now(&self.rt)).map_err(|error| self.refusal(error))
+    }
+
+    /// The error for the client. Stops the member if its database is damaged.
+    fn refusal(&self, error: V2ReadError) -> v2::Error {
+        match error {
+            V2ReadError::Refused(error) => error,
+            V2ReadError::Store(error) => {
                 if !self.stopping.is_asked() {
                     self.stopping.fail(format!("a read of a v2 key found damage: {error}"));
                 }
-                let cause = Error::Stopped.to_string();
-                Err(v2::Error { code: ErrorCode::RaftInternal, cause, index: 0 })
+                v2::Error { code: ErrorCode::RaftInternal, cause: Error::Stopped.to_string(), index: 0 }
             }
         }
     }

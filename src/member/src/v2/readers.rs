@@ -1,13 +1,14 @@
-//! Makes sure that all members can read entries about v2 keys. Requests (`v2`) and the task in `expiry` ask it before
-//! each proposal.
+//! Makes sure that all members can apply entries about v2 keys.
 //!
-//! Members of etcd 3.6 and later stop when they find such an entry in the log, and so do older versions of this
-//! program. So no such entry may enter the log while there is a member that is not known to read them.
+//! Members of etcd 3.6 and later skip such an entry (the transport wraps it for them), and older versions of this program
+//! stop at it. So no such entry may enter the log while there is a member that is not known to apply them.
 //!
 //! To find out, this member sends `GET /version` with the header `READS_V2` to the other member's peer port. A member
 //! that can read v2 entries has the same header in its answer. Members that have answered are written into the
 //! replicated state after the next write. So each member is asked only once, and the death of a known member does not
 //! stop writes. A member that has not started yet does stop writes, because it could be an etcd.
+//!
+//! A member keeps its id when it is converted to etcd. So a member whose streams an etcd has dialed stops writes, too.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +20,7 @@ use futures_util::future::join_all;
 use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Method};
 use quorate_proto::etcdserverpb::Request;
+use quorate_raft::transport::{READS_V2, Transport};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{Rt, mark, sync};
 use quorate_store::v2::{self, ErrorCode, READERS_PATH};
@@ -28,10 +30,6 @@ use quorate_types::MemberId;
 use crate::peer_http;
 use crate::proposer::Proposer;
 use crate::version::VersionResponse;
-
-/// The header with which a member asks whether another one can read entries about v2 keys. If it can, its answer has
-/// the same header.
-pub const READS_V2: &str = "x-quorate-reads-v2";
 
 const READS_V2_NAME: HeaderName = HeaderName::from_static(READS_V2);
 
@@ -43,6 +41,7 @@ pub struct V2Readers {
     rt: Rt,
     own: MemberId,
     reader: StoreReader,
+    transport: Arc<Transport>,
     /// How long another member may take to answer.
     limit: Duration,
     /// Members that have answered since this member started.
@@ -55,9 +54,9 @@ pub struct V2Readers {
 
 impl V2Readers {
     /// Makes the check. At first it knows only the members that the replicated state lists as readers.
-    pub fn new(rt: Rt, own: MemberId, reader: StoreReader, limit: Duration) -> Self {
+    pub fn new(rt: Rt, own: MemberId, reader: StoreReader, transport: Arc<Transport>, limit: Duration) -> Self {
         let (known, refusal) = (Mutex::default(), sync::Mutex::default());
-        Self { rt, own, reader, limit, known, refusal, is_remembering: AtomicBool::new(false) }
+        Self { rt, own, reader, transport, limit, known, refusal, is_remembering: AtomicBool::new(false) }
     }
 
     /// Returns an error unless all members can read entries about v2 keys. Asks those that are not known yet.
@@ -65,6 +64,9 @@ impl V2Readers {
     /// # Errors
     /// The error's `cause` names the member.
     pub async fn check(&self) -> Result<(), v2::Error> {
+        if let Some((id, version)) = self.transport.etcd_member() {
+            return Err(refused(&format!("member {id} is an etcd {version} without v2")));
+        }
         if self.unknown().is_empty() {
             return Ok(());
         }
@@ -86,11 +88,7 @@ impl V2Readers {
                 Err(what) => problem = Some(format!("member {id} {what}")),
             }
         }
-        *refusal = problem.map(|problem| {
-            mark!("v2_request_refused_for_a_member");
-            let cause = format!("etcdserver: v2 keys need members that can read them: {problem}");
-            (self.rt.mono_now(), v2::Error { code: ErrorCode::RaftInternal, cause, index: 0 })
-        });
+        *refusal = problem.map(|problem| (self.rt.mono_now(), refused(&problem)));
         refusal.as_ref().map_or(Ok(()), |(_, error)| Err(error.clone()))
     }
 
@@ -123,13 +121,14 @@ impl V2Readers {
     /// Writes the known members into the replicated state, unless they are there already. Called after a write, because
     /// the state has a place for them only then. Does not wait.
     pub fn remember(self: &Arc<Self>, proposer: &Arc<Proposer>) {
-        if self.reader.v2_unproven(self.own).is_empty()
-            || !self.unknown().is_empty()
-            || self.is_remembering.swap(true, Ordering::Relaxed)
-        {
+        if self.reader.v2_unproven(self.own).is_empty() {
             return;
         }
+        // The list is read before the check, so that a member that is added meanwhile does not get into it.
         let ids: Vec<String> = self.reader.view().members().iter().map(|member| member.id.to_string()).collect();
+        if !self.unknown().is_empty() || self.is_remembering.swap(true, Ordering::Relaxed) {
+            return;
+        }
         let request = Request {
             method: "PUT".to_owned(),
             path: READERS_PATH.to_owned(),
@@ -145,4 +144,10 @@ impl V2Readers {
             readers.is_remembering.store(false, Ordering::Relaxed);
         }));
     }
+}
+
+fn refused(problem: &str) -> v2::Error {
+    mark!("v2_request_refused_for_a_member");
+    let cause = format!("etcdserver: v2 keys need members that can read them: {problem}");
+    v2::Error { code: ErrorCode::RaftInternal, cause, index: 0 }
 }

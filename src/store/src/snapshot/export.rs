@@ -5,15 +5,15 @@
 //! and the second one writes them. Both see the same rows: the export keeps the pages of the database and the pending
 //! rows until it is dropped.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use prost::Message;
 use quorate_bolt::{PAGE_BYTES, Planner, WriteError, Writer};
+use quorate_proto::authpb::{Role, User, UserAddOptions};
 use quorate_proto::etcdserverpb::AlarmMember;
+use quorate_proto::lenient;
 use quorate_proto::raftpb::ConfState;
 use quorate_runtime::bug;
-use quorate_types::{LeaseId, LogIndex, Term};
+use quorate_types::{Error, LeaseId, LogIndex, Term};
 
 use super::{
     ALARM, AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, BUCKETS, CLUSTER, CLUSTER_VERSION, CONF_STATE,
@@ -23,7 +23,7 @@ use super::{
 use crate::auth::Auth;
 use crate::error::{FileName, StoreError};
 use crate::lease::Grant;
-use crate::membership::Membership;
+use crate::membership::{DowngradeInfo, Membership};
 use crate::mvcc::revision::RowRevision;
 use crate::row_scan::RowScan;
 use crate::rows::Rows;
@@ -55,6 +55,29 @@ pub struct SnapshotSource {
 }
 
 impl SnapshotSource {
+    /// Leaves the keys of the v2 API out.
+    pub fn without_v2(self) -> Self {
+        Self { v2: None, ..self }
+    }
+
+    /// Gives the cluster another version, as `major.minor.patch`, and ends a downgrade that is under way.
+    ///
+    /// # Errors
+    /// `WrongDowngradeVersionFormat`.
+    pub fn with_cluster_version(mut self, version: &str) -> Result<Self, Error> {
+        let membership = Arc::make_mut(&mut self.state.membership);
+        membership.set_cluster_version(version)?;
+        if membership.downgrade().is_some() {
+            membership.set_downgrade(DowngradeInfo::default())?;
+        }
+        Ok(self)
+    }
+
+    /// The members as the JSON of etcd's v2 store.
+    pub fn membership_v2_json(&self) -> Vec<u8> {
+        super::membership_v2_json(&self.state.membership)
+    }
+
     /// Begins the export. This call reads every row once to determine the length of the file. Call it, and
     /// [`SnapshotExport::next_chunk`], on a thread that may block.
     pub fn export(self) -> Result<SnapshotExport, StoreError> {
@@ -197,9 +220,27 @@ impl SnapshotExport {
     }
 }
 
-/// The pairs of a bucket whose keys are names.
-fn named(all: &BTreeMap<String, impl Message>) -> Vec<(Vec<u8>, Vec<u8>)> {
-    all.iter().map(|(name, one)| (name.clone().into(), one.encode_to_vec())).collect()
+/// An `authpb.User` whose roles may have any bytes as their names, as in etcd.
+#[derive(Message)]
+struct RawUser {
+    #[prost(bytes = "vec", tag = "1")]
+    name: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "2")]
+    password: Bytes,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    roles: Vec<Vec<u8>>,
+    #[prost(message, optional, tag = "4")]
+    options: Option<UserAddOptions>,
+}
+
+fn user_pair((name, user): (&String, &User)) -> (Vec<u8>, Vec<u8>) {
+    let (name, roles) = (lenient::bytes_of(name), user.roles.iter().map(|role| lenient::bytes_of(role)).collect());
+    (name.clone(), RawUser { name, password: user.password.clone(), roles, options: user.options }.encode_to_vec())
+}
+
+fn role_pair((name, role): (&String, &Role)) -> (Vec<u8>, Vec<u8>) {
+    let name = lenient::bytes_of(name);
+    (name.clone(), Role { name: name.into(), ..role.clone() }.encode_to_vec())
 }
 
 impl StateWithoutRows {
@@ -214,8 +255,8 @@ impl StateWithoutRows {
                 let revision = (AUTH_REVISION.into(), self.auth.revision().to_be_bytes().into());
                 enabled.into_iter().chain([revision]).collect()
             }
-            AUTH_USERS => named(self.auth.users()),
-            AUTH_ROLES => named(self.auth.roles()),
+            AUTH_USERS => self.auth.users().iter().map(user_pair).collect(),
+            AUTH_ROLES => self.auth.roles().iter().map(role_pair).collect(),
             CLUSTER => {
                 let version = self.membership.cluster_version();
                 let version = version.map(|version| (CLUSTER_VERSION.into(), version.into()));

@@ -6,7 +6,6 @@ use std::path::Path;
 use quorate_runtime::Rt;
 use quorate_types::{Error, LeaseId, Revision};
 
-use super::KEY;
 use super::import::SnapshotFile;
 use crate::error::ReadError;
 use crate::hash_kv::{CountedRows, HashKv, HashPurpose, add_row, empty_sum};
@@ -20,9 +19,8 @@ pub fn hash_kv_of_file(rt: &Rt, bolt_file: &Path, revision: Revision) -> Result<
     let compacted = file.meta()?.compact_scheduled;
     let mut builder = IndexBuilder::default();
     let mut current = compacted.max(1);
-    for pair in file.pairs(KEY) {
-        let (key, encoded) = pair?;
-        let row = file.row(&key, encoded)?;
+    for row in file.rows() {
+        let row = row?;
         let fields = KeyValueRef::parse(&row.encoded).expect("the row was checked");
         let (create, version, lease) = (fields.create_revision, fields.version, LeaseId(fields.lease));
         let written = (!row.tombstone).then_some(KeyMetadata { create, version, lease });
@@ -38,9 +36,8 @@ pub fn hash_kv_of_file(rt: &Rt, bolt_file: &Path, revision: Revision) -> Result<
     }
     let mut counted = CountedRows::new(&builder.finish(), HashPurpose::Request, compacted, hash_revision);
     let mut hash = empty_sum();
-    for pair in file.pairs(KEY) {
-        let (key, encoded) = pair?;
-        let row = file.row(&key, encoded)?;
+    for row in file.rows() {
+        let row = row?;
         if row.revision.main <= hash_revision && counted.count(row.revision) {
             hash = add_row(hash, row.revision, row.tombstone, &row.encoded);
         }

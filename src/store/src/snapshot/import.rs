@@ -3,7 +3,7 @@
 //!
 //! The file comes from another member, which may be an etcd, or from an operator. Nothing in it is trusted. First the
 //! small buckets are read and checked against each other. Then leases and rows are copied, in transactions of a few
-//! megabytes. The members in the file are kept.
+//! megabytes. `members` says which members count.
 //!
 //! With the file, a member sends a Raft message that names the last entry of the snapshot. The file may contain later
 //! entries than the message says: after a crash, an etcd knows only the commit index in its log, and its database may
@@ -30,31 +30,31 @@ use prost::Message;
 use quorate_bolt::{Bucket, Reader};
 use quorate_proto::authpb::{Role, User};
 use quorate_proto::etcdserverpb::AlarmMember;
-use quorate_proto::leasepb;
-use quorate_proto::raftpb::{ConfState, SnapshotMetadata};
+use quorate_proto::raftpb::{ConfState, Snapshot, SnapshotMetadata};
+use quorate_proto::{leasepb, lenient};
 use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_runtime::{Rt, bug, mark, tunable};
-use quorate_types::{LeaseId, LogIndex, MemberId, Revision, Term};
+use quorate_types::{LeaseId, LogIndex, Revision, Term};
 use redb::{Database, WriteTransaction};
 
+use super::members::membership_of_stopped;
 use super::{
-    ALARM, AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, BUCKETS, CLUSTER, CLUSTER_VERSION, CONF_STATE,
-    CONSISTENT_INDEX, ConfStateJson, DOWNGRADE, FINISHED_COMPACT, KEY, LEASE, MEMBERS, MEMBERS_REMOVED, META,
-    SCHEDULED_COMPACT, STORAGE_VERSION, SnapshotRowKey, TERM, V2,
+    ALARM, AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, BUCKETS, CONF_STATE, CONSISTENT_INDEX,
+    ConfStateJson, FINISHED_COMPACT, KEY, LEASE, META, SCHEDULED_COMPACT, STORAGE_VERSION, SnapshotRowKey, TERM, V2,
 };
 use crate::alarm::ActiveAlarms;
 use crate::auth::{self, Auth};
 use crate::error::{FileName, StoreError};
 use crate::format::{ROW_OVERHEAD_BYTES, StateRecord};
 use crate::lease::{Grant, TTL_MAX_SECS};
-use crate::membership::{DowngradeInfo, Member, Membership};
+use crate::membership::{Member, Membership};
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::revision::RowRevision;
 use crate::open;
 use crate::options::StoreOptions;
 use crate::pending::KeyValueRow;
 use crate::tables;
-use crate::v2::{V2Import, V2Keys};
+use crate::v2::{V2Import, V2Keys, V2Replay};
 
 /// The size of the rows, or of the leases, that one transaction copies.
 const BATCH_BYTES: usize = if cfg!(test) { 200 } else { 16 << 20 };
@@ -83,7 +83,7 @@ pub fn import_snapshot(
     new_database: &Path,
     options: &StoreOptions,
 ) -> Result<ImportOutcome, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Copy, options)
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Copy, None, options)
 }
 
 /// Builds a database from a snapshot file that came with a Raft message, as [`import_snapshot`] does. `sent` is the
@@ -95,7 +95,47 @@ pub fn import_received(
     sent: &SnapshotMetadata,
     options: &StoreOptions,
 ) -> Result<ImportOutcome, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Received(sent), options)
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Received(sent), None, options)
+}
+
+/// Builds a database from a snapshot file and the snapshot in its Raft message, as [`import_received`] does. An etcd up
+/// to 3.5 has its members, and the keys of the v2 API, in that message.
+pub fn import_sent(
+    rt: &Rt,
+    bolt_file: &Path,
+    new_database: &Path,
+    sent: &Snapshot,
+    options: &StoreOptions,
+) -> Result<ImportOutcome, StoreError> {
+    let metadata = sent.metadata.clone().unwrap_or_default();
+    let position = position_of_stopped(rt, bolt_file)?;
+    if !position.may_have_v2 || sent.data().is_empty() {
+        return import_received(rt, bolt_file, new_database, &metadata, options);
+    }
+    let invalid = |what| StoreError::Snapshot { file: bolt_file.to_path_buf(), what };
+    let mut replay = V2Replay::from_snapshot(sent.data()).map_err(|what| invalid(format!("its v2 store: {what}")))?;
+    replay.set_time(rt.wall_now().unix_nanos().cast_signed());
+    metadata.conf_state.iter().for_each(|conf_state| replay.keep_learners(conf_state));
+    let membership = replay.membership().clone();
+    if position.index.0 > metadata.index() {
+        // The v2 store may be as old as the message. The sender tries again, and then both have the same entry.
+        let ids = |membership: &Membership| membership.members().iter().map(|member| member.id).collect::<Vec<_>>();
+        if ids(&membership_of_stopped(rt, bolt_file, None)?) != ids(&membership) {
+            return Err(invalid("it is ahead of its message, and has other members".to_owned()));
+        }
+    }
+    let keys = replay.finish(false);
+    let v2 = EtcdV2Store { membership: Some(&membership), keys: keys.as_ref() };
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Received(&metadata), Some(v2), options)
+}
+
+/// What an etcd up to 3.5 keeps in its v2 store, and not in its database.
+#[derive(Clone, Copy)]
+pub struct EtcdV2Store<'a> {
+    /// The members. `None` if those of the database count.
+    pub membership: Option<&'a Membership>,
+    /// The keys of the v2 API. `None` if there was never one.
+    pub keys: Option<&'a V2Keys>,
 }
 
 /// The start of a new cluster from a snapshot.
@@ -121,7 +161,7 @@ pub fn import_restored(
     restoration: &Restoration,
     options: &StoreOptions,
 ) -> Result<ImportOutcome, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Restored(restoration), options)
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Restored(restoration), None, options)
 }
 
 /// The last entry that the database of a stopped etcd contains.
@@ -139,7 +179,10 @@ pub struct StoppedPosition {
 pub fn position_of_stopped(rt: &Rt, bolt_file: &Path) -> Result<StoppedPosition, StoreError> {
     let from = SnapshotFile::open(&**rt, bolt_file)?;
     let MetaBucket { index, term, has_storage_version, .. } = from.meta()?;
-    Ok(StoppedPosition { index: index.unwrap_or_default(), term, may_have_v2: !has_storage_version })
+    // An older etcd that was restored from a snapshot of 3.6 leaves its storage version in the file.
+    let versions = from.with_versions(Membership::default())?;
+    let is_old = matches!(versions.cluster_version(), Some("3.1.0" | "3.2.0" | "3.3.0" | "3.4.0" | "3.5.0"));
+    Ok(StoppedPosition { index: index.unwrap_or_default(), term, may_have_v2: is_old || !has_storage_version })
 }
 
 /// Builds a database from the live database of a stopped member of etcd, as [`import_snapshot`] does. `term` is the
@@ -153,7 +196,19 @@ pub fn import_stopped(
     v2: Option<&V2Keys>,
     options: &StoreOptions,
 ) -> Result<ImportOutcome, StoreError> {
-    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Stopped { term, v2 }, options)
+    import_converted(rt, bolt_file, new_database, term, EtcdV2Store { membership: None, keys: v2 }, options)
+}
+
+/// Builds a database from the live database of a stopped member of etcd and from its v2 store; see [`import_stopped`].
+pub fn import_converted(
+    rt: &Rt,
+    bolt_file: &Path,
+    new_database: &Path,
+    term: Term,
+    v2: EtcdV2Store<'_>,
+    options: &StoreOptions,
+) -> Result<ImportOutcome, StoreError> {
+    import_for(&**rt, bolt_file, new_database, &ImportPurpose::Stopped(term), Some(v2), options)
 }
 
 /// Builds the database of a stopped etcd 2: with its members, and with the keys of the v2 API if there are any. `last`
@@ -192,8 +247,8 @@ enum ImportPurpose<'a> {
     Received(&'a SnapshotMetadata),
     /// The first state of a new cluster.
     Restored(&'a Restoration),
-    /// The database of a stopped etcd, whose last entry has this term, and its keys of the v2 API.
-    Stopped { term: Term, v2: Option<&'a V2Keys> },
+    /// The database of a stopped etcd, whose last entry has this term.
+    Stopped(Term),
 }
 
 #[cfg(test)]
@@ -204,7 +259,7 @@ pub(crate) fn import_on(
     sent: Option<&SnapshotMetadata>,
     options: &StoreOptions,
 ) -> Result<ImportOutcome, StoreError> {
-    import_for(disk, bolt_file, new_database, &sent.map_or(ImportPurpose::Copy, ImportPurpose::Received), options)
+    import_for(disk, bolt_file, new_database, &sent.map_or(ImportPurpose::Copy, ImportPurpose::Received), None, options)
 }
 
 fn import_for(
@@ -212,18 +267,21 @@ fn import_for(
     bolt_file: &Path,
     new_database: &Path,
     purpose: &ImportPurpose<'_>,
+    v2: Option<EtcdV2Store<'_>>,
     options: &StoreOptions,
 ) -> Result<ImportOutcome, StoreError> {
     let from = SnapshotFile::open(disk, bolt_file)?;
     let mut meta = from.meta()?;
-    let mut membership = from.membership()?;
+    let membership = match purpose {
+        ImportPurpose::Restored(restoration) => {
+            from.with_versions(Membership::restore(restoration.members.clone(), Vec::new()))?
+        }
+        _ => from.membership(v2.and_then(|v2| v2.membership))?,
+    };
     let sent = if let ImportPurpose::Received(sent) = purpose { Some(*sent) } else { None };
     let (index, term, conf_state) = match purpose {
-        ImportPurpose::Restored(restoration) => {
-            membership = membership.of_new_cluster(restoration.members.clone());
-            (restoration.index, restoration.term, conf_state_of(&membership))
-        }
-        ImportPurpose::Stopped { term, .. } => {
+        ImportPurpose::Restored(restoration) => (restoration.index, restoration.term, conf_state_of(&membership)),
+        ImportPurpose::Stopped(term) => {
             let (_, conf_state) = from.place(&meta, &membership, None)?;
             (meta.index.unwrap_or_default(), *term, conf_state)
         }
@@ -253,14 +311,16 @@ fn import_for(
             rows.add_bump(database, to, bumped)?;
             meta.compact_scheduled = bumped;
         }
-        let has_v2 = match purpose {
-            ImportPurpose::Stopped { v2: Some(v2), .. } => {
+        // An etcd passes our own bucket on unchanged. Only keys that it has itself are newer.
+        let has_bucket = from.reader.bucket(V2.as_bytes()).is_some();
+        let has_v2 = match v2.and_then(|v2| v2.keys).filter(|keys| keys.count > 0 || !has_bucket) {
+            Some(keys) => {
                 let transaction = begin_unfinished(database, to)?;
-                v2.flush.write(&transaction, to)?;
+                keys.flush.write(&transaction, to)?;
                 tables::commit(transaction, to)?;
                 true
             }
-            _ => from.copy_v2(database, to, matches!(purpose, ImportPurpose::Restored(_)))?,
+            None => from.copy_v2(database, to, matches!(purpose, ImportPurpose::Restored(_)))?,
         };
         let record = StateRecord {
             applied_index: index,
@@ -373,18 +433,24 @@ fn shown(key: &[u8]) -> String {
 
 /// A user or a role.
 trait UserOrRole: Message + Default {
-    fn name(&self) -> &Bytes;
+    const MESSAGE: &str;
+
+    fn name_mut(&mut self) -> &mut Bytes;
 }
 
 impl UserOrRole for User {
-    fn name(&self) -> &Bytes {
-        &self.name
+    const MESSAGE: &str = ".authpb.User";
+
+    fn name_mut(&mut self) -> &mut Bytes {
+        &mut self.name
     }
 }
 
 impl UserOrRole for Role {
-    fn name(&self) -> &Bytes {
-        &self.name
+    const MESSAGE: &str = ".authpb.Role";
+
+    fn name_mut(&mut self) -> &mut Bytes {
+        &mut self.name
     }
 }
 
@@ -407,7 +473,7 @@ impl<'a> SnapshotFile<'a> {
         StoreError::Snapshot { file: self.file.to_path_buf(), what: format!("bucket {bucket}: {what}") }
     }
 
-    fn invalid_key(&self, bucket: &str, key: &[u8], what: impl std::fmt::Display) -> StoreError {
+    pub(super) fn invalid_key(&self, bucket: &str, key: &[u8], what: impl std::fmt::Display) -> StoreError {
         self.invalid(bucket, format!("key {}: {what}", shown(key)))
     }
 
@@ -433,7 +499,7 @@ impl<'a> SnapshotFile<'a> {
         entries.into_iter().flatten().map(|pair| pair.map_err(failed))
     }
 
-    fn left_out(&self, bucket: &str, key: &[u8]) {
+    pub(super) fn left_out(&self, bucket: &str, key: &[u8]) {
         tracing::warn!(file = %self.file.display(), bucket, key = shown(key), "ignored a key that etcd 3.7 does not have");
     }
 
@@ -513,50 +579,7 @@ impl<'a> SnapshotFile<'a> {
         Ok((meta.term.unwrap_or(sent_term), conf_state.unwrap_or(of_members)))
     }
 
-    fn membership(&self) -> Result<Membership, StoreError> {
-        let mut members = Vec::new();
-        for pair in self.pairs(MEMBERS) {
-            let (key, value) = pair?;
-            let member: Member =
-                serde_json::from_slice(&value).map_err(|error| self.invalid_key(MEMBERS, &key, error))?;
-            if member.id.to_string().as_bytes() != &key[..] {
-                return Err(self.invalid_key(MEMBERS, &key, format!("holds member {}", member.id)));
-            }
-            members.push(member);
-        }
-        let mut removed = Vec::new();
-        for pair in self.pairs(MEMBERS_REMOVED) {
-            let (key, _) = pair?;
-            let invalid = |what: &str| self.invalid_key(MEMBERS_REMOVED, &key, what);
-            let id = std::str::from_utf8(&key).ok().and_then(|hex| u64::from_str_radix(hex, 16).ok()).map(MemberId);
-            let id =
-                id.filter(|id| id.to_string().as_bytes() == &key[..]).ok_or_else(|| invalid("not an id in hex"))?;
-            if members.iter().any(|member| member.id == id) {
-                return Err(invalid("still a member"));
-            }
-            removed.push(id);
-        }
-        let mut membership = Membership::restore(members, removed);
-        for pair in self.pairs(CLUSTER) {
-            let (key, value) = pair?;
-            let invalid = |what: &str| self.invalid_key(CLUSTER, &key, what);
-            match std::str::from_utf8(&key) {
-                Ok(CLUSTER_VERSION) => {
-                    let version = std::str::from_utf8(&value).map_err(|_| invalid("not text"))?;
-                    membership.set_cluster_version(version).map_err(|_| invalid("not a version"))?;
-                }
-                Ok(DOWNGRADE) => {
-                    let downgrade: DowngradeInfo =
-                        serde_json::from_slice(&value).map_err(|error| invalid(&error.to_string()))?;
-                    membership.set_downgrade(downgrade).map_err(|_| invalid("not a version"))?;
-                }
-                _ => self.left_out(CLUSTER, &key),
-            }
-        }
-        Ok(membership)
-    }
-
-    fn alarms(&self) -> Result<ActiveAlarms, StoreError> {
+    pub(super) fn alarms(&self) -> Result<ActiveAlarms, StoreError> {
         let mut alarms = Vec::new();
         for pair in self.pairs(ALARM) {
             let (key, value) = pair?;
@@ -569,7 +592,7 @@ impl<'a> SnapshotFile<'a> {
         Ok(ActiveAlarms::restore(alarms))
     }
 
-    fn auth(&self) -> Result<Auth, StoreError> {
+    pub(super) fn auth(&self) -> Result<Auth, StoreError> {
         // A file that was restored and never used has no auth revision. The first etcd to start with it would set
         // `REVISION_FIRST`.
         let (mut enabled, mut revision) = (None, auth::REVISION_FIRST);
@@ -597,11 +620,13 @@ impl<'a> SnapshotFile<'a> {
         for pair in self.pairs(bucket) {
             let (key, value) = pair?;
             let invalid = |what: String| self.invalid_key(bucket, &key, what);
-            let one = T::decode(value).map_err(|error| invalid(error.to_string()))?;
-            if one.name() != &key {
-                return Err(invalid(format!("holds {}", shown(one.name()))));
+            let mut one: T = lenient::decode(T::MESSAGE, value).map_err(|error| invalid(error.to_string()))?;
+            if *one.name_mut() != key {
+                return Err(invalid(format!("holds {}", shown(one.name_mut()))));
             }
-            Auth::insert_named(&mut all, key.clone(), one).map_err(|error| invalid(error.to_string()))?;
+            let name = Bytes::from(lenient::text(&key));
+            one.name_mut().clone_from(&name);
+            Auth::insert_named(&mut all, name, one).map_err(|error| invalid(error.to_string()))?;
         }
         Ok(all)
     }
@@ -627,7 +652,7 @@ impl<'a> SnapshotFile<'a> {
         Ok(())
     }
 
-    fn lease(&self, key: &[u8], value: &[u8]) -> Result<(LeaseId, Grant), StoreError> {
+    pub(super) fn lease(&self, key: &[u8], value: &[u8]) -> Result<(LeaseId, Grant), StoreError> {
         let invalid = |what: String| self.invalid_key(LEASE, key, what);
         let record = leasepb::Lease::decode(value).map_err(|error| invalid(error.to_string()))?;
         let (id, grant) = Grant::from_record(&record);
@@ -656,9 +681,8 @@ impl<'a> SnapshotFile<'a> {
             batch.clear();
             tables::commit(transaction, to)
         };
-        for pair in self.pairs(KEY) {
-            let (key, encoded) = pair?;
-            let row = self.row(&key, encoded)?;
+        for row in self.rows() {
+            let row = row?;
             if leaves_out(&row) {
                 continue;
             }
@@ -706,8 +730,21 @@ impl<'a> SnapshotFile<'a> {
         Ok(true)
     }
 
+    /// All rows in order, checked.
+    pub(super) fn rows(&self) -> impl Iterator<Item = Result<KeyValueRow, StoreError>> {
+        let mut last = None;
+        self.pairs(KEY).map(move |pair| {
+            let row = pair.and_then(|(key, encoded)| self.row(&key, encoded))?;
+            // A deletion has another key in the file than a put of the same revision.
+            if last.replace(row.revision) == Some(row.revision) {
+                return Err(self.invalid(KEY, format!("row {}: both a put and a deletion", row.revision)));
+            }
+            Ok(row)
+        })
+    }
+
     /// Parses a row and checks everything that does not depend on other rows.
-    pub(super) fn row(&self, key: &[u8], encoded: Bytes) -> Result<KeyValueRow, StoreError> {
+    fn row(&self, key: &[u8], encoded: Bytes) -> Result<KeyValueRow, StoreError> {
         let Some((revision, tombstone)) = SnapshotRowKey::parse(key).filter(|(revision, _)| revision.main >= 1) else {
             return Err(self.invalid_key(KEY, key, "not a revision"));
         };

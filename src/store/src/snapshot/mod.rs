@@ -25,18 +25,22 @@
 //!   after it. It makes two passes over the rows, and never holds all of them in memory.
 //! - `import` builds a new database beside the one in use. The new file gets its name once it is complete. Invalid data
 //!   are refused, with an error that names the bucket and the key.
+//! - `members` reads the members of a file, and `compare` compares a file with a store.
 //! - `hash` computes etcd's hash over the whole state, and `file_hash` the hash over the keys of a file.
 //! - `v2` writes the members as the JSON that etcd sends along with the file.
 
+mod compare;
 mod export;
 mod file_hash;
 mod hash;
 mod import;
+mod members;
 mod v2;
 
 use quorate_proto::raftpb::ConfState;
 use serde::{Deserialize, Serialize};
 
+pub use self::compare::difference;
 pub(crate) use self::export::StateWithoutRows;
 pub use self::export::{SnapshotExport, SnapshotSource};
 pub use self::file_hash::hash_kv_of_file;
@@ -44,9 +48,10 @@ pub(crate) use self::hash::hash;
 #[cfg(test)]
 pub(crate) use self::import::import_on;
 pub use self::import::{
-    ImportOutcome, Restoration, StoppedPosition, create_stopped, import_received, import_restored, import_snapshot,
-    import_stopped, position_of_stopped,
+    EtcdV2Store, ImportOutcome, Restoration, StoppedPosition, create_stopped, import_converted, import_received,
+    import_restored, import_sent, import_snapshot, import_stopped, position_of_stopped,
 };
+pub use self::members::{member_ids_of_file, membership_of_stopped};
 pub(crate) use self::v2::membership_v2_json;
 use crate::mvcc::revision::RowRevision;
 

@@ -1,5 +1,5 @@
-//! Applies entries about v2 keys. The checks run in etcd's order, and a refused request changes nothing. The store's
-//! `apply` calls this module in a member, and the module `etcd` calls it to replay the log of an etcd.
+//! Applies entries about v2 keys. The checks run in etcd's order, and a refused request changes nothing. The same checks
+//! tell beforehand whether a write would be refused ([`refusal`]).
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store/store.go` and `etcdserver/apply_v2.go`.
 
@@ -11,11 +11,12 @@ use quorate_types::MemberId;
 
 use super::error::{Error, ErrorCode};
 use super::event::{Action, Event, Node};
+use super::nodes::Nodes;
 use super::path;
 use super::record::NodeRecord;
 use super::removal::Removal;
 use super::state::{RequestFailure, V2State, find};
-use super::statistics::count;
+use super::statistics::{Counters, count};
 use crate::error::StoreError;
 use crate::membership::Membership;
 
@@ -77,6 +78,57 @@ struct WriteRequest<'a> {
     behind: i64,
 }
 
+/// The state that the creation of a node finds.
+struct Creation {
+    path: String,
+    /// The directories above the node that do not exist.
+    missing: Vec<String>,
+    /// The directory of the node, if it exists.
+    parent: Option<Arc<NodeRecord>>,
+    old: Option<Arc<NodeRecord>>,
+}
+
+/// The error with which the store would refuse a write now, if its nodes are `nodes` and its index is `index`.
+pub(super) fn refusal(nodes: &Nodes, index: u64, request: &Request) -> Result<Option<Error>, StoreError> {
+    let change = WriteRequest { request, path: path::clean(&request.path).into(), index, now: 0, behind: 0 };
+    let checked = match action_of(request) {
+        action @ (Action::Create | Action::Set) => change.check_create(nodes, action).map(drop),
+        action @ (Action::Update | Action::CompareAndSwap) => change.check_change(nodes, action).map(drop),
+        _ => change.check_delete(nodes).map(drop),
+    };
+    match checked {
+        Ok(()) => Ok(None),
+        Err(RequestFailure::Refused(error)) => Ok(Some(error)),
+        Err(RequestFailure::Store(error)) => Err(error),
+    }
+}
+
+/// What a write does.
+fn action_of(request: &Request) -> Action {
+    let compares = request.prev_index > 0 || !request.prev_value.is_empty();
+    match (request.method.as_str(), request.prev_exist) {
+        ("DELETE", _) if compares => Action::CompareAndDelete,
+        ("DELETE", _) => Action::Delete,
+        ("POST", _) | (_, Some(false)) => Action::Create,
+        _ if compares => Action::CompareAndSwap,
+        (_, Some(true)) => Action::Update,
+        (_, None) => Action::Set,
+    }
+}
+
+/// Counts a write by what it does, and by whether it has succeeded.
+pub(super) fn count_write(counters: &Counters, request: &Request, has_succeeded: bool) {
+    let (success, fail) = match action_of(request) {
+        Action::CompareAndDelete => (&counters.compare_and_delete_success, &counters.compare_and_delete_fail),
+        Action::Delete => (&counters.delete_success, &counters.delete_fail),
+        Action::Create => (&counters.create_success, &counters.create_fail),
+        Action::CompareAndSwap => (&counters.compare_and_swap_success, &counters.compare_and_swap_fail),
+        Action::Update => (&counters.update_success, &counters.update_fail),
+        _ => (&counters.sets_success, &counters.sets_fail),
+    };
+    count(if has_succeeded { success } else { fail });
+}
+
 impl WriteRequest<'_> {
     fn refuse(&self, code: ErrorCode, cause: impl Into<String>) -> RequestFailure {
         Error::new(code, cause, self.index).into()
@@ -115,6 +167,85 @@ impl WriteRequest<'_> {
         let is_refresh = self.is_refresh() && action != Action::Create;
         Event { action, node, prev_node, index: self.index + 1, is_refresh }
     }
+
+    fn check_create(&self, nodes: &Nodes, action: Action) -> Result<Creation, RequestFailure> {
+        let path = match self.request.method.as_str() {
+            "POST" => format!("{}{:020}", path::as_prefix(&self.path), self.index + 1),
+            _ => self.path.clone(),
+        };
+        if path::is_fixed(&path) {
+            return Err(self.refuse(ErrorCode::RootReadOnly, "/"));
+        }
+        if path::levels(&path) > path::LEVELS_MAX {
+            let cause = format!("the key has more than {} levels", path::LEVELS_MAX);
+            return Err(self.refuse(ErrorCode::InvalidField, cause));
+        }
+        if path.len() > path::PATH_BYTES_MAX {
+            let cause = format!("the key is longer than {} bytes", path::PATH_BYTES_MAX);
+            return Err(self.refuse(ErrorCode::InvalidField, cause));
+        }
+        let parent = nodes.get(path::parent(&path))?.filter(|parent| parent.is_dir());
+        let missing = if parent.is_some() { Vec::new() } else { self.missing_parents(nodes, &path)? };
+        let old = if missing.is_empty() { nodes.get(&path)? } else { None };
+        match &old {
+            None if self.is_refresh() && action == Action::Set => {
+                Err(find(nodes, &path, self.index).expect_err("the node is missing"))
+            }
+            Some(_) if action != Action::Set => Err(self.refuse(ErrorCode::NodeExist, path)),
+            Some(old) if old.is_dir() => Err(self.refuse(ErrorCode::NotFile, path)),
+            _ => Ok(Creation { path, missing, parent, old }),
+        }
+    }
+
+    /// The directories above `path` that do not exist.
+    fn missing_parents(&self, nodes: &Nodes, path: &str) -> Result<Vec<String>, RequestFailure> {
+        let mut missing = Vec::new();
+        for dir in path::with_parents(path::parent(path)) {
+            match nodes.get(dir)? {
+                None => missing.push(dir.to_owned()),
+                Some(record) if record.is_dir() => {}
+                Some(_) => return Err(self.refuse(ErrorCode::NotDir, dir)),
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Returns the node that may be changed.
+    fn check_change(&self, nodes: &Nodes, action: Action) -> Result<Arc<NodeRecord>, RequestFailure> {
+        if path::is_fixed(&self.path) {
+            return Err(self.refuse(ErrorCode::RootReadOnly, "/"));
+        }
+        let old = find(nodes, &self.path, self.index)?;
+        // An update can renew the time to live of a directory.
+        if old.is_dir() && (action == Action::CompareAndSwap || !self.request.val.is_empty()) {
+            return Err(self.refuse(ErrorCode::NotFile, &self.path));
+        }
+        if action == Action::CompareAndSwap && !bug!("v2-swap-without-comparison") {
+            self.compare(&old)?;
+        }
+        Ok(old)
+    }
+
+    /// Returns the node that may be deleted.
+    fn check_delete(&self, nodes: &Nodes) -> Result<Arc<NodeRecord>, RequestFailure> {
+        let (Self { request, path, .. }, compares) = (self, self.compares());
+        if path::is_fixed(path) && !compares {
+            return Err(self.refuse(ErrorCode::RootReadOnly, "/"));
+        }
+        let old = find(nodes, path, self.index)?;
+        if old.is_dir() {
+            if compares || !request.dir && !request.recursive {
+                return Err(self.refuse(ErrorCode::NotFile, path));
+            }
+            if !request.recursive && nodes.children(path)?.next()?.is_some() {
+                return Err(self.refuse(ErrorCode::DirNotEmpty, path));
+            }
+        }
+        if compares {
+            self.compare(&old)?;
+        }
+        Ok(old)
+    }
 }
 
 impl V2State {
@@ -139,13 +270,16 @@ impl V2State {
             now,
             behind,
         };
-        let applied = match request.method.as_str() {
-            "DELETE" => match self.delete(&change) {
-                Ok(removal) => return self.remove(removal),
+        let applied = match action_of(request) {
+            action @ (Action::Create | Action::Set) => self.create(&change, action),
+            action @ (Action::Update | Action::CompareAndSwap) => self.change(&change, action),
+            action => match change.check_delete(&self.nodes) {
+                Ok(old) => {
+                    let removal = Removal::of_node(self, action, &change.path, old, change.index, now);
+                    return self.remove(Box::new(removal));
+                }
                 Err(failure) => Err(failure),
             },
-            "POST" => self.create(&change, Action::Create),
-            _ => self.put(&change),
         };
         let answer = match applied {
             Ok(event) => {
@@ -158,7 +292,7 @@ impl V2State {
             }
             Err(RequestFailure::Store(error)) => return Err(error),
         };
-        self.count(request, &answer);
+        count_write(&self.counters, request, matches!(answer, V2Answer::Event(_)));
         Ok(V2Progress::Done(answer))
     }
 
@@ -208,43 +342,13 @@ impl V2State {
         self.remove(Box::new(Removal::of_expired(now)))
     }
 
-    fn put(&mut self, change: &WriteRequest<'_>) -> Result<Event, RequestFailure> {
-        match (change.request.prev_exist, change.compares()) {
-            (Some(false), _) => self.create(change, Action::Create),
-            (_, true) => self.change(change, Action::CompareAndSwap),
-            (Some(true), false) => self.change(change, Action::Update),
-            (None, false) => self.create(change, Action::Set),
-        }
-    }
-
     /// Creates a node, and the directories above it. `Set` also replaces a file.
     fn create(&mut self, change: &WriteRequest<'_>, action: Action) -> Result<Event, RequestFailure> {
         let WriteRequest { request, index, now, .. } = *change;
         let next = index + 1;
-        let path = match request.method.as_str() {
-            "POST" => format!("{}{next:020}", path::as_prefix(&change.path)),
-            _ => change.path.clone(),
-        };
-        if path::is_fixed(&path) {
-            return Err(change.refuse(ErrorCode::RootReadOnly, "/"));
-        }
-        if path::levels(&path) > path::LEVELS_MAX {
-            let cause = format!("the key has more than {} levels", path::LEVELS_MAX);
-            return Err(change.refuse(ErrorCode::InvalidField, cause));
-        }
-        if path.len() > path::PATH_BYTES_MAX {
-            let cause = format!("the key is longer than {} bytes", path::PATH_BYTES_MAX);
-            return Err(change.refuse(ErrorCode::InvalidField, cause));
-        }
-        let missing = self.missing_parents(&path, change)?;
-        let old = if missing.is_empty() { self.nodes.get(&path)? } else { None };
-        match &old {
-            None if change.is_refresh() && action == Action::Set => {
-                return Err(find(&self.nodes, &path, index).expect_err("the node is missing"));
-            }
-            Some(_) if action != Action::Set => return Err(change.refuse(ErrorCode::NodeExist, path)),
-            Some(old) if old.is_dir() => return Err(change.refuse(ErrorCode::NotFile, path)),
-            _ => {}
+        let Creation { path, missing, parent, old } = change.check_create(&self.nodes, action)?;
+        if let Some(dir) = parent {
+            self.nodes.keep(path::parent(&path), &dir);
         }
         let kept = old.as_ref().filter(|_| change.is_refresh()).and_then(|old| old.value.clone());
         let value = (!request.dir).then(|| kept.unwrap_or_else(|| request.val.clone()));
@@ -268,38 +372,10 @@ impl V2State {
         }
     }
 
-    /// The directories above `path` that do not exist.
-    fn missing_parents(&mut self, path: &str, change: &WriteRequest<'_>) -> Result<Vec<String>, RequestFailure> {
-        let parent = path::parent(path);
-        if let Some(dir) = self.nodes.get(parent)?.filter(|parent| parent.is_dir()) {
-            self.nodes.keep(parent, &dir);
-            return Ok(Vec::new());
-        }
-        let mut missing = Vec::new();
-        for dir in path::with_parents(parent) {
-            match self.nodes.get(dir)? {
-                None => missing.push(dir.to_owned()),
-                Some(record) if record.is_dir() => {}
-                Some(_) => return Err(change.refuse(ErrorCode::NotDir, dir)),
-            }
-        }
-        Ok(missing)
-    }
-
     /// Changes the value and the expiration of an existing node.
     fn change(&mut self, change: &WriteRequest<'_>, action: Action) -> Result<Event, RequestFailure> {
         let WriteRequest { request, path, index, now, .. } = change;
-        if path::is_fixed(path) {
-            return Err(change.refuse(ErrorCode::RootReadOnly, "/"));
-        }
-        let old = find(&self.nodes, path, *index)?;
-        // An update can renew the time to live of a directory.
-        if old.is_dir() && (action == Action::CompareAndSwap || !request.val.is_empty()) {
-            return Err(change.refuse(ErrorCode::NotFile, path));
-        }
-        if action == Action::CompareAndSwap && !bug!("v2-swap-without-comparison") {
-            change.compare(&old)?;
-        }
+        let old = change.check_change(&self.nodes, action)?;
         self.note_date(change);
         let mut new = NodeRecord { expiration: change.expiration(), ..NodeRecord::clone(&old) };
         if !old.is_dir() {
@@ -313,43 +389,5 @@ impl V2State {
         let prev_node = old.to_node(path, self.time, *now);
         self.set_node(path, Some(&old), Some(new));
         Ok(change.event(action, node, Some(prev_node)))
-    }
-
-    /// Checks a deletion, and prepares it.
-    fn delete(&self, change: &WriteRequest<'_>) -> Result<Box<Removal>, RequestFailure> {
-        let WriteRequest { request, path, index, now, .. } = change;
-        let compares = change.compares();
-        if path::is_fixed(path) && !compares {
-            return Err(change.refuse(ErrorCode::RootReadOnly, "/"));
-        }
-        let old = find(&self.nodes, path, *index)?;
-        if old.is_dir() {
-            if compares || !request.dir && !request.recursive {
-                return Err(change.refuse(ErrorCode::NotFile, path));
-            }
-            if !request.recursive && self.nodes.children(path)?.next()?.is_some() {
-                return Err(change.refuse(ErrorCode::DirNotEmpty, path));
-            }
-        }
-        if compares {
-            change.compare(&old)?;
-        }
-        let action = if compares { Action::CompareAndDelete } else { Action::Delete };
-        Ok(Box::new(Removal::of_node(self, action, path, Arc::clone(&old), *index, *now)))
-    }
-
-    /// Counts a request by its method and its answer.
-    fn count(&self, request: &Request, answer: &V2Answer) {
-        let counters = &self.counters;
-        let compares = request.prev_index > 0 || !request.prev_value.is_empty();
-        let (success, fail) = match (request.method.as_str(), request.prev_exist) {
-            ("DELETE", _) if compares => (&counters.compare_and_delete_success, &counters.compare_and_delete_fail),
-            ("DELETE", _) => (&counters.delete_success, &counters.delete_fail),
-            ("POST", _) | (_, Some(false)) => (&counters.create_success, &counters.create_fail),
-            _ if compares => (&counters.compare_and_swap_success, &counters.compare_and_swap_fail),
-            (_, Some(true)) => (&counters.update_success, &counters.update_fail),
-            (_, None) => (&counters.sets_success, &counters.sets_fail),
-        };
-        count(if matches!(answer, V2Answer::Refused(_)) { fail } else { success });
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store`, `store.go` (`Save`), `node.go` and `event_history.go`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::raftpb::ConfChangeType;
 use quorate_types::MemberId;
@@ -60,6 +60,11 @@ impl Default for V2Replay {
 }
 
 impl V2Replay {
+    /// A state with these members, and without keys.
+    pub fn of_members(membership: Membership) -> Self {
+        Self { membership, ..Self::default() }
+    }
+
     /// Reads the data of a Raft snapshot. The error says what is wrong with it.
     pub fn from_snapshot(json: &[u8]) -> Result<Self, String> {
         let json = std::str::from_utf8(json).map_err(|error| error.to_string())?;
@@ -129,6 +134,12 @@ impl V2Replay {
             Command::Empty | Command::RefusedConfChange(_) => {}
         }
         Ok(())
+    }
+
+    /// Takes the learners from Raft's configuration in the same snapshot. When the URL of a learner is updated, etcd
+    /// forgets that it is one (issue 21694), and Raft does not.
+    pub fn keep_learners(&mut self, conf_state: &quorate_proto::raftpb::ConfState) {
+        self.membership.keep_learners(&conf_state.learners);
     }
 
     /// The members after the last entry.
@@ -364,7 +375,8 @@ impl ClusterNodes {
     }
 
     fn membership(self) -> Result<Membership, String> {
-        let mut membership = Membership::restore(self.members.into_values().collect(), self.removed);
+        let removed: BTreeSet<MemberId> = self.removed.into_iter().collect();
+        let mut membership = Membership::restore(self.members.into_values().collect(), removed.into_iter().collect());
         if let Some(version) = self.version {
             membership.set_cluster_version(&version).map_err(|error| format!("/0/version: {error}"))?;
         }

@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use prost::Message as _;
+use quorate_proto::etcdserverpb::Request;
+use quorate_runtime::mark;
 use quorate_types::MemberId;
 
+use super::apply::{count_write, refusal};
 use super::clock::ClusterTime;
 use super::error::{Error, ErrorCode};
 use super::event::{Action, Event, Node};
@@ -161,6 +164,11 @@ impl V2State {
         V2Time { last: self.time.last, is_running: !self.expirations.is_empty() }
     }
 
+    /// True if `request`, a write, would be refused now.
+    pub(crate) fn refuses(&self, membership: &Membership, request: &Request) -> bool {
+        matches!(refusal(&self.nodes, self.index(membership), request), Ok(Some(_)))
+    }
+
     /// The request counts, and the current number of watchers.
     pub(crate) fn statistics(&self) -> Statistics {
         self.counters.read(watch::lock(&self.watchers).count() as u64)
@@ -237,6 +245,14 @@ impl V2View {
         let found = self.read(path, is_recursive, now);
         count(if found.is_ok() { &self.counters.gets_success } else { &self.counters.gets_fail });
         found
+    }
+
+    /// Returns the error with which `request`, a write, is refused in this state, and counts it.
+    pub(crate) fn check_write(&self, request: &Request) -> Result<(), V2ReadError> {
+        let Some(error) = refusal(&self.nodes, self.index, request).map_err(V2ReadError::Store)? else { return Ok(()) };
+        mark!("v2_request_refused");
+        count_write(&self.counters, request, false);
+        Err(V2ReadError::Refused(error))
     }
 
     fn read(&self, path: &str, is_recursive: bool, now: i64) -> Result<Event, V2ReadError> {

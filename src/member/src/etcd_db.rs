@@ -1,0 +1,77 @@
+//! Keeps the name of etcd's database, `member/snap/db`, as a link to this member's database.
+//!
+//! - Scripts take a directory without that name for a lost volume, and remove its member.
+//! - Guides copy the file as the last resort. The copy is then the real database, which `quorateutl snapshot restore`
+//!   accepts.
+//! - An etcd that is started on the directory cannot open the file, and ends before it has changed anything.
+//!
+//! On a file system without links it is a short text that says what to do instead.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_runtime::Rt;
+use quorate_runtime::disk::{OpenMode, read_file, remove_all};
+
+/// The name of Quorate's database in `member/snap`.
+pub const DATABASE: &str = "quorate.redb";
+
+/// The content of `db` on a file system without links.
+pub const NO_DATABASE: &str = "This file has no data. The directory belongs to Quorate, whose database is quorate.redb \
+                               beside this file. Copy that one instead, or use `quoratectl snapshot save`.\n";
+
+/// The name under which a database of etcd is kept that was found beside Quorate's.
+const LEFT_BY_ETCD: &str = "db.left-by-etcd";
+
+/// The number at offset 16 of a bbolt file, in little-endian order.
+const BBOLT_MAGIC: u32 = 0xED0C_DAED;
+
+/// Returns the path of etcd's database, if `snap_dir` has one. A file that is too short to tell counts as etcd's.
+pub fn find(rt: &Rt, snap_dir: &Path) -> io::Result<Option<PathBuf>> {
+    let path = snap_dir.join("db");
+    if !rt.exists(&path)? {
+        return Ok(None);
+    }
+    let mut magic = [0; 4];
+    let is_etcds = match rt.open(&path, OpenMode::ReadOnly)?.read_exact_at(&mut magic, 16) {
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
+        read => read.is_err() || u32::from_le_bytes(magic) == BBOLT_MAGIC,
+    };
+    Ok(is_etcds.then_some(path))
+}
+
+/// Gives the database in `snap_dir` its second name, durably. A database that an etcd has left there is renamed. Call
+/// it only after the member's own files were found whole.
+pub fn link(rt: &Rt, snap_dir: &Path) -> io::Result<()> {
+    let path = snap_dir.join("db");
+    if rt.exists(&path)? {
+        let is_text = || -> io::Result<bool> {
+            let is_as_long = rt.metadata(&path)?.len_bytes == NO_DATABASE.len() as u64;
+            Ok(is_as_long && read_file(&**rt, &path)? == NO_DATABASE.as_bytes())
+        };
+        if rt.real_path(&path)? == rt.real_path(&snap_dir.join(DATABASE))? || is_text()? {
+            return Ok(());
+        }
+        if find(rt, snap_dir)?.is_some() {
+            let kept = snap_dir.join(LEFT_BY_ETCD);
+            tracing::warn!(
+                file = %kept.display(),
+                "an etcd was started on this data directory, and has left a database that is not needed; remove it"
+            );
+            rt.rename(&path, &kept)?;
+        }
+    }
+    // Another file is here if the directory was copied by a program that follows links.
+    let new = snap_dir.join("db.new");
+    remove_all(&**rt, &new)?;
+    match rt.symlink(Path::new(DATABASE), &new) {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            let file = rt.open(&new, OpenMode::CreateNew)?;
+            file.write_all_at(NO_DATABASE.as_bytes(), 0)?;
+            file.sync_all()?;
+        }
+        linked => linked?,
+    }
+    rt.rename(&new, &path)?;
+    rt.sync_dir(snap_dir)
+}
