@@ -67,7 +67,8 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent
             "fixtures" => {}
             LOCK_FILE => is_ours = true,
             // The member refuses an unfinished directory itself.
-            UNFINISHED | "member.etcd" | "member.quorate" => {}
+            UNFINISHED => {}
+            name if name.starts_with("member.etcd") || name == "member.quorate" => {}
             _ => tracing::warn!(
                 filename = name,
                 data_dir = %data_dir.display(),
@@ -82,15 +83,16 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent
         return Ok(DataDirContent::Proxy);
     }
     let snap = data_dir.join("member/snap");
-    is_ours |= snap.join(DATABASE_FILE).exists();
+    if snap.join(DATABASE_FILE).exists() {
+        return Ok(DataDirContent::Member);
+    }
     if let Some(sign) = sign_of_etcd(&snap, wal_dir.unwrap_or(&data_dir.join("member/wal")), is_ours)? {
         let log = wal_dir.map(|dir| format!(" --wal-dir {}", dir.display())).unwrap_or_default();
         return Err(UnusableDataDir {
             why: format!(
                 "{}: this data directory belongs to etcd and was left untouched. Start with --convert, or run `quorateutl \
-                 convert --data-dir {}{log}`, to turn it into one of Quorate with all its keys, also those of the v2 API; or \
-                 start on an empty --data-dir, and copy the keys of the v3 API from the running etcd with `etcdctl \
-                 make-mirror`",
+                 convert --data-dir {}{log}`, to turn it into one of Quorate with all its keys, also those of the v2 API. \
+                 In a cluster of etcd 3.4 or older, stop all members first",
                 sign.display(),
                 data_dir.display()
             ),
@@ -235,6 +237,11 @@ mod tests {
         assert_eq!(found(&[("stray", b"x")]), Ok(DataDirContent::Empty));
         assert_eq!(
             found(&[("quorate.lock", b""), ("member/snap/quorate.redb", b"x"), ("member/wal/0-0.wal", b"x")]),
+            Ok(DataDirContent::Member)
+        );
+        // An etcd was started on it once.
+        assert_eq!(
+            found(&[("member/snap/quorate.redb", b"x"), ("member/snap/db", &bbolt(16))]),
             Ok(DataDirContent::Member)
         );
     }

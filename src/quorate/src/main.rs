@@ -7,7 +7,7 @@
 //! 2. [`log`] starts the log.
 //! 3. [`config`] makes etcd's checks, and refuses settings that need a missing feature.
 //! 4. [`data_dir`] inspects the data directory. Without `--convert`, a directory that belongs to etcd is refused and
-//!    left untouched.
+//!    left untouched, unless no etcd has run on it yet.
 //! 5. [`run`] opens the listeners, and runs the member until a signal or a failure.
 //!
 //! `quorate gateway` and `quorate grpc-proxy` run a proxy instead ([`proxies`]).
@@ -212,12 +212,19 @@ fn profiler() -> Option<Arc<dyn Profiler>> {
     None
 }
 
-/// Converts the data directory to Quorate's format, if it belongs to etcd.
+/// Converts the data directory to Quorate's format, if it belongs to etcd and the operator has asked for that, or if
+/// etcd's tools have just restored it.
 fn convert(config: &config::Config) -> Result<(), String> {
-    let (data_dir, wal_dir) = (config.data_dir().to_owned(), config.member.wal_dir.clone());
-    let options = RuntimeOptions { reactors: 1, ..RuntimeOptions::default() };
+    let (data_dir, wal_dir) = (config.data_dir(), config.member.wal_dir.as_deref());
+    let options = RuntimeOptions { reactors: 1, source: config.connects_from };
     let converted = TokioRuntime::try_run(options, |rt| async move {
-        quorate_utl::convert_for_start(&rt, &data_dir, wal_dir.as_deref()).await
+        if !quorate_utl::needs_conversion(&rt, data_dir, wal_dir, config.converts) {
+            return Ok(Conversion::NotNeeded);
+        }
+        // The conversion asks the other members for their versions, with this member's certificate.
+        let clients = [config.listen_client.as_slice(), &config.listen_http];
+        let _tls = tls::ListenerTls::prepare(&rt, &config.tls, data_dir, &config.listen_peer, &clients)?;
+        quorate_utl::convert_for_start(&rt, data_dir, wal_dir).await
     });
     match converted.map_err(|error| format!("cannot start the runtime: {error}"))?? {
         Conversion::NotNeeded => {}
@@ -234,9 +241,7 @@ fn start(config: config::Config) -> ExitReason {
         fatal!(limit, recommended_limit, "file descriptor limit of etcd process is too low; please set higher");
         return ExitReason::Status(1);
     }
-    if config.converts
-        && let Err(error) = convert(&config)
-    {
+    if let Err(error) = convert(&config) {
         fatal!(error, data_dir = %config.data_dir().display(), "cannot convert the data directory");
         return ExitReason::Status(1);
     }

@@ -9,7 +9,6 @@ use quorate_store::{Store, StoreOptions};
 use quorate_types::HumanBytes;
 
 use crate::failure::{Failure, Outcome};
-use crate::ownership::give_to_owner_of;
 use crate::stopped::{ClaimedMember, Patience};
 
 /// All jobs of the database are due at this time.
@@ -44,7 +43,6 @@ async fn defragment(rt: &Rt, data_dir: &Path, patience: Patience) -> Outcome {
     run_jobs(rt, &mut store)?;
     store.defragmented().unwrap_or_else(|| unreachable!("all jobs have ended"))?;
     drop(store);
-    give_to_owner_of(&claimed.config.snap_dir(), &path)?;
     tracing::info!(before = %HumanBytes(before_bytes), after = %HumanBytes(len_bytes()?), "defragmented the database");
     Ok(())
 }

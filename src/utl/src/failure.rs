@@ -55,6 +55,11 @@ impl Failure {
         Self { advice: Some(advice.to_string()), ..self }
     }
 
+    /// What is wrong and what to do, with `between` between them.
+    pub fn text(self, between: &str) -> String {
+        [Some(self.what), self.advice].into_iter().flatten().collect::<Vec<_>>().join(between)
+    }
+
     /// Prints the failure as etcd's tools do, and returns the exit code.
     pub fn report(&self) -> ExitCode {
         eprintln!("Error: {}", self.what);

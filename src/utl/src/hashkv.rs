@@ -1,7 +1,6 @@
-//! `hashkv`: prints the hash over all keys and their history, and changes no file. `execute` in `lib.rs` runs the
-//! command. `convert` compares the old database with the new one by the same hash.
+//! `hashkv`: prints the hash over all keys and their history, and changes no file.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_runtime::Rt;
 use quorate_store::{HashKv, ReadError, Store, StoreOptions, hash_kv_of_file};
@@ -11,7 +10,7 @@ use serde::Serialize;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, CommandOutput, Format};
 use crate::overlay;
-use crate::stopped::{ClaimedMember, DatabaseKind, Owner, Patience};
+use crate::stopped::{ClaimedMember, DatabaseKind, Owner, Patience, data_dir_of};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -40,29 +39,30 @@ impl CommandOutput for HashOutput {
 }
 
 /// Prints the hash of a data directory, of a database in one, or of a snapshot.
-pub async fn run(rt: &Rt, path: &Path, revision: i64, patience: Patience, format: Format) -> Outcome {
+pub async fn run(
+    rt: &Rt,
+    path: &Path,
+    wal_dir: Option<PathBuf>,
+    revision: i64,
+    patience: Patience,
+    format: Format,
+) -> Outcome {
     let is_dir = rt.metadata(path).map_err(Failure::io("stat", path))?.is_dir;
     let above = overlay::read_only(rt);
-    let hash = if is_dir && Owner::of(path)? == Owner::Quorate {
-        let claimed = ClaimedMember::take(&above, path, None, patience).await?;
+    let hash = if is_dir && Owner::of(rt, path, None)? == Owner::Quorate {
+        let claimed = ClaimedMember::take(&above, path, wal_dir, patience).await?;
         let member = claimed.look(rt)?;
         member.store.reader().view().hash_kv(Revision(revision)).map_err(failed)?
-    } else if let Some(data_dir) = data_dir_of(path) {
-        let _claimed = ClaimedMember::take(&above, data_dir, None, patience).await?;
-        of_file(rt, path, revision)?
+    } else if let Some(data_dir) = data_dir_of(rt, path) {
+        let claimed = ClaimedMember::take(&above, &data_dir, None, patience).await?;
+        of_file(rt, &claimed.config.database_path(), revision)?
     } else {
         let database = if is_dir { path.join("member/snap/db") } else { path.to_path_buf() };
-        super::snapshot::refuse_live(&database)?;
+        super::snapshot::refuse_live(rt, &database)?;
         of_file(rt, &database, revision)?
     };
     let HashKv { hash, hash_revision, compact_revision, .. } = hash;
     output::print(&HashOutput { hash, hash_revision: hash_revision.0, compact_revision: compact_revision.0 }, format)
-}
-
-/// The data directory to which this database of Quorate belongs.
-fn data_dir_of(path: &Path) -> Option<&Path> {
-    let data_dir = path.ancestors().nth(3)?;
-    (path.ends_with("member/snap/quorate.redb") && data_dir.is_dir()).then_some(data_dir)
 }
 
 /// The hash of a database or a snapshot.

@@ -13,10 +13,11 @@
 //! | `defrag` `migrate` `about` | the other commands |
 //! | `snap_file` `old_log` | etcd's Raft snapshots, and the log of etcd 2 |
 //! | `stopped` | whose directory it is, and the lock that keeps a member from starting on it |
-//! | `new_dir` `ownership` | write a data directory, so that a crash never leaves half of one; and keep its owner |
-//! | `with_disk` `overlay` `progress` | run a member's own code on files that must not change, or with a progress bar |
+//! | `new_dir` `files` `ownership` | write a data directory, so that a crash never leaves half of one; and keep its owner |
+//! | `with_disk` `overlay` `hooks` `progress` | run a member's own code on files that must not change, or with a progress bar |
 //!
 //! The data are read and written by the same code as in a member: `quorate-store`, `quorate-raft` and `quorate-member`.
+//! Only `ownership` reaches files past the runtime, so the simulator can run the commands ([`run_on`]).
 
 mod about;
 mod backup;
@@ -26,7 +27,9 @@ mod convert;
 mod defrag;
 mod dump;
 mod failure;
+mod files;
 mod hashkv;
+mod hooks;
 mod migrate;
 mod new_dir;
 mod old_log;
@@ -42,10 +45,11 @@ mod testing;
 mod with_disk;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use cli::{CliAction, Values};
-use convert::ConvertOptions;
+use convert::{ConvertOptions, Say};
 use dump::db::RecordFilter;
 use dump::wal::EntryFilter;
 use failure::{ExitStatus, Failure, Outcome};
@@ -56,7 +60,8 @@ use snapshot::restore::RestoreOptions;
 use stopped::Owner;
 
 pub use backup::{BackupRequest, back_up};
-pub use convert::{Conversion, Original, convert_for_start};
+pub use convert::{Conversion, Original, convert_for_start, needs_conversion};
+pub use overlay::read_only;
 
 /// Runs a command line. The first argument is the name under which the program was called; help texts use it.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -67,7 +72,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         CliAction::Command(names, values) => logged(|| {
             let options = RuntimeOptions { reactors: 1, ..RuntimeOptions::default() };
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            TokioRuntime::try_run(options, |rt| async move { execute(&rt, &program, &names, &values).await })
+            TokioRuntime::try_run(options, |rt| async move { execute_for_member(&rt, &program, &names, &values).await })
                 .map_err(|error| Failure::new(format!("cannot start the runtime: {error}")))?
         }),
     });
@@ -75,6 +80,48 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
+}
+
+/// Runs a command line, without the program's name, on a runtime of the caller. New files get no other owner, and the steps
+/// of `convert` go to the log.
+///
+/// # Errors
+/// The text says what is wrong, and what the operator can do.
+pub async fn run_on(rt: &Rt, words: &[&str]) -> Result<(), String> {
+    let program = "quorateutl";
+    let executed = async {
+        match cli::parse(program, [program].iter().chain(words).map(OsString::from).collect())? {
+            CliAction::Help(text) => output::write_out(&text),
+            CliAction::Command(names, values) => {
+                let names: Vec<&str> = names.iter().map(String::as_str).collect();
+                execute(rt, program, &names, &values, &convert::say_in_log).await
+            }
+        }
+    };
+    executed.await.map_err(|failure| failure.text(". "))
+}
+
+/// Makes the copy of [`back_up`] on a runtime of the caller. New files get no other owner.
+///
+/// # Errors
+/// As [`run_on`].
+pub async fn back_up_on(rt: &Rt, request: BackupRequest) -> Result<(), String> {
+    backup::copy_with_new_ids(rt, request, &|text| tracing::info!("{text}")).await.map_err(|failure| failure.text(". "))
+}
+
+/// Runs a command on the real disk, so that the member can open all files that it creates.
+async fn execute_for_member(rt: &Rt, program: &str, names: &[&str], values: &Values) -> Outcome {
+    let data_dir = data_dir(values);
+    let say = |line: String| output::write_out(&(line + "\n"));
+    execute(&ownership::for_member_in(rt, &data_dir), program, names, values, &say).await?;
+    if names == ["backup"] {
+        ownership::give_copy(&data_dir, &values.required_path("to")?);
+    }
+    Ok(())
+}
+
+fn data_dir(values: &Values) -> PathBuf {
+    values.path("data-dir").unwrap_or_else(|| format!("{}.etcd", values.text("name")).into())
 }
 
 /// Runs `work`, and meanwhile sends the log lines of all crates to stderr, where etcdutl logs too.
@@ -88,7 +135,8 @@ fn logged<T>(work: impl FnOnce() -> T) -> T {
     tracing::subscriber::with_default(subscriber, work)
 }
 
-async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values) -> Outcome {
+async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: Say<'_>) -> Outcome {
+    let wal_dir = values.path("wal-dir");
     match names {
         ["snapshot", "status"] => {
             let words = values.words();
@@ -101,40 +149,19 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values) -> Out
         ["snapshot", "restore"] => snapshot::restore::run(rt, &restore_options(values)?).await,
         ["hashkv"] => {
             let (path, revision) = (values.only_word()?, values.number("rev")?.unwrap_or(0));
-            hashkv::run(rt, &path, revision.cast_signed(), values.patience()?, values.format()?).await
+            hashkv::run(rt, &path, wal_dir, revision.cast_signed(), values.patience()?, values.format()?).await
         }
         ["defrag"] => defrag::run(rt, &values.required_path("data-dir")?, values.patience()?).await,
         ["migrate"] => {
             values.require(&["data-dir", "target-version"])?;
             values.switch("force")?;
             let target = Release::parse(&values.text("target-version"))?;
-            migrate::run(rt, &values.required_path("data-dir")?, target, values.patience()?).await
+            migrate::run(rt, &values.required_path("data-dir")?, wal_dir, target, values.patience()?).await
         }
-        ["convert"] => {
-            let to = match values.text("to").as_str() {
-                "quorate" => Owner::Quorate,
-                "etcd" => Owner::Etcd,
-                other => {
-                    return Err(values.wrong(format!("invalid argument {other:?} for \"--to\" flag: quorate or etcd")));
-                }
-            };
-            let to_v3 = values.switch("to-v3")?;
-            if to_v3 && to == Owner::Etcd {
-                return Err(values.wrong("--to-v3 is only possible with --to quorate".to_owned()));
-            }
-            let options = ConvertOptions {
-                data_dir: values.required_path("data-dir")?,
-                wal_dir: values.path("wal-dir"),
-                to,
-                patience: values.patience()?,
-                to_v3,
-                dry_run: values.switch("dry-run")?,
-            };
-            convert::run(rt, &options).await
-        }
+        ["convert"] => convert::convert(rt, &convert_options(values)?, say).await.map(drop),
         ["check"] => {
             let data_dir = values.required_path("data-dir")?;
-            check::run(rt, &data_dir, values.path("wal-dir"), values.patience()?, values.format()?).await
+            check::run(rt, &data_dir, wal_dir, values.patience()?, values.format()?).await
         }
         ["dump", "wal"] => {
             let filter = EntryFilter {
@@ -143,7 +170,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values) -> Out
                 kind: values.text("type"),
                 prefix: values.bytes("prefix"),
             };
-            dump::wal::run(rt, &values.required_path("data-dir")?, values.path("wal-dir"), &filter, values.format()?)
+            dump::wal::run(rt, &values.required_path("data-dir")?, wal_dir, &filter, values.format()?)
         }
         ["dump", "db"] => {
             let filter = RecordFilter {
@@ -152,17 +179,48 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values) -> Out
                 kind: values.text("type"),
                 prefix: values.bytes("prefix"),
             };
-            dump::db::run(rt, &values.required_path("data-dir")?, &filter, values.patience()?, values.format()?).await
+            let data_dir = values.required_path("data-dir")?;
+            dump::db::run(rt, &data_dir, wal_dir, &filter, values.patience()?, values.format()?).await
         }
         ["backup"] => {
             values.require(&["data-dir", "to"])?;
             let (from, to) = (values.required_path("data-dir")?, values.required_path("to")?);
-            backup::run(rt, &from, values.path("wal-dir"), &to, values.patience()?).await
+            backup::run(rt, &from, wal_dir, &to, values.patience()?).await
         }
         ["version"] => about::version(program),
         ["completion"] => about::completion(program, values),
         _ => unreachable!("{program} has no command {names:?}"),
     }
+}
+
+fn convert_options(values: &Values) -> Outcome<ConvertOptions> {
+    let to = match values.text("to").as_str() {
+        "quorate" => Owner::Quorate,
+        "etcd" => Owner::Etcd,
+        other => return Err(values.wrong(format!("invalid argument {other:?} for \"--to\" flag: quorate or etcd"))),
+    };
+    let (to_v3, drops_v2, target) = (values.switch("to-v3")?, values.switch("drop-v2")?, values.text("target-version"));
+    if to_v3 && to == Owner::Etcd {
+        return Err(values.wrong("--to-v3 is only possible with --to quorate".to_owned()));
+    }
+    if (drops_v2 || !target.is_empty()) && to == Owner::Quorate {
+        return Err(values.wrong("--drop-v2 and --target-version are only possible with --to etcd".to_owned()));
+    }
+    let invalid = || values.wrong(format!("invalid argument {target:?} for \"--target-version\" flag: 3.4 or later"));
+    let target = match Release::of(&target) {
+        None if target.is_empty() => None,
+        parsed => Some(parsed.filter(|target| *target >= Release(3, 4)).ok_or_else(invalid)?),
+    };
+    Ok(ConvertOptions {
+        wal_dir: values.path("wal-dir"),
+        patience: values.patience()?,
+        to_v3,
+        drops_v2,
+        target,
+        asks_peers: !values.switch("skip-peer-check")?,
+        dry_run: values.switch("dry-run")?,
+        ..ConvertOptions::new(&values.required_path("data-dir")?, to)
+    })
 }
 
 fn restore_options(values: &Values) -> Outcome<RestoreOptions> {
@@ -176,16 +234,15 @@ fn restore_options(values: &Values) -> Outcome<RestoreOptions> {
     if (revision_bump > 0) != mark_compacted {
         return bad("--mark-compacted required if --revision-bump > 0");
     }
-    let name = values.text("name");
     Ok(RestoreOptions {
         snapshot: snapshot.clone(),
-        data_dir: values.path("data-dir").unwrap_or_else(|| format!("{name}.etcd").into()),
+        data_dir: data_dir(values),
         wal_dir: values.path("wal-dir"),
         initial_cluster: values.text("initial-cluster"),
         initial_cluster_token: values.text("initial-cluster-token"),
         initial_advertise_peer_urls: values.text("initial-advertise-peer-urls"),
         skip_hash_check,
         revision_bump,
-        name,
+        name: values.text("name"),
     })
 }

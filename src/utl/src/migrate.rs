@@ -5,7 +5,8 @@
 //! does not depend on the version of etcd that the cluster speaks, and which all later releases read. So nothing needs
 //! to be rewritten.
 
-use std::path::Path;
+use std::fmt;
+use std::path::{Path, PathBuf};
 
 use quorate_member::CLUSTER_VERSION;
 use quorate_runtime::Rt;
@@ -17,7 +18,13 @@ use crate::stopped::{ClaimedMember, Patience};
 
 /// A version `X.Y`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Release(u32, u32);
+pub struct Release(pub u32, pub u32);
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
 
 impl Release {
     /// The oldest version for which etcdutl migrates.
@@ -48,8 +55,8 @@ impl Release {
 }
 
 /// Checks that the directory needs no change for `target`.
-pub async fn run(rt: &Rt, data_dir: &Path, target: Release, patience: Patience) -> Outcome {
-    let claimed = ClaimedMember::take(&overlay::read_only(rt), data_dir, None, patience).await?;
+pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, target: Release, patience: Patience) -> Outcome {
+    let claimed = ClaimedMember::take(&overlay::read_only(rt), data_dir, wal_dir, patience).await?;
     claimed.look(rt)?;
     if Release::of(CLUSTER_VERSION).is_some_and(|newest| target > newest) {
         return Err(Failure::new(format!("version \"{}.{}.0\" is not supported", target.0, target.1))

@@ -1,23 +1,24 @@
-//! Writes a new data directory. A crash leaves either no directory, or one that is recognised as unfinished.
-//! `snapshot restore` and the backup commands use it.
+//! Writes a new data directory. A crash leaves either no member, or a directory that is recognised as unfinished.
 //!
 //! A marker file is in the directory until all of its content is durable. A member refuses to start as long as it is
 //! there. The next command that writes to the same directory removes the files of the interrupted command.
 
-use std::ffi::OsStr;
-use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use quorate_member::MemberConfig;
-use quorate_member::offline::{UNFINISHED, sync_names};
+use quorate_member::offline::{self, StoppedMember, UNFINISHED, sync_names};
+use quorate_member::{DataDirError, MemberConfig};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{FileLock, OpenMode};
 use quorate_types::Quoted;
 
 use crate::failure::{Failure, Outcome};
-use crate::ownership::give_to_owner_of;
+use crate::stopped::runs_on;
+use crate::{files, overlay};
+
+/// The marker's content if the log has no directory of its own. A conversion's marker is empty.
+const USUAL_LOG: &[u8] = b"member/wal";
 
 /// A data directory that is being written. If it is dropped before [`NewDir::finish`], everything in it is removed.
 pub struct NewDir<'a> {
@@ -28,21 +29,29 @@ pub struct NewDir<'a> {
     is_finished: bool,
     /// Keeps a second command from writing to the directory at the same time.
     _lock: Box<dyn FileLock>,
+    /// The lock of a member that has used the directory before.
+    _members_lock: Option<Box<dyn FileLock>>,
 }
 
 impl<'a> NewDir<'a> {
     /// Checks that the directory, and a separate one for the log, may be written. Changes nothing.
-    pub fn check(config: &MemberConfig) -> Outcome {
-        let names = names_in(&config.data_dir)?;
-        let marker = config.data_dir.join(UNFINISHED);
-        // An interrupted conversion leaves the same marker. But it keeps the member's files in a folder such as
-        // `member.etcd`, so its directory must not be reused.
-        let is_converted = names.iter().any(|name| name.as_bytes().starts_with(b"member."));
-        if is_converted || !names.is_empty() && !marker.exists() {
+    pub fn check(rt: &Rt, config: &MemberConfig) -> Outcome {
+        let names = names_in(rt, &config.data_dir)?;
+        let marked = files::read(rt, &config.data_dir.join(UNFINISHED))?;
+        // An interrupted conversion leaves a marker too, but its `member` has data that must not be removed.
+        let is_converted = names.iter().any(|name| name.starts_with("member."));
+        let is_ours = marked.as_ref().is_some_and(|log| !log.is_empty() || !is_converted);
+        let is_in_the_way = |name: &String| match name.as_str() {
+            "member" => !is_ours,
+            UNFINISHED | "quorate.lock" | "lost+found" => false,
+            // The originals of earlier conversions stay where they are.
+            name => !name.starts_with("member.etcd") && !name.starts_with("member.quorate"),
+        };
+        if names.iter().any(is_in_the_way) {
             return Err(not_empty(&config.data_dir));
         }
         match &config.wal_dir {
-            Some(wal_dir) if wal_dir.exists() && separate_log(&marker).as_ref() != Some(wal_dir) => {
+            Some(wal_dir) if files::exists(rt, wal_dir) && marked.as_deref() != Some(log_in_marker(config)) => {
                 let shown = wal_dir.to_string_lossy();
                 Err(Failure::new(format!("wal-dir {} exists", Quoted(&shown)))
                     .advise("Give a directory that does not exist yet: nothing is ever overwritten"))
@@ -53,57 +62,71 @@ impl<'a> NewDir<'a> {
 
     /// Creates the directory. Removes any files that an interrupted command has left there.
     pub fn begin(rt: &'a Rt, config: &'a MemberConfig) -> Outcome<Self> {
-        Self::check(config)?;
-        let is_created = !config.data_dir.exists();
-        rt.create_dir_all(&config.data_dir).map_err(Failure::io("mkdir", &config.data_dir))?;
-        let marker = config.data_dir.join(UNFINISHED);
+        Self::check(rt, config)?;
+        let data_dir = &config.data_dir;
+        let is_created = !files::exists(rt, data_dir);
+        rt.create_dir_all(data_dir).map_err(Failure::io("mkdir", data_dir))?;
+        let has_lock = files::exists(rt, &data_dir.join("quorate.lock"));
+        let members_lock = has_lock.then(|| offline::lock(rt, data_dir)).transpose().map_err(|error| match error {
+            DataDirError::Locked { .. } => runs_on(data_dir),
+            error => error.into(),
+        })?;
+        let marker = data_dir.join(UNFINISHED);
         let lock = rt.lock_exclusive(&marker).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => not_empty(&config.data_dir).advise("Another command is writing to it"),
+            io::ErrorKind::WouldBlock => not_empty(data_dir).advise("Another command is writing to it"),
             _ => Failure::io("lock", &marker)(error),
         })?;
-        let new = Self { rt, config, is_created, is_finished: false, _lock: lock };
-        remove(config, separate_log(&marker).as_deref()).map_err(Failure::io("clear", &config.data_dir))?;
+        let new = Self { rt, config, is_created, is_finished: false, _lock: lock, _members_lock: members_lock };
+        new.clear()?;
         let mark = || -> io::Result<()> {
             let file = rt.open(&marker, OpenMode::ReadWrite)?;
-            let log = config.wal_dir.as_deref().map_or(&b""[..], |dir| dir.as_os_str().as_bytes());
             file.set_len(0)?;
-            file.write_all_at(log, 0)?;
+            file.write_all_at(log_in_marker(config), 0)?;
             file.sync_all()?;
-            rt.sync_dir(&config.data_dir)
+            rt.sync_dir(data_dir)
         };
         mark().map_err(Failure::io("write", &marker))?;
         rt.create_dir_all(&config.snap_dir()).map_err(Failure::io("mkdir", &config.snap_dir()))?;
         Ok(new)
     }
 
-    /// Gives all files to the owner of the directory, makes their names durable, and removes the marker. The files
+    /// Checks that a member can start on the files, makes their names durable, and removes the marker. The files
     /// themselves must be durable.
     pub fn finish(mut self) -> Outcome {
-        for dir in [Some(&self.config.member_dir()), self.config.wal_dir.as_ref()].into_iter().flatten() {
-            give_to_owner_of(&self.config.data_dir, dir)?;
+        let Self { rt, config, .. } = self;
+        if files::exists(rt, &config.database_path()) {
+            StoppedMember::open(&overlay::read_only(rt), config)?.check_log_end(config)?;
+            offline::link_as_etcd_db(rt, &config.snap_dir()).map_err(Failure::io("link in", &config.snap_dir()))?;
         }
-        sync_names(self.rt, self.config)?;
-        let marker = self.config.data_dir.join(UNFINISHED);
-        let finished = self.rt.remove_file(&marker).and_then(|()| self.rt.sync_dir(&self.config.data_dir));
-        finished.map_err(Failure::io("remove", &marker))?;
+        sync_names(rt, config)?;
+        files::remove(rt, &config.data_dir.join(UNFINISHED))?;
         self.is_finished = true;
         Ok(())
+    }
+
+    /// Removes everything that a command writes into the directory, except for the marker.
+    fn clear(&self) -> Outcome {
+        files::remove(self.rt, &self.config.member_dir())?;
+        self.config.wal_dir.iter().try_for_each(|dir| files::remove(self.rt, dir))
     }
 }
 
 impl Drop for NewDir<'_> {
     fn drop(&mut self) {
-        if self.is_finished {
-            return;
-        }
         // If something cannot be removed, the marker stays, and no member starts on the directory.
-        if remove(self.config, self.config.wal_dir.as_deref()).is_ok() {
-            let _ = fs::remove_file(self.config.data_dir.join(UNFINISHED));
+        let marker = self.config.data_dir.join(UNFINISHED);
+        if !self.is_finished && files::exists(self.rt, &marker) && self.clear().is_ok() {
+            let _ = self.rt.remove_file(&marker);
             if self.is_created {
-                let _ = fs::remove_dir(&self.config.data_dir);
+                let _ = self.rt.remove_dir(&self.config.data_dir);
             }
         }
     }
+}
+
+/// The marker names the log's directory, so that the same command may write there again.
+fn log_in_marker(config: &MemberConfig) -> &[u8] {
+    config.wal_dir.as_deref().map_or(USUAL_LOG, |dir| dir.as_os_str().as_bytes())
 }
 
 fn not_empty(dir: &Path) -> Failure {
@@ -112,27 +135,9 @@ fn not_empty(dir: &Path) -> Failure {
         .advise("Give a directory that is empty or does not exist yet: nothing is ever overwritten")
 }
 
-fn names_in(dir: &Path) -> Outcome<Vec<std::ffi::OsString>> {
-    match fs::read_dir(dir) {
-        Ok(entries) => Ok(entries.filter_map(|entry| Some(entry.ok()?.file_name())).collect()),
+fn names_in(rt: &Rt, dir: &Path) -> Outcome<Vec<String>> {
+    match rt.list_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(_) => Err(not_empty(dir)),
+        names => names.map_err(|_| not_empty(dir)),
     }
-}
-
-/// The separate directory for the log that an interrupted command has used.
-fn separate_log(marker: &Path) -> Option<PathBuf> {
-    let path = fs::read(marker).ok().filter(|path| !path.is_empty())?;
-    Some(PathBuf::from(OsStr::from_bytes(&path)))
-}
-
-/// Removes everything that a command writes into the directory, except for the marker.
-fn remove(config: &MemberConfig, wal_dir: Option<&Path>) -> io::Result<()> {
-    for dir in [Some(config.member_dir().as_path()), wal_dir].into_iter().flatten() {
-        match fs::remove_dir_all(dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
 }

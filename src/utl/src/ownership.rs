@@ -1,28 +1,80 @@
-//! Gives new files to the owner of the data directory. The tools usually run as root, and the member as another user,
-//! who could not open root's files. So each command that writes a member's files calls it.
+//! Makes sure that the member can open each file that a tool creates. The tools often run as root, or in another
+//! container of the pod, and the member as a user of its own.
+//!
+//! A new file gets the member's owner at once, so an interrupted command leaves no other. On a volume that belongs to
+//! root and that its group may write (`fsGroup` in Kubernetes), the member is known only by that group.
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, lchown};
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::path::{self, Path};
 
-use crate::failure::{Failure, Outcome};
+use quorate_runtime::Rt;
 
-/// Gives `path`, and everything in it, to the owner of `model`.
-pub fn give_to_owner_of(model: &Path, path: &Path) -> Outcome {
-    let owner = fs::metadata(model).map_err(Failure::io("stat", model))?;
-    give(path, owner.uid(), owner.gid()).map_err(Failure::io("chown", path))
+use crate::hooks::{DiskHooks, with_hooks};
+
+const GROUP_WRITES: u32 = 0o020;
+const STICKY: u32 = 0o1000;
+
+/// The user and the group of a member.
+#[derive(Clone, Copy)]
+pub struct MemberOwner {
+    user: u32,
+    group: u32,
+    /// True if the member's directory is meant to be written by its group.
+    is_shared: bool,
+    /// True if the user is known from the member's own files. Whoever made them, it has shared them on purpose.
+    has_files: bool,
 }
 
-fn give(path: &Path, user: u32, group: u32) -> io::Result<()> {
-    let found = fs::symlink_metadata(path)?;
-    if (found.uid(), found.gid()) != (user, group) {
-        lchown(path, Some(user), Some(group))?;
+impl MemberOwner {
+    /// The owner of the member in `data_dir`. Without a member, that of the last one, or of the nearest directory.
+    pub fn of(data_dir: &Path) -> Option<Self> {
+        let data_dir = path::absolute(data_dir).ok()?;
+        let traces = [data_dir.join("member"), data_dir.join("quorate.lock")];
+        let mut places = traces.iter().map(|path| path.as_path()).chain(data_dir.ancestors());
+        let found = places.find_map(|path| fs::metadata(path).ok())?;
+        let is_shared = found.mode() & (GROUP_WRITES | STICKY) == GROUP_WRITES;
+        Some(Self {
+            user: found.uid(),
+            group: found.gid(),
+            is_shared,
+            has_files: traces.iter().any(|path| path.exists()),
+        })
     }
-    if found.is_dir() {
-        for entry in fs::read_dir(path)? {
-            give(&entry?.path(), user, group)?;
+
+    /// Gives `path` to the member, as far as this process may. A process that may not give files away is usually the
+    /// member's user itself.
+    pub fn give(self, path: &Path) -> io::Result<()> {
+        let found = fs::symlink_metadata(path)?;
+        let is_given = (found.uid(), found.gid()) == (self.user, self.group)
+            || lchown(path, Some(self.user), Some(self.group)).is_ok();
+        if self.is_shared && (self.has_files || self.user == 0 || !is_given) && !found.is_symlink() {
+            // Both fail on a file system without owners, where everybody can open everything.
+            let _ = lchown(path, None, Some(self.group));
+            let _ = fs::set_permissions(path, Permissions::from_mode(found.mode() | (found.mode() & 0o700) >> 3));
+        }
+        Ok(())
+    }
+}
+
+impl DiskHooks for MemberOwner {
+    fn created(&self, path: &Path) -> io::Result<()> {
+        match self.give(path) {
+            // A running member takes the request for a backup away at once.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            given => given,
         }
     }
-    Ok(())
+}
+
+/// Returns a runtime whose new files belong to the member in `data_dir`. `rt` must have the real disk.
+pub fn for_member_in(rt: &Rt, data_dir: &Path) -> Rt {
+    MemberOwner::of(data_dir).map_or_else(|| rt.clone(), |owner| with_hooks(rt, owner))
+}
+
+/// Gives the directory of a finished copy to the member in `data_dir`. It may have existed before the copy.
+pub fn give_copy(data_dir: &Path, copy: &Path) {
+    // The copy is complete, and its directory was there a moment ago.
+    let _ = MemberOwner::of(data_dir).map(|owner| owner.give(copy));
 }

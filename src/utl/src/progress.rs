@@ -1,15 +1,13 @@
-//! Progress bars on stderr, only if it is a terminal and the file is large. `snapshot`, `convert` and `backup` show
-//! them while they read or write a database.
+//! Progress bars on stderr, only if it is a terminal and the file is large.
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_runtime::Rt;
-use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
+use quorate_runtime::disk::File;
 
-use crate::with_disk::WithDisk;
+use crate::hooks::{DiskHooks, with_hooks};
 
 /// Smaller files get no bar, because they are read too quickly for it to be seen.
 const SHOWN_FROM_BYTES: u64 = 64 << 20;
@@ -26,15 +24,11 @@ pub fn bar(what: &str, total_bytes: u64) -> ProgressBar {
 
 /// Returns a runtime in which reading `file` moves the bar.
 pub fn reading(rt: &Rt, file: &Path, bar: &ProgressBar) -> Rt {
-    Arc::new(WithDisk {
-        inner: rt.clone(),
-        disk: ProgressDisk { below: rt.clone(), file: file.to_path_buf(), bar: bar.clone() },
-    })
+    with_hooks(rt, ReadProgress { file: file.to_path_buf(), bar: bar.clone() })
 }
 
-/// Wraps the real disk. Each read of `file` moves a progress bar.
-struct ProgressDisk {
-    below: Rt,
+/// Each read of `file` moves a progress bar.
+struct ReadProgress {
     file: PathBuf,
     bar: ProgressBar,
 }
@@ -44,45 +38,12 @@ struct ProgressFile {
     bar: ProgressBar,
 }
 
-impl Disk for ProgressDisk {
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        let below = self.below.open(path, mode)?;
+impl DiskHooks for ReadProgress {
+    fn opened(&self, path: &Path, below: Box<dyn File>) -> Box<dyn File> {
         if path != self.file || self.bar.is_hidden() {
-            return Ok(below);
+            return below;
         }
-        Ok(Box::new(ProgressFile { below, bar: self.bar.clone() }))
-    }
-
-    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.below.metadata(path)
-    }
-
-    fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.below.list_dir(path)
-    }
-
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.below.create_dir_all(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.below.rename(from, to)
-    }
-
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.below.remove_file(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.below.sync_dir(path)
-    }
-
-    fn free_space_bytes(&self, path: &Path) -> io::Result<u64> {
-        self.below.free_space_bytes(path)
-    }
-
-    fn lock_exclusive(&self, path: &Path) -> io::Result<Box<dyn FileLock>> {
-        self.below.lock_exclusive(path)
+        Box::new(ProgressFile { below, bar: self.bar.clone() })
     }
 }
 

@@ -1,7 +1,6 @@
 //! Finds and reads etcd's Raft snapshots: the files `member/snap/*.snap`. Up to etcd 3.5 they contain all keys of the
 //! v2 API. `convert` and `backup` use it to find the snapshot from which a log of etcd continues.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use prost::Message as _;
 use quorate_proto::{raftpb, snappb};
 use quorate_raft::wal::{LoggedRecord, SnapshotPosition, visit_records};
 use quorate_runtime::Rt;
+use quorate_runtime::disk::read_file;
 use quorate_types::{LogIndex, Term};
 
 use crate::failure::{Failure, Outcome};
@@ -43,7 +43,7 @@ impl SnapFile {
             }
         })?;
         for path in names.iter().rev().map(|name| snap_dir.join(name)) {
-            let file = fs::read(&path).map_err(Failure::io("read", &path))?;
+            let file = read_file(&**rt, &path).map_err(Failure::io("read", &path))?;
             match Self::read(&path, &file) {
                 Some(found) if found.position.index > at_most => {}
                 Some(found) if known.contains(&found.position) => return Ok(Some(found)),

@@ -1,7 +1,6 @@
 //! Finds out whether a data directory belongs to Quorate or to etcd, and locks it. As long as a command holds the lock,
-//! no member can start on the directory. The commands that need a stopped member call it before they read the files.
+//! no member can start on the directory.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::{FileLock, OpenMode};
 
 use crate::failure::{Failure, Outcome};
-use crate::overlay;
+use crate::{files, overlay};
 
 /// Time between two attempts to lock a file.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -29,44 +28,48 @@ pub enum Owner {
 impl Owner {
     /// Finds out whose files are in `dir`, a folder such as `member` in a data directory. `None` if it has no member's
     /// files.
-    pub fn of_member_dir(dir: &Path) -> Option<Self> {
-        let snap = dir.join("snap");
-        if snap.join("quorate.redb").exists() {
+    pub fn of_member_dir(rt: &Rt, dir: &Path) -> Option<Self> {
+        let has = |name| rt.exists(&dir.join("snap").join(name)).unwrap_or(false);
+        if has(offline::DATABASE) {
             Some(Self::Quorate)
         } else {
-            (snap.join("db").exists() || is_of_etcd_2(dir, &dir.join("wal"))).then_some(Self::Etcd)
+            (has("db") || is_of_etcd_2(rt, dir, &dir.join("wal"))).then_some(Self::Etcd)
         }
     }
 
-    /// Finds the owner of a data directory. A directory without a member is an error, with the text that etcdutl has
-    /// for it.
-    pub fn of(data_dir: &Path) -> Outcome<Self> {
-        Self::of_member(data_dir, None)
-    }
-
-    /// Finds the owner of a data directory. `wal_dir` is the log's own directory, if it has one.
-    pub fn of_member(data_dir: &Path, wal_dir: Option<&Path>) -> Outcome<Self> {
+    /// Finds the owner of a data directory. `wal_dir` is the log's own directory, if it has one. A directory without a
+    /// member is an error, with the text that etcdutl has for it.
+    pub fn of(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> Outcome<Self> {
         let member = data_dir.join("member");
-        let with_log = || wal_dir.filter(|wal_dir| is_of_etcd_2(&member, wal_dir)).map(|_| Self::Etcd);
-        Self::of_member_dir(&member).or_else(with_log).ok_or_else(|| {
+        let with_log = || wal_dir.filter(|wal_dir| is_of_etcd_2(rt, &member, wal_dir)).map(|_| Self::Etcd);
+        Self::of_member_dir(rt, &member).or_else(with_log).ok_or_else(|| {
             let database = data_dir.join("member/snap/db");
-            Failure::new(format!("stat {}: no such file or directory", database.display())).advise(format!(
-                "{} has no member's data: give the --data-dir with which the member runs",
-                data_dir.display()
-            ))
+            match rt.metadata(&database) {
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                    Failure::io("stat", &database)(error).advise("Run this command as root, or as the member's user")
+                }
+                _ => Failure::new(format!("stat {}: no such file or directory", database.display())).advise(format!(
+                    "{} has no member's data: give the --data-dir with which the member runs",
+                    data_dir.display()
+                )),
+            }
         })
     }
 }
 
 /// True if there are snapshots or a log, and no database. Only etcd 2 has no database. A member of Quorate that is
 /// founding a cluster may also have such files, but it has created `quorate.lock` before them.
-fn is_of_etcd_2(member_dir: &Path, wal_dir: &Path) -> bool {
-    let has = |dir: &Path, end: &str| {
-        let names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
-        names.into_iter().any(|name| name.to_string_lossy().ends_with(end))
-    };
-    let is_ours = member_dir.ends_with("member") && member_dir.with_file_name("quorate.lock").exists();
+fn is_of_etcd_2(rt: &Rt, member_dir: &Path, wal_dir: &Path) -> bool {
+    let has = |dir: &Path, end: &str| rt.list_dir(dir).into_iter().flatten().any(|name| name.ends_with(end));
+    let is_ours = member_dir.ends_with("member") && files::exists(rt, &member_dir.with_file_name("quorate.lock"));
     !is_ours && (has(&member_dir.join("snap"), ".snap") || has(wal_dir, ".wal"))
+}
+
+/// The data directory to which the file `path` belongs, if that is the database of Quorate under any of its names.
+pub fn data_dir_of(rt: &Rt, path: &Path) -> Option<PathBuf> {
+    let is_named = |name| path.ends_with(Path::new("member/snap").join(name));
+    let data_dir = path.ancestors().nth(3).filter(|_| is_named(offline::DATABASE) || is_named("db"))?;
+    (Owner::of(rt, data_dir, None) == Ok(Owner::Quorate)).then(|| data_dir.to_path_buf())
 }
 
 /// The format of a file with the state of a member.
@@ -79,14 +82,18 @@ pub enum DatabaseKind {
 }
 
 impl DatabaseKind {
-    /// Finds the format from the first bytes of the file. Every file that is not redb's counts as `Bolt`.
+    /// Finds the format from the first bytes of the file. Every file that is not Quorate's counts as `Bolt`.
     pub fn of(rt: &Rt, path: &Path) -> Outcome<Self> {
         let file = rt.open(path, OpenMode::ReadOnly).map_err(Failure::io("open", path))?;
-        let mut magic = [0; 4];
-        Ok(match file.read_exact_at(&mut magic, 0) {
-            Ok(()) if magic == REDB_MAGIC => Self::Redb,
-            _ => Self::Bolt,
-        })
+        let begins_with = |text: &[u8]| {
+            let mut found = vec![0; text.len()];
+            file.read_exact_at(&mut found, 0).is_ok() && found == text
+        };
+        if begins_with(offline::NO_DATABASE.as_bytes()) {
+            return Err(Failure::new(format!("{} has no data: it only stands for the database", path.display()))
+                .advise("Use the file member/snap/quorate.redb of that data directory instead"));
+        }
+        Ok(if begins_with(REDB_MAGIC) { Self::Redb } else { Self::Bolt })
     }
 }
 
@@ -112,7 +119,7 @@ impl ClaimedMember {
         wal_dir: Option<PathBuf>,
         patience: Patience,
     ) -> Outcome<Option<Self>> {
-        if Owner::of(data_dir)? == Owner::Etcd {
+        if Owner::of(rt, data_dir, None)? == Owner::Etcd {
             return Err(Failure::new(format!("{} belongs to etcd", data_dir.display()))
                 .advise("Use etcdutl for it, or turn it into a directory of Quorate with `quorateutl convert`"));
         }

@@ -1,10 +1,12 @@
 //! A small member for tests: a few hundred entries in a log of several segments, and a database that is a little
 //! behind. The tests of `backup`, `check`, `convert` and `snapshot` use it.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
+use quorate_bolt::{PAGE_BYTES, Planner, Reader, Writer};
 use quorate_member::MemberConfig;
 use quorate_member::offline::{FoundingPlan, plan_restored};
 use quorate_proto::etcdserverpb::{
@@ -16,6 +18,7 @@ use quorate_proto::walpb;
 use quorate_raft::wal::{Batch, Wal, WalOptions};
 use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
+use quorate_runtime::disk::OpenMode;
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_store::{ApplyProgress, Command, Store, StoreOptions};
 use quorate_types::{LogIndex, Term};
@@ -147,4 +150,30 @@ pub fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     }
     files.sort();
     files
+}
+
+/// The pairs of a bucket.
+pub type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// Changes one bucket of a file in the format of etcd's database. A checksum at its end is lost.
+pub fn edit_bucket(rt: &Rt, file: &Path, name: &str, edit: impl FnOnce(&mut Pairs)) {
+    let reader = Reader::open(rt.open(file, OpenMode::ReadOnly).unwrap(), file).unwrap();
+    let mut buckets = BTreeMap::<_, Pairs>::new();
+    for (name, bucket) in reader.buckets() {
+        let pairs = bucket.entries().map(Result::unwrap).map(|(key, value)| (key.to_vec(), value.to_vec()));
+        buckets.insert(name.to_vec(), pairs.collect());
+    }
+    edit(buckets.entry(name.into()).or_default());
+    let mut planner = Planner::new(PAGE_BYTES);
+    for (name, pairs) in &buckets {
+        planner.bucket(name.len());
+        pairs.iter().for_each(|(key, value)| planner.pair(key.len(), value.len()));
+    }
+    let mut writer = Writer::new(planner.finish());
+    for (name, pairs) in &buckets {
+        writer.bucket(name).unwrap();
+        pairs.iter().for_each(|(key, value)| writer.pair(key, value).unwrap());
+    }
+    writer.finish().unwrap();
+    fs::write(file, std::iter::from_fn(|| writer.pop_chunk()).flatten().collect::<Vec<u8>>()).unwrap();
 }

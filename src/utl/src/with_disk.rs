@@ -1,9 +1,9 @@
 //! A runtime with another disk. All code of a member reaches files through its runtime. So the tools can run that code
-//! on data that must not change ([`overlay`](crate::overlay)), or watch its progress ([`progress`](crate::progress)).
+//! on data that must not change ([`overlay`](crate::overlay)), or with [`hooks`](crate::hooks).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_runtime::clock::{Clock, MonoTime, WallTime};
@@ -42,6 +42,30 @@ impl<D: Disk> Disk for WithDisk<D> {
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.disk.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_dir(path)
+    }
+
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        self.disk.exchange(one, other)
+    }
+
+    fn leads_elsewhere(&self, path: &Path) -> io::Result<bool> {
+        self.disk.leads_elsewhere(path)
+    }
+
+    fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        self.disk.real_path(path)
+    }
+
+    fn is_locked(&self, path: &Path) -> io::Result<bool> {
+        self.disk.is_locked(path)
+    }
+
+    fn symlink(&self, target: &Path, path: &Path) -> io::Result<()> {
+        self.disk.symlink(target, path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

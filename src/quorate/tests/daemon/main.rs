@@ -4,6 +4,7 @@ mod command_line;
 mod defragment;
 mod discovery;
 mod metrics;
+mod moving;
 mod process;
 mod proxies;
 mod running;

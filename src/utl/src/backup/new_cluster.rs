@@ -14,9 +14,8 @@ use quorate_types::{LogIndex, Term};
 use super::of_etcd::leave_out;
 use crate::failure::{Failure, Outcome};
 use crate::new_dir::NewDir;
-use crate::ownership::give_to_owner_of;
 use crate::stopped::ClaimedMember;
-use crate::{progress, snapshot};
+use crate::{files, progress, snapshot};
 
 /// The file name of the temporary snapshot. It lies beside the new database until the database is complete.
 const SNAPSHOT: &str = "backup.db";
@@ -29,17 +28,10 @@ pub async fn copy_running(rt: &Rt, data_dir: &Path, new: MemberConfig, log: &dyn
     // The snapshot is about as large as the database.
     let bar = progress::bar("saving", rt.metadata(&database).map_err(Failure::io("stat", &database))?.len_bytes);
     let request = SnapshotRequest::create(rt, data_dir).await.map_err(Failure::new)?;
-    // The member must be able to write the request's file. A failed change of its owner is harmless if the file cannot
-    // be removed either: then the member has already opened the file and removed its name.
-    if let Err(failure) = give_to_owner_of(&database, &request.path())
-        && rt.remove_file(&request.path()).is_ok()
-    {
-        return Err(failure.advise("Run this command as root, or as the user of the member"));
-    }
     let snapshot = new.snap_dir().join(SNAPSHOT);
     let cluster_id = request.save(&snapshot, |bytes| bar.set_position(bytes)).await.map_err(Failure::new)?;
     drop(bar);
-    write_member(rt, &Backup { cluster_id, snapshot: &snapshot, entries: &[] }, data_dir, &new, log)?;
+    write_member(rt, &Backup { cluster_id, snapshot: &snapshot, entries: &[] }, &new, log)?;
     new_dir.finish()
 }
 
@@ -56,22 +48,22 @@ pub fn copy_stopped(rt: &Rt, claimed: &ClaimedMember, new: MemberConfig, log: &d
         member.store.start(LogIndex(1), Term(1), Command::Empty)?;
         member.store.publish();
     }
-    snapshot::write(rt, &member.store.reader().view(), &snapshot, "saving")?;
+    snapshot::write(rt, member.store.reader().view().snapshot_source(), &snapshot, "saving")?;
     member.entries.retain(|entry| entry.index() > member.store.durable_index().0);
     leave_out(&mut member.entries, true, log);
     let backup = Backup { cluster_id: member.cluster_id, snapshot: &snapshot, entries: &member.entries };
-    write_member(rt, &backup, &claimed.config.data_dir, &new, log)?;
+    write_member(rt, &backup, &new, log)?;
     new_dir.finish()
 }
 
-/// Writes the new member's files, removes the snapshot, and gives the files to the owner of `data_dir`.
-fn write_member(rt: &Rt, backup: &Backup<'_>, data_dir: &Path, new: &MemberConfig, log: &dyn Fn(&str)) -> Outcome {
+/// Writes the new member's files, and removes the snapshot.
+fn write_member(rt: &Rt, backup: &Backup<'_>, new: &MemberConfig, log: &dyn Fn(&str)) -> Outcome {
     let snapshot = backup.snapshot;
     let bar = progress::bar("copying", rt.metadata(snapshot).map_err(Failure::io("stat", snapshot))?.len_bytes);
     let copy = backup.write_member(&progress::reading(rt, snapshot, &bar), new)?;
     drop(bar);
     remove_gently(&**rt, snapshot).map_err(Failure::io("remove", snapshot))?;
-    give_to_owner_of(data_dir, &new.data_dir)?;
+    files::sync_dir(rt, &new.snap_dir())?;
     log(&format!(
         "copied cluster {} up to entry {}. The copy is member {} of the new cluster {}: change its peer URL with `member \
          update` before you add members",

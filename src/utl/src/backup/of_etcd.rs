@@ -7,7 +7,6 @@
 //!
 //! etcd may run meanwhile. Only the v3 keys need its database, which is locked until etcd stops.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
@@ -24,7 +23,7 @@ use crate::failure::{Failure, Outcome};
 use crate::new_dir::NewDir;
 use crate::snap_file::SnapFile;
 use crate::stopped::{locked, runs_on};
-use crate::{old_log, overlay};
+use crate::{files, old_log, overlay};
 
 /// The buckets of etcd's database that describe the old cluster.
 const MEMBERSHIP: [&[u8]; 3] = [b"cluster", b"members", b"members_removed"];
@@ -50,7 +49,7 @@ pub struct EtcdBackup<'a> {
 /// Copies etcd's data directory into the new directories, with new ids.
 pub async fn run(rt: &Rt, request: EtcdBackup<'_>) -> Outcome {
     let EtcdBackup { data_dir, wal_dir, new, with_v3, log } = request;
-    check_empty(&new.snap_dir())?;
+    check_empty(rt, &new.snap_dir())?;
     let snap_dir = data_dir.join("member/snap");
     // The log may be in use. On the read-only overlay, opening it changes nothing.
     let above = overlay::read_only(rt);
@@ -69,8 +68,7 @@ pub async fn run(rt: &Rt, request: EtcdBackup<'_>) -> Outcome {
     let new_dir = NewDir::begin(rt, new)?;
     if let Some(SnapFile { path, .. }) = &snapshot {
         let copy = new.snap_dir().join(path.file_name().unwrap_or_default());
-        fs::copy(path, &copy).map_err(Failure::io("copy", path))?;
-        fs::File::open(&copy).and_then(|copy| copy.sync_all()).map_err(Failure::io("sync", &copy))?;
+        files::copy(rt, path, &copy, |_| ())?;
     }
     let new_database = new.snap_dir().join("db");
     match with_v3 {
@@ -235,10 +233,8 @@ fn write_database(rt: &Rt, path: &Path, pieces: impl Fn(Visit<'_>) -> Outcome) -
 }
 
 /// Refuses a directory that has snapshots already, with etcdctl's text.
-fn check_empty(snap_dir: &Path) -> Outcome {
-    let Ok(entries) = fs::read_dir(snap_dir) else { return Ok(()) };
-    let mut names: Vec<_> = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.sort_unstable();
+fn check_empty(rt: &Rt, snap_dir: &Path) -> Outcome {
+    let names = rt.list_dir(snap_dir).unwrap_or_default();
     if names.is_empty() {
         return Ok(());
     }

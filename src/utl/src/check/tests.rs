@@ -226,7 +226,6 @@ fn damage_to_the_directory() -> Vec<DamageCase> {
         case("an interrupted --force-new-cluster", "--force-new-cluster was interrupted", |dir| {
             fs::write(dir.join("member/forcing-new-cluster"), "").unwrap();
         }),
-        case("a database of etcd", "belongs to etcd", |dir| fs::write(dir.join("member/snap/db"), "short").unwrap()),
     ]
 }
 

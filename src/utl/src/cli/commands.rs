@@ -35,7 +35,8 @@ pub fn all(program: &str) -> Command {
                      database, or a snapshot. Nothing is changed.",
                 )
                 .arg(words("PATH"))
-                .arg(value("rev", "REVISION", "Highest revision to hash; 0 for the current one").default_value("0")),
+                .arg(value("rev", "REVISION", "Highest revision to hash; 0 for the current one").default_value("0"))
+                .arg(wal_dir()),
         )
         .subcommand(
             command("defrag", "Copies the database of a stopped member into a smaller file").arg(data_dir()),
@@ -43,6 +44,7 @@ pub fn all(program: &str) -> Command {
         .subcommand(
             command("migrate", "Makes a data directory fit for another version")
                 .arg(data_dir())
+                .arg(wal_dir())
                 .arg(value("target-version", "X.Y", "The version, 3.5 or later"))
                 .arg(switch("force", "Accepted as in etcdutl; a directory of Quorate never needs it")),
         )
@@ -57,6 +59,9 @@ pub fn all(program: &str) -> Command {
                 .arg(wal_dir())
                 .arg(value("to", "KIND", "Whose directory it becomes: quorate or etcd").default_value("quorate"))
                 .arg(switch("to-v3", "Turn keys of the v2 API into keys of the v3 API"))
+                .arg(switch("drop-v2", "With --to etcd: leave the keys of the v2 API out"))
+                .arg(value("target-version", "X.Y", "With --to etcd: lower the cluster's version, for an etcd from 3.4 on. All members must be stopped"))
+                .arg(switch("skip-peer-check", "Do not ask the other members whether they run a program that this one cannot work with"))
                 .arg(switch("dry-run", "Only print what would be done")),
         )
         .subcommand(
@@ -87,6 +92,7 @@ pub fn all(program: &str) -> Command {
                     command("db", "Prints the content of the database")
                         .long_about(format!("Prints the content of the database. {log_formats}"))
                         .arg(data_dir())
+                        .arg(wal_dir())
                         .arg(value("from-rev", "REVISION", "The first revision"))
                         .arg(value("to-rev", "REVISION", "The last revision"))
                         .arg(value("type", "TYPE", "Only this type: state, member, removed, alarm, lease, user, role, put or delete"))

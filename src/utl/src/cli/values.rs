@@ -25,7 +25,8 @@ impl Values {
     }
 
     fn raw(&self, name: &str) -> Option<&OsString> {
-        self.matches.get_one(name)
+        // Not every command has every flag.
+        self.matches.try_get_one(name).ok().flatten()
     }
 
     /// The positional arguments.

@@ -1,5 +1,4 @@
-//! Reads the data directory of a stopped etcd, and writes the files of Quorate. `convert` calls it for `--to quorate`,
-//! and for a member that starts on a directory of etcd.
+//! Reads the data directory of a stopped etcd, and writes the files of Quorate.
 //!
 //! etcd's database is rarely up to date with the log, and after a `kill -9` it is behind by up to some thousand
 //! entries. The database records the index of its last entry. The later entries go into the new log, and the member
@@ -8,31 +7,34 @@
 //! An etcd that has received a snapshot writes it beside its database, then a snapshot record into the log, and then
 //! renames the file. After a crash in between, the received file is the database.
 //!
-//! The keys of the v2 API are not in the database. They are rebuilt from the last Raft snapshot and the log, up to the
-//! database's last entry (`v2_keys`). An etcd 2 has no database, so its keys are rebuilt up to the last committed
-//! entry.
+//! The keys of the v2 API are not in the database, and up to etcd 3.5 the members in it may be wrong. Both are rebuilt
+//! from the last Raft snapshot and the log, up to the database's last entry (`v2_keys`). An etcd 2 has no database, so
+//! they are rebuilt up to the last committed entry.
 
 use std::path::{Path, PathBuf};
 
 use quorate_bolt::Reader;
-use quorate_member::offline::FORCING_NEW_CLUSTER;
-use quorate_member::offline::NewLog;
+use quorate_member::offline::{self, FORCING_NEW_CLUSTER, NewLog};
 use quorate_proto::raftpb;
+use quorate_raft::transport::unwrap_entries;
 use quorate_raft::wal::{LoggedRecord, Recovered, SnapshotPosition, Wal, WalError, WalOptions, visit_records};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{FileLock, OpenMode};
 use quorate_store::v2::{V2File, V2Keys, V2Replay};
 use quorate_store::{
-    Command, Membership, StoppedPosition, Store, StoreOptions, create_stopped, import_stopped, position_of_stopped,
+    Command, EtcdV2Store, Member, Membership, StoppedPosition, Store, StoreOptions, create_stopped, import_converted,
+    membership_of_stopped, position_of_stopped,
 };
 use quorate_types::{ClusterId, LogIndex, MemberId, Revision, Term};
 
 use super::copied_log::CopiedLog;
+use super::peers::{Incompatible, OLDEST_ETCD};
 use super::v2_keys::SnapshotKeys;
-use super::{DatabaseHashes, Identity, Source, copied_log, to_v3, v2_keys};
+use super::{ConvertOptions, DatabaseHashes, Identity, NewFiles, Source, compare, copied_log, to_v3, v2_keys};
 use crate::failure::{Failure, Outcome};
+use crate::migrate::Release;
 use crate::stopped::{Patience, locked, runs_on};
-use crate::{hashkv, old_log, overlay, progress};
+use crate::{files, hashkv, old_log, overlay, progress};
 
 /// A stopped member of etcd.
 pub struct EtcdMember {
@@ -46,8 +48,11 @@ pub struct EtcdMember {
     entries: Vec<raftpb::Entry>,
     /// The keys of the v2 API after the last entry in the database.
     v2: Option<V2Keys>,
-    /// The members, as etcd records them in keys of the v2 API. An etcd 2 has them nowhere else.
-    membership: Membership,
+    /// The members after the last entry in the database, as etcd's v2 store has them. `None` if those of the database
+    /// count.
+    in_v2_store: Option<Membership>,
+    /// The members after the last committed entry.
+    newest_membership: Membership,
     /// The files of the v2 API that become keys of the v3 API.
     to_v3: Option<ToV3>,
     /// etcd holds this lock on its database as long as it runs.
@@ -64,16 +69,11 @@ struct ToV3 {
 }
 
 impl EtcdMember {
-    /// Locks and reads the directory. Changes nothing. `is_to_v3` turns keys of the v2 API into keys of the v3 API.
-    pub async fn open(
-        rt: &Rt,
-        data_dir: &Path,
-        wal_dir: Option<&Path>,
-        patience: Patience,
-        is_to_v3: bool,
-    ) -> Outcome<Self> {
+    /// Locks and reads the directory. Changes nothing.
+    pub async fn open(rt: &Rt, options: &ConvertOptions) -> Outcome<Self> {
+        let ConvertOptions { ref data_dir, ref wal_dir, patience, to_v3: is_to_v3, .. } = *options;
         let snap = data_dir.join("member/snap");
-        let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_path_buf);
+        let wal = wal_dir.clone().unwrap_or_else(|| data_dir.join("member/wal"));
         let live = snap.join("db");
         let has_lock = rt.exists(&live).map_err(Failure::io("stat", &live))?;
         let lock = match has_lock {
@@ -99,13 +99,11 @@ impl EtcdMember {
         };
         // The last entry that the database contains. Without a database, the last committed entry.
         let until = found.as_ref().map_or(commit, |(_, position)| position.index);
-        let (base, mut replay, v2_bytes) = match &found {
-            Some((_, position)) if !position.may_have_v2 => (newest, None, 0),
-            _ => {
-                let SnapshotKeys { position, keys, bytes } = v2_keys::in_snapshot(&above, &snap, &wal, until)?;
-                (position, Some(keys), bytes)
-            }
-        };
+        let may_have_v2 = found.as_ref().is_none_or(|(_, position)| position.may_have_v2);
+        let SnapshotKeys { position, keys, bytes: v2_bytes } = v2_keys::in_snapshot(&above, &snap, &wal, until)?;
+        // The snapshots of etcd 3.7 have no v2 store. Without a snapshot, the log has all entries about members.
+        let replay_has_members = v2_bytes > 0 || may_have_v2 && position == SnapshotPosition::START;
+        let (base, mut replay) = if may_have_v2 || v2_bytes > 0 { (position, Some(keys)) } else { (newest, None) };
         // etcdctl leaves entries about members out of a copy, and gives the later entries lower indexes.
         let consistent = if has_members { until } else { base.index };
         let opened =
@@ -142,14 +140,22 @@ impl EtcdMember {
             }
         }
         entries.drain(..after);
-        let membership = replay.as_ref().map(|replay| replay.membership().clone()).unwrap_or_default();
+        unwrap_entries(&mut entries);
+        // The copy that etcdctl makes has new ids, and no members.
+        let goes_by_v2_store = replay_has_members && (has_members || !has_database);
+        let in_v2_store = replay.as_ref().filter(|_| goes_by_v2_store).map(|replay| replay.membership().clone());
+        let membership = match &found {
+            Some((database, _)) => membership_of_stopped(rt, database, in_v2_store.as_ref())?,
+            None => in_v2_store.clone().unwrap_or_default(),
+        };
+        let newest_membership = v2_keys::members_after(membership, &entries, hard_state.commit())?;
         let (member, cluster) = (MemberId(metadata.node_id()), ClusterId(metadata.cluster_id()));
         let to_v3 = match is_to_v3 {
             true => Some(ToV3::take(data_dir, replay.as_mut(), member, hard_state.commit(), &mut entries)?),
             false => None,
         };
         let is_written_later = entries.iter().any(v2_keys::is_write);
-        let v2 = replay.filter(|_| !is_to_v3).and_then(|replay| replay.finish(is_written_later));
+        let v2 = replay.filter(|_| may_have_v2 && !is_to_v3).and_then(|replay| replay.finish(is_written_later));
         let database = found.map(|(path, _)| path);
         let database_bytes = match &database {
             Some(path) => rt.metadata(path).map_err(Failure::io("stat", path))?.len_bytes,
@@ -162,12 +168,27 @@ impl EtcdMember {
             hard_state,
             entries,
             v2,
-            membership,
+            in_v2_store,
+            newest_membership,
             to_v3,
             _lock: lock,
             _wal: log_in_use,
         })
     }
+}
+
+/// True if etcd's tools have restored the directory, and no etcd has elected a leader on it: its log has only the entries
+/// of the first term, and a snapshot record after them.
+pub fn is_just_restored(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> bool {
+    let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_path_buf);
+    let (mut term, mut last, mut snapshot) = (0, 0, 0);
+    let read = visit_records(rt, &wal, |record| match record {
+        LoggedRecord::HardState(state) => term = term.max(state.term()),
+        LoggedRecord::Entry(entry) => (term, last) = (term.max(entry.term()), entry.index()),
+        LoggedRecord::Snapshot(record) => snapshot = record.index(),
+        LoggedRecord::Metadata(_) => {}
+    });
+    read.is_ok() && term == 1 && last > 0 && snapshot == last
 }
 
 impl ToV3 {
@@ -281,6 +302,31 @@ impl Source for EtcdMember {
         self.identity
     }
 
+    fn members(&self) -> &[Member] {
+        self.newest_membership.members()
+    }
+
+    fn incompatible(&self) -> Option<Incompatible> {
+        let leaves_others = self.to_v3.as_ref().is_some_and(|to_v3| to_v3.leaves_others);
+        if leaves_others || self.members().iter().all(|member| member.id != self.identity.member) {
+            return None;
+        }
+        // A new cluster has version 3.0 until all its members have answered.
+        let version = self.newest_membership.cluster_version().and_then(Release::of).filter(|of| *of != Release(3, 0));
+        match version {
+            Some(version) if version < OLDEST_ETCD => Some(Incompatible::Etcd(format!(
+                "a cluster of version {version} cannot have members of both etcd and Quorate. That is possible from \
+                 {OLDEST_ETCD} on"
+            ))),
+            _ if self.v2_keys() > 0 => Some(Incompatible::Etcd(
+                "this cluster has keys of the v2 API, which cannot be used while it has members of both etcd and Quorate"
+                    .to_owned(),
+            )),
+            None => Some(Incompatible::OldEtcd),
+            Some(_) => None,
+        }
+    }
+
     fn database_bytes(&self) -> u64 {
         self.database_bytes
     }
@@ -300,20 +346,26 @@ impl Source for EtcdMember {
         }
     }
 
-    fn write(&self, rt: &Rt, dir: &Path, wal: &Path) -> Outcome<DatabaseHashes> {
-        let snap = dir.join("snap");
-        rt.create_dir_all(&snap).map_err(Failure::io("mkdir", &snap))?;
-        let (path, options) = (snap.join("quorate.redb"), StoreOptions::default());
+    fn write(&self, rt: &Rt, new: &NewFiles, log: WalOptions) -> Outcome<DatabaseHashes> {
+        let (path, options) = (new.snap.join(offline::DATABASE), StoreOptions::default());
         let Identity { applied, applied_term, .. } = self.identity;
         let imported = match &self.database {
             Some(database) => {
                 let bar = progress::bar("converting", self.database_bytes);
                 let reading = progress::reading(rt, database, &bar);
-                import_stopped(&reading, database, &path, applied_term, self.v2.as_ref(), &options)?
+                let v2 = EtcdV2Store { membership: self.in_v2_store.as_ref(), keys: self.v2.as_ref() };
+                import_converted(&reading, database, &path, applied_term, v2, &options)?
             }
             None => {
                 let last = (applied, applied_term);
-                create_stopped(rt, &path, last, &self.membership, self.v2.as_ref(), &options)?
+                create_stopped(
+                    rt,
+                    &path,
+                    last,
+                    &self.in_v2_store.clone().unwrap_or_default(),
+                    self.v2.as_ref(),
+                    &options,
+                )?
             }
         };
         let (mut hard_state, mut entries) = (self.hard_state, self.entries.clone());
@@ -323,24 +375,24 @@ impl Source for EtcdMember {
             let commit = entries.last().map(raftpb::Entry::index);
             hard_state = raftpb::HardState { term: Some(term.0), vote: Some(self.identity.member.0), commit };
             if *leaves_others {
-                let marker = dir.join(FORCING_NEW_CLUSTER);
-                let marked = rt.open(&marker, OpenMode::CreateNew).and_then(|file| file.sync_all());
-                marked.map_err(Failure::io("create", &marker))?;
+                files::write(rt, &new.member.join(FORCING_NEW_CLUSTER), b"")?;
             }
         }
         let (identity, conf_state) = (self.identity, imported.conf_state);
-        NewLog { identity, hard_state, conf_state, entries: &entries }.write(rt, wal, WalOptions::default())?;
-        for dir in [&snap, dir] {
-            rt.sync_dir(dir).map_err(Failure::io("sync", dir))?;
-        }
+        NewLog { identity, hard_state, conf_state, entries: &entries }.write(rt, &new.wal, log)?;
+        offline::link_as_etcd_db(rt, &new.snap).map_err(Failure::io("link in", &new.snap))?;
+        let store = Store::open(&overlay::read_only(rt), &path, options)?;
+        let view = store.reader().view();
         let before = match &self.database {
-            Some(database) => Some(hashkv::of_file(rt, database, 0)?),
+            Some(database) => {
+                compare(rt, database, self.in_v2_store.as_ref(), &view)?;
+                Some(hashkv::of_file(rt, database, 0)?)
+            }
             None => None,
         };
-        let store = Store::open(rt, &path, options)?;
-        let view = store.reader().view();
         let found = view.v2_key_count().unwrap_or(0);
-        if found != self.v2_keys() {
+        // Without keys of its own, an etcd may have kept those that a member of Quorate has sent to it.
+        if self.v2_keys() > 0 && found != self.v2_keys() {
             return Err(Failure::new(format!(
                 "the new database has {found} keys of the v2 API instead of {}",
                 self.v2_keys()

@@ -1,5 +1,7 @@
 //! Converts a small member there and back, and from every state in which a crash can leave the directory.
 
+mod links;
+mod members;
 mod separate_log;
 mod v2;
 
@@ -7,20 +9,22 @@ use std::cell::RefCell;
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
-use std::time::Duration;
 
 use quorate_member::MemberConfig;
 use quorate_member::offline::StoppedMember;
 use quorate_proto::raftpb::{Entry, HardState};
+use quorate_raft::wal::WalOptions;
 use quorate_runtime::Rt;
+use quorate_store::Member;
 use quorate_types::{ClusterId, LogIndex, MemberId, Revision, Term};
 
-use super::swap::Swap;
+use super::peers::Incompatible;
+use super::swap::{NewFiles, Swap};
 use super::{Conversion, ConvertOptions, DatabaseHashes, Identity, Original, Source, convert, convert_for_start, plan};
 use crate::failure::Outcome;
-use crate::overlay;
 use crate::stopped::Owner;
 use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
+use crate::{overlay, ownership};
 
 /// Everything that a conversion must keep.
 #[derive(Debug, PartialEq)]
@@ -57,14 +61,7 @@ fn kept_with_log(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> KeptState 
 }
 
 fn options(data_dir: &Path, wal_dir: Option<&Path>, to: Owner) -> ConvertOptions {
-    ConvertOptions {
-        data_dir: data_dir.to_path_buf(),
-        wal_dir: wal_dir.map(Path::to_path_buf),
-        to,
-        patience: Some(Duration::ZERO),
-        to_v3: false,
-        dry_run: false,
-    }
+    ConvertOptions { wal_dir: wal_dir.map(Path::to_path_buf), ..ConvertOptions::new(data_dir, to) }
 }
 
 async fn convert_to(rt: &Rt, data_dir: &Path, to: Owner) -> Outcome {
@@ -80,7 +77,7 @@ fn identity_data_and_the_end_of_the_log_survive_both_ways() {
         let (before, files) = (kept(&rt, &dir), files_in(&dir.join("member")));
         assert_eq!(before.entries.len(), 10);
         convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
-        assert_eq!(Owner::of(&dir), Ok(Owner::Etcd));
+        assert_eq!(Owner::of(&rt, &dir, None), Ok(Owner::Etcd));
         let original = files_in(&dir.join("member.quorate"));
         assert!(files.iter().map(|(_, content)| content).eq(original.iter().map(|(_, content)| content)));
 
@@ -195,7 +192,7 @@ fn the_new_files_have_the_owner_of_the_old_ones() {
         let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
         let owner = if is_root { 1234 } else { fs::metadata(&dir).unwrap().uid() };
         lchown(dir.join("member"), Some(owner), None).unwrap();
-        convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
+        convert_to(&ownership::for_member_in(&rt, &dir), &dir, Owner::Etcd).await.unwrap();
         for (path, _) in files_in(&dir.join("member")) {
             assert_eq!(fs::metadata(&path).unwrap().uid(), owner, "{}", path.display());
         }
@@ -211,6 +208,14 @@ impl Source for HugeMember {
         Identity { member: MemberId(1), cluster: ClusterId(1), applied, applied_term: Term(1), last }
     }
 
+    fn members(&self) -> &[Member] {
+        &[]
+    }
+
+    fn incompatible(&self) -> Option<Incompatible> {
+        None
+    }
+
     fn database_bytes(&self) -> u64 {
         1 << 60
     }
@@ -219,7 +224,7 @@ impl Source for HugeMember {
         unreachable!("there is no room")
     }
 
-    fn write(&self, _rt: &Rt, _dir: &Path, _wal: &Path) -> Outcome<DatabaseHashes> {
+    fn write(&self, _rt: &Rt, _new: &NewFiles, _log: WalOptions) -> Outcome<DatabaseHashes> {
         unreachable!("there is no room")
     }
 }
@@ -233,8 +238,8 @@ fn a_conversion_without_room_is_refused_after_the_plan() {
             said.borrow_mut().push_str(&line);
             Ok(())
         };
-        let swap = Swap::new(work.path(), None, Owner::Quorate);
-        let failure = plan(&rt, work.path(), &swap, &HugeMember, &say).unwrap_err();
+        let swap = Swap::new(work.path(), Owner::Quorate);
+        let failure = plan(&rt, &swap, &HugeMember, 1 << 20, &say).unwrap_err();
         assert!(failure.what.starts_with("not enough room: "), "{failure:?}");
         assert!(said.borrow().contains("take up to 1.7 EB"), "{said:?}");
     });
@@ -244,7 +249,9 @@ fn a_conversion_without_room_is_refused_after_the_plan() {
 fn a_directory_without_conversions_is_not_interrupted() {
     let work = tempfile::tempdir().unwrap();
     fs::create_dir_all(work.path().join("member")).unwrap();
-    for to in [Owner::Quorate, Owner::Etcd] {
-        assert!(!Swap::new(work.path(), None, to).is_interrupted());
-    }
+    run(|rt| async move {
+        for to in [Owner::Quorate, Owner::Etcd] {
+            assert!(Swap::interrupted(&rt, work.path(), to).unwrap().is_none());
+        }
+    });
 }

@@ -1,5 +1,5 @@
 //! Rebuilds the keys of the v2 API from etcd's last Raft snapshot and the log after it, because etcd's database does
-//! not have them. `from_etcd` calls it.
+//! not have them.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use quorate_member::offline::LoggedRequest;
 use quorate_proto::raftpb;
 use quorate_raft::wal::{LoggedRecord, SnapshotPosition, visit_records};
 use quorate_runtime::Rt;
-use quorate_store::Command;
 use quorate_store::v2::V2Replay;
+use quorate_store::{Command, Membership};
 use quorate_types::LogIndex;
 
 use crate::failure::{Failure, Outcome};
@@ -30,8 +30,8 @@ pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) 
     let Some(snapshot) = SnapFile::newest(rt, snap_dir, wal_dir, at_most, &warn)? else {
         return Ok(SnapshotKeys { position: SnapshotPosition::START, keys: V2Replay::default(), bytes: 0 });
     };
-    let SnapFile { path, position, data, .. } = snapshot;
-    let keys = match data.is_empty() {
+    let SnapFile { path, position, conf_state, data } = snapshot;
+    let mut keys = match data.is_empty() {
         // A snapshot of etcd 3.7 has no keys of the v2 API.
         true => V2Replay::default(),
         false => V2Replay::from_snapshot(&data).map_err(|what| {
@@ -40,6 +40,7 @@ pub fn in_snapshot(rt: &Rt, snap_dir: &Path, wal_dir: &Path, at_most: LogIndex) 
             )
         })?,
     };
+    keys.keep_learners(&conf_state);
     Ok(SnapshotKeys { position, keys, bytes: data.len() as u64 })
 }
 
@@ -52,6 +53,14 @@ pub fn apply<'a>(replay: &mut V2Replay, entries: impl Iterator<Item = &'a raftpb
         })?;
     }
     Ok(())
+}
+
+/// Returns the members after those of `entries` that `commit` covers.
+pub fn members_after(membership: Membership, entries: &[raftpb::Entry], commit: u64) -> Outcome<Membership> {
+    let mut replay = V2Replay::of_members(membership);
+    let committed = entries.iter().take_while(|entry| entry.index() <= commit);
+    apply(&mut replay, committed.filter(|entry| !matches!(command(entry), Ok(Command::V2(_)))))?;
+    Ok(replay.membership().clone())
 }
 
 /// Decodes an entry.

@@ -1,7 +1,7 @@
 //! `dump db`: prints the content of a database: the state, members, alarms, leases, users and roles, and all changes of
 //! keys that were not compacted yet. `execute` in `lib.rs` runs the command.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_runtime::Rt;
 use quorate_store::{Change, View};
@@ -44,9 +44,16 @@ impl RecordFilter {
 }
 
 /// Prints the database of a stopped member.
-pub async fn run(rt: &Rt, data_dir: &Path, filter: &RecordFilter, patience: Patience, format: Format) -> Outcome {
+pub async fn run(
+    rt: &Rt,
+    data_dir: &Path,
+    wal_dir: Option<PathBuf>,
+    filter: &RecordFilter,
+    patience: Patience,
+    format: Format,
+) -> Outcome {
     let mut printer = DumpPrinter::new(format)?;
-    let claimed = ClaimedMember::take(&overlay::read_only(rt), data_dir, None, patience).await?;
+    let claimed = ClaimedMember::take(&overlay::read_only(rt), data_dir, wal_dir, patience).await?;
     let member = claimed.look(rt)?;
     let view = member.store.reader().view();
     if !filter.is_about_keys() {

@@ -1,5 +1,5 @@
 //! Opens and writes snapshot files, which have the format of etcd's database. The commands `snapshot status` and
-//! `snapshot restore` are the submodules. `hashkv` also opens such files, and `convert` and `backup` write them.
+//! `snapshot restore` are the submodules.
 
 mod checksum;
 pub mod restore;
@@ -7,19 +7,24 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 
-use std::fs;
 use std::path::Path;
 
 use quorate_bolt::Reader;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
-use quorate_store::View;
+use quorate_store::SnapshotSource;
 
 use crate::failure::{Failure, Outcome};
 use crate::progress;
+use crate::stopped::{DatabaseKind, data_dir_of};
 
 /// Opens a bbolt file.
 pub fn open(rt: &Rt, path: &Path) -> Outcome<Reader> {
+    if DatabaseKind::of(rt, path)? == DatabaseKind::Redb {
+        return Err(Failure::new(format!("{} is a database of Quorate, and no snapshot", path.display())).advise(
+            "`quorateutl hashkv` reads it, and `quorateutl snapshot restore --skip-hash-check` makes a member from it",
+        ));
+    }
     let file = rt.open(path, OpenMode::ReadOnly).map_err(Failure::io("open", path))?;
     Reader::open(file, path).map_err(|error| {
         Failure::new("invalid database").advise(format!(
@@ -29,17 +34,14 @@ pub fn open(rt: &Rt, path: &Path) -> Outcome<Reader> {
     })
 }
 
-/// Returns an error if a running etcd uses the file. Reads of it would then mix states of different times.
-pub fn refuse_live(path: &Path) -> Outcome {
-    let file = fs::File::open(path).map_err(Failure::io("open", path))?;
-    match file.try_lock_shared() {
-        Err(fs::TryLockError::WouldBlock) => {
-            Err(Failure::new(format!("{} is in use by a running etcd", path.display()))
-                .advise("Save a snapshot with `etcdctl snapshot save`, or stop the etcd first"))
-        }
-        // Other errors are ignored: etcd cannot run on a file system without locks.
-        _ => Ok(()),
+/// Returns an error if a running member uses the file. Reads of it would then mix states of different times.
+pub fn refuse_live(rt: &Rt, path: &Path) -> Outcome {
+    let is_ours = data_dir_of(rt, path).is_some_and(|dir| matches!(rt.is_locked(&dir.join("quorate.lock")), Ok(true)));
+    if is_ours || rt.is_locked(path).map_err(Failure::io("open", path))? {
+        return Err(Failure::new(format!("{} is in use by a running etcd", path.display()))
+            .advise("Save a snapshot with `etcdctl snapshot save`, or stop the etcd first"));
     }
+    Ok(())
 }
 
 /// The version of etcd that is needed to read the file, if the file says so.
@@ -54,9 +56,9 @@ pub fn storage_version(reader: &Reader) -> Outcome<Option<String>> {
     Ok(None)
 }
 
-/// Writes the snapshot of `view` into a new file, and syncs it. `what` is the text of the progress bar.
-pub fn write(rt: &Rt, view: &View, path: &Path, what: &str) -> Outcome {
-    let mut export = view.snapshot()?;
+/// Writes the snapshot into a new file, and syncs it. `what` is the text of the progress bar.
+pub fn write(rt: &Rt, source: SnapshotSource, path: &Path, what: &str) -> Outcome {
+    let mut export = source.export()?;
     let bar = progress::bar(what, export.len_bytes());
     let file = rt.open(path, OpenMode::CreateNew).map_err(Failure::io("create", path))?;
     let mut at = 0;

@@ -1,5 +1,5 @@
-//! `snapshot restore`: makes the data directory of a new cluster's member from a snapshot. `execute` in `lib.rs` runs
-//! the command.
+//! `snapshot restore`: makes the data directory of a new cluster's member from a snapshot, or from a copy of
+//! Quorate's database.
 //!
 //! The member gets the ids that etcdutl would compute from the same flags. Its log begins with one entry for each
 //! member of the new cluster, and with a snapshot record after them. So a member that is added later gets the restored
@@ -12,14 +12,15 @@ use quorate_member::{MemberConfig, SERVER_VERSION};
 use quorate_proto::walpb;
 use quorate_raft::wal::{Wal, WalOptions};
 use quorate_runtime::Rt;
-use quorate_store::{Restoration, StoreOptions, import_restored};
+use quorate_store::{Restoration, Store, StoreOptions, import_restored, member_ids_of_file, verify_database};
 use quorate_types::{LogIndex, Term, Url};
 
 use super::checksum::{self, Checksum};
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
 use crate::new_dir::NewDir;
-use crate::progress;
+use crate::stopped::DatabaseKind;
+use crate::{files, overlay, progress};
 
 /// The flags of `snapshot restore`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,10 +56,16 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
         ),
         error => error.into(),
     })?;
-    NewDir::check(&config)?;
-    check_snapshot(rt, &options.snapshot, options.skip_hash_check)?;
+    NewDir::check(rt, &config)?;
+    let kind = check_file(rt, &options.snapshot, options.skip_hash_check)?;
 
     let new = NewDir::begin(rt, &config)?;
+    let exported = config.snap_dir().join("restored.db");
+    let snapshot = match kind {
+        DatabaseKind::Bolt => &options.snapshot,
+        DatabaseKind::Redb => export(rt, &options.snapshot, &exported).map(|()| &exported)?,
+    };
+    check_version(rt, snapshot)?;
     let first = founding.batch();
     let restoration = Restoration {
         members: founding.stored_members(),
@@ -66,11 +73,14 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
         term: Term(1),
         revision_bump: options.revision_bump,
     };
-    let len_bytes = rt.metadata(&options.snapshot).map_err(Failure::io("stat", &options.snapshot))?.len_bytes;
+    let len_bytes = rt.metadata(snapshot).map_err(Failure::io("stat", snapshot))?.len_bytes;
     let bar = progress::bar("restoring", len_bytes);
-    let reading = progress::reading(rt, &options.snapshot, &bar);
-    let database = config.database_path();
-    let imported = import_restored(&reading, &options.snapshot, &database, &restoration, &StoreOptions::default())?;
+    let reading = progress::reading(rt, snapshot, &bar);
+    let imported =
+        import_restored(&reading, snapshot, &config.database_path(), &restoration, &StoreOptions::default())?;
+    drop(bar);
+    let old_ids = member_ids_of_file(rt, snapshot)?;
+    files::remove(rt, &exported)?;
 
     let metadata = walpb::Metadata { node_id: Some(founding.own.0), cluster_id: Some(founding.cluster_id.0) };
     let wal_options = WalOptions { segment_bytes: config.wal_segment_bytes, ..WalOptions::default() };
@@ -82,6 +92,13 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
     })?;
     drop(wal);
     new.finish()?;
+    if old_ids.len() > 1 && restoration.members.iter().any(|member| old_ids.contains(&member.id)) {
+        tracing::warn!(
+            "the restored cluster has the ids of the cluster that the snapshot is from. If a member of that cluster comes \
+             back with its old data, it is accepted and can undo the restore. Restore on every member, or restore again \
+             with an --initial-cluster-token that was never used"
+        );
+    }
     tracing::info!(
         snapshot = %options.snapshot.display(),
         data_dir = %options.data_dir.display(),
@@ -93,18 +110,45 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
     Ok(())
 }
 
-/// Refuses a damaged snapshot, and one that a later release has written.
-fn check_snapshot(rt: &Rt, path: &Path, skip_hash_check: bool) -> Outcome {
+/// Refuses a file that is damaged or in use.
+fn check_file(rt: &Rt, path: &Path, skip_hash_check: bool) -> Outcome<DatabaseKind> {
     if rt.metadata(path).map_err(Failure::io("open", path))?.is_dir {
         return Err(Failure::io("read", path)(std::io::ErrorKind::IsADirectory.into()));
     }
-    super::refuse_live(path)?;
+    super::refuse_live(rt, path)?;
+    let kind = DatabaseKind::of(rt, path)?;
     if !skip_hash_check && checksum::verify(rt, path)? == Checksum::Missing {
         return Err(Failure::new("snapshot missing hash but --skip-hash-check=false").advise(
             "The file was cut off, is no snapshot, or was copied from a data directory. Only in the last case use \
              --skip-hash-check",
         ));
     }
+    if kind == DatabaseKind::Bolt {
+        super::open(rt, path)?;
+    }
+    Ok(kind)
+}
+
+/// Writes the snapshot of a copy of Quorate's database. The member may have written to it during the copy.
+fn export(rt: &Rt, database: &Path, snapshot: &Path) -> Outcome {
+    let damaged = |what: &dyn std::fmt::Display| {
+        Failure::new(format!("{} is no whole database: {what}", database.display()))
+            .advise("Copy it again while its member is stopped, or use `quoratectl snapshot save`")
+    };
+    let above = overlay::read_only(rt);
+    if let Some(fault) = verify_database(&above, database).map_err(|error| damaged(&error))?.first() {
+        return Err(damaged(fault));
+    }
+    let store = Store::open(&above, database, StoreOptions::default()).map_err(|error| damaged(&error))?;
+    if store.durable_index() == LogIndex(0) {
+        return Err(Failure::new(format!("{} is empty: its member had not written to it yet", database.display()))
+            .advise("Copy the whole data directory instead, with `quorateutl backup`"));
+    }
+    super::write(rt, store.reader().view().snapshot_source(), snapshot, "reading")
+}
+
+/// Refuses a snapshot that a later release has written.
+fn check_version(rt: &Rt, path: &Path) -> Outcome {
     match super::storage_version(&super::open(rt, path)?)? {
         Some(version) if Release::of(&version) > Release::of(SERVER_VERSION) => Err(Failure::new(format!(
             "the snapshot is of version {version}, and this program knows versions up to {SERVER_VERSION}"

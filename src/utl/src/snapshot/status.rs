@@ -62,7 +62,7 @@ pub fn run(rt: &Rt, path: &Path, format: Format) -> Outcome {
 /// Reads the whole snapshot. Keeps all its keys in memory, without their values, to count them.
 pub fn read(rt: &Rt, path: &Path) -> Outcome<SnapshotStatus> {
     let len_bytes = rt.metadata(path).map_err(Failure::io("stat", path))?.len_bytes;
-    super::refuse_live(path)?;
+    super::refuse_live(rt, path)?;
     let bar = progress::bar("reading", len_bytes);
     let reader = super::open(&progress::reading(rt, path, &bar), path)?;
     // etcdutl does not look at the checksum here, and reports a damaged file as if it were whole.

@@ -3,16 +3,18 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use prost::Message as _;
 use quorate_member::offline::{DirContent, StoppedMember, claim};
 use quorate_member::{DataDirError, MemberConfig};
+use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
 use quorate_types::Revision;
 use sha2::{Digest as _, Sha256};
 
 use super::restore::{self, RestoreOptions};
 use super::status;
-use crate::overlay;
-use crate::testing::{MemberHistory, files_in, run, write_member};
+use crate::testing::{MemberHistory, edit_bucket, files_in, run, write_member};
+use crate::{hashkv, needs_conversion, overlay};
 
 /// Saves a snapshot of a stopped member, as `etcdctl snapshot save` writes it.
 async fn save(rt: &Rt, work: &Path, history: MemberHistory) -> PathBuf {
@@ -131,5 +133,60 @@ fn a_snapshot_of_a_newer_release_is_refused() {
         let failure = restore::run(&rt, &options(&snapshot, &dir)).await.unwrap_err();
         assert!(failure.what.starts_with("the snapshot is of version 3.8.0"), "{failure:?}");
         assert!(!dir.exists());
+    });
+}
+
+#[test]
+fn an_id_that_is_both_a_member_and_removed_is_restored() {
+    let work = tempfile::tempdir().unwrap();
+    run(|rt| async move {
+        let snapshot = save(&rt, work.path(), MemberHistory::default()).await;
+        let mut id = Vec::new();
+        edit_bucket(&rt, &snapshot, "members", |members| id.clone_from(members.keys().next().unwrap()));
+        edit_bucket(&rt, &snapshot, "members_removed", |removed| drop(removed.insert(id, b"removed".to_vec())));
+        let dir = work.path().join("restored");
+        restore::run(&rt, &RestoreOptions { skip_hash_check: true, ..options(&snapshot, &dir) }).await.unwrap();
+        let member = StoppedMember::open(&rt, &MemberConfig::single("", &dir, "", "")).unwrap();
+        let view = member.store.reader().view();
+        assert_eq!((view.members().len(), view.removed(), view.leases().len()), (2, &[][..], 15));
+    });
+}
+
+#[test]
+fn two_rows_of_one_revision_are_refused_by_restore_and_hashkv() {
+    let work = tempfile::tempdir().unwrap();
+    run(|rt| async move {
+        let snapshot = save(&rt, work.path(), MemberHistory::default()).await;
+        edit_bucket(&rt, &snapshot, "key", |rows| {
+            let (revision, row) = rows.iter().rfind(|(revision, _)| !revision.ends_with(b"t")).unwrap();
+            rows.insert(
+                [revision, &b"t"[..]].concat(),
+                KeyValue { key: KeyValue::decode(&row[..]).unwrap().key, ..KeyValue::default() }.encode_to_vec(),
+            );
+        });
+        let dir = work.path().join("restored");
+        let options = RestoreOptions { skip_hash_check: true, ..options(&snapshot, &dir) };
+        for failure in [restore::run(&rt, &options).await.unwrap_err(), hashkv::of_file(&rt, &snapshot, 0).unwrap_err()]
+        {
+            assert!(failure.what.contains("both a put and a deletion"), "{failure:?}");
+        }
+        assert!(!dir.exists());
+    });
+}
+
+#[test]
+fn only_a_directory_on_which_no_etcd_has_run_is_converted_unasked() {
+    let work = tempfile::tempdir().unwrap();
+    run(|rt| async move {
+        let snapshot = save(&rt, work.path(), MemberHistory::default()).await;
+        let dir = work.path().join("restored");
+        restore::run(&rt, &options(&snapshot, &dir)).await.unwrap();
+        assert!(!needs_conversion(&rt, &dir, None, true));
+        // etcdutl writes the same log, beside a database of etcd.
+        fs::remove_file(dir.join("member/snap/quorate.redb")).unwrap();
+        fs::rename(&snapshot, dir.join("member/snap/db")).unwrap();
+        assert!(needs_conversion(&rt, &dir, None, false));
+        let used = Path::new("fixtures/etcd-3.4");
+        assert!(!needs_conversion(&rt, used, None, false) && needs_conversion(&rt, used, None, true));
     });
 }

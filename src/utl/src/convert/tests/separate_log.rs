@@ -3,19 +3,17 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_member::offline::{UNFINISHED, claim};
 use quorate_member::{DataDirError, MemberConfig};
 use quorate_runtime::Rt;
-use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 
 use super::{Owner, convert, convert_for_start, kept_with_log, options};
 use crate::convert::{Conversion, Original};
 use crate::failure::Outcome;
+use crate::hooks::{DiskHooks, with_hooks};
 use crate::testing::{MemberHistory, copy_dir, run, write_member};
-use crate::with_disk::WithDisk;
 
 /// Writes a member into `work/data`, with its log in `work/log`.
 async fn write_with_log(rt: &Rt, work: &Path) -> (PathBuf, PathBuf) {
@@ -66,12 +64,13 @@ fn the_usual_place_of_the_log_may_be_given_too() {
     let dir = work.path().join("data");
     run(|rt| async move {
         write_member(&rt, &dir, MemberHistory::default()).await;
+        let before = kept_with_log(&rt, &dir, None);
         let original = convert_both(&rt, &dir, &dir.join("member/wal"), Owner::Etcd).await.unwrap().unwrap();
         assert_eq!(original.log, None);
         let inside = dir.join("member/log");
         fs::rename(dir.join("member/wal"), &inside).unwrap();
-        let refused = convert_both(&rt, &dir, &inside, Owner::Quorate).await.unwrap_err();
-        assert!(refused.what.contains("is a part of"), "{refused:?}");
+        convert_both(&rt, &dir, &inside, Owner::Quorate).await.unwrap();
+        assert_eq!(kept_with_log(&rt, &dir, Some(&inside)), before);
     });
 }
 
@@ -86,7 +85,7 @@ fn after_a_crash_the_next_conversion_moves_the_other_files() {
         for changes in 0.. {
             copy_dir(&whole_dir, &dir);
             copy_dir(&whole_log, &log);
-            let dying: Rt = Arc::new(WithDisk { inner: rt.clone(), disk: DyingDisk::new(&rt, changes) });
+            let dying = with_hooks(&rt, DiesAfter(AtomicUsize::new(changes)));
             let is_done = convert_both(&dying, &dir, &log, Owner::Etcd).await.is_ok();
             if dir.join("member").join(UNFINISHED).exists() {
                 unfinished += 1;
@@ -115,59 +114,12 @@ fn after_a_crash_the_next_conversion_moves_the_other_files() {
     });
 }
 
-/// The real disk, on which all renames and removals fail after a given number of them, as if the power were gone.
-struct DyingDisk {
-    below: Rt,
-    changes_left: AtomicUsize,
-}
+/// Lets all renames and removals fail after this number of them, as if the process had been killed.
+struct DiesAfter(AtomicUsize);
 
-impl DyingDisk {
-    fn new(below: &Rt, changes: usize) -> Self {
-        Self { below: below.clone(), changes_left: AtomicUsize::new(changes) }
-    }
-
-    fn change(&self) -> io::Result<()> {
-        let left = self.changes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
-        left.map(|_| ()).map_err(|_| io::Error::other("the power is gone"))
-    }
-}
-
-impl Disk for DyingDisk {
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        self.below.open(path, mode)
-    }
-
-    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.below.metadata(path)
-    }
-
-    fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.below.list_dir(path)
-    }
-
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.below.create_dir_all(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.change()?;
-        self.below.rename(from, to)
-    }
-
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.change()?;
-        self.below.remove_file(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.below.sync_dir(path)
-    }
-
-    fn free_space_bytes(&self, path: &Path) -> io::Result<u64> {
-        self.below.free_space_bytes(path)
-    }
-
-    fn lock_exclusive(&self, path: &Path) -> io::Result<Box<dyn FileLock>> {
-        self.below.lock_exclusive(path)
+impl DiskHooks for DiesAfter {
+    fn changes_name(&self) -> io::Result<()> {
+        let left = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        left.map(|_| ()).map_err(|_| io::Error::other("the process is dead"))
     }
 }
