@@ -13,6 +13,7 @@ use crate::world::cluster::{Cluster, machine_name};
 use crate::world::dice::Latency;
 use crate::world::disk::{Death, DiskKnobs, SimDisk};
 use crate::world::net::{MachineId, NetKnobs};
+use crate::world::tools::Chore;
 use crate::world::units::{Share, Signed, Span};
 
 /// Something that happens to the world at one moment. In a run `M` is the number of a machine; members' machines begin
@@ -60,6 +61,8 @@ pub enum Action<M = MachineId> {
     ClockJump(M, i64),
     /// Moves the monotonic clock and the wall clock forward, as after a suspend.
     ClockLeap(M, Duration),
+    /// Lets the next process of the machine do this before it starts the member.
+    Chore(M, Chore),
 }
 
 /// How many of a million calls to a disk fail.
@@ -102,6 +105,7 @@ impl<M> Action<M> {
             Self::ClockRate(machine, ppm) => Action::ClockRate(aim(machine), *ppm),
             Self::ClockJump(machine, by_ns) => Action::ClockJump(aim(machine), *by_ns),
             Self::ClockLeap(machine, by) => Action::ClockLeap(aim(machine), *by),
+            Self::Chore(machine, chore) => Action::Chore(aim(machine), *chore),
         }
     }
 }
@@ -147,6 +151,7 @@ impl<M: fmt::Display> fmt::Display for Action<M> {
             Self::ClockRate(machine, ppm) => write!(f, "run clocks of {machine} wrong by {ppm:+}ppm"),
             Self::ClockJump(machine, ns) => write!(f, "move clock of {machine} by {}", Signed(*ns)),
             Self::ClockLeap(machine, by) => write!(f, "leap clocks of {machine} by {}", Span(by.as_nanos() as u64)),
+            Self::Chore(machine, chore) => write!(f, "{}", chore.of(machine)),
         }
     }
 }
@@ -194,6 +199,7 @@ impl Action {
                 cluster.machine(machine).clock.leap(by);
                 world.net.clock_leapt(machine);
             }
+            Self::Chore(machine, chore) => cluster.machine(machine).add_chore(chore),
         }
         world.tell(self.aimed(|&machine| machine_name(machine)).to_string());
         true

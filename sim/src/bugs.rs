@@ -865,6 +865,55 @@ pub const ALL: &[Bug] = &[
         checker: "equal_states",
         membership: true,
     },
+    Bug {
+        name: "members-taken-from-the-bucket",
+        source: "etcd issue 19557",
+        what: "a conversion takes the members from etcd's database, not from its v2 store",
+        checker: "carried_over",
+        membership: false,
+    },
+    Bug {
+        name: "converted-files-not-synced",
+        source: "F-36",
+        what: "a conversion replaces the member before the names of the new files are durable",
+        checker: "member_health",
+        membership: false,
+    },
+    Bug {
+        name: "peer-of-etcd-3.4-accepted",
+        source: "found with etcd 3.4",
+        what: "an etcd 3.4 gets entries that it does not know",
+        checker: "member_health",
+        membership: false,
+    },
+    Bug {
+        name: "entries-read-more-strictly-than-etcd",
+        source: "found with etcd 3.7",
+        what: "an entry that etcd applies and prost refuses stops the member",
+        checker: "member_health",
+        membership: false,
+    },
+    Bug {
+        name: "v2-entries-sent-to-etcd",
+        source: "found with etcd 3.7",
+        what: "an etcd without the v2 API gets entries about v2 keys",
+        checker: "member_health",
+        membership: false,
+    },
+    Bug {
+        name: "v2-write-refused-without-quorum",
+        source: "F-54",
+        what: "a member refuses a write of a v2 key by its own state, which may be old",
+        checker: "v2",
+        membership: false,
+    },
+    Bug {
+        name: "removed-files-unnoticed",
+        source: "folklore",
+        what: "a member goes on after its data directory was removed",
+        checker: EXPECT,
+        membership: false,
+    },
 ];
 
 /// The bug with this name.

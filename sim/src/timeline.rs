@@ -118,6 +118,10 @@ pub enum Deed {
     FlipBit(MachineSelector),
     /// Replaces the data of a machine by the last backup.
     RestoreBackup(MachineSelector),
+    /// Removes the data directory of a running member.
+    EraseFiles(MachineSelector),
+    /// Plays an etcd with this minor version in the place of a stopped member, for this time. Does not wait.
+    RunEtcd(u64, MachineSelector, Duration),
     /// Calls the cluster as an operator or a client.
     Call {
         /// The call.

@@ -21,6 +21,7 @@ fn has_happened(fault: &str, report: &Report) -> bool {
         "quorum_lost" => told("--force-new-cluster=true"),
         "membership" => told("is to join"),
         "versions" => told("--server-version="),
+        "tools" => told("done: "),
         other => panic!("this test does not know the effect of the fault {other}"),
     }
 }

@@ -17,3 +17,4 @@ mod scenario_language;
 mod scenarios;
 mod shrinking;
 mod stalled_disk;
+mod tools;

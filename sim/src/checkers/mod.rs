@@ -9,6 +9,7 @@
 mod alarms;
 mod append_cycles;
 mod auto_compaction;
+mod carried_over;
 mod case;
 mod connections;
 mod durable_acks;
@@ -59,6 +60,7 @@ use crate::world::clock::{ClockErrors, SimTime};
 use crate::world::net::MachineId;
 use crate::world::net::conduct::Conduct;
 use crate::world::release::{Decision, Installed};
+use crate::world::tools::Comparison;
 
 /// Everything that a run leaves for the checkers.
 #[derive(Clone, Debug, Default)]
@@ -137,6 +139,8 @@ pub struct Evidence {
     pub unwatched: Vec<u64>,
     /// Failed starts and unrequested stops, unless an injected fault excuses them.
     pub complaints: Vec<String>,
+    /// What the files of members held before and after the tools worked on them.
+    pub comparisons: Vec<Comparison>,
     /// Contradictions between members about Raft's history: see `quorate_runtime::witness`.
     pub contradictions: Vec<String>,
     /// The hash of each running member at the end, all at one revision.
@@ -219,6 +223,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
     vec![
         Box::new(raft_safety::RaftSafetyChecker),
         Box::new(member_health::MemberHealthChecker),
+        Box::new(carried_over::CarriedOverChecker),
         Box::new(durable_acks::DurableAcksChecker),
         Box::new(whole_txns::WholeTxnsChecker),
         Box::new(revisions::RevisionsChecker),

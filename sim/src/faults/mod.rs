@@ -16,6 +16,7 @@ mod partition;
 mod pause;
 pub mod quorum_lost;
 mod slow_disk;
+pub mod tools;
 pub mod versions;
 
 use std::collections::BTreeMap;
@@ -149,6 +150,7 @@ pub const ALL: &[(&str, Make)] = &[
     (quorum_lost::NAME, |dice| Box::new(quorum_lost::QuorumLost::draw(dice))),
     (membership::NAME, |dice| Box::new(membership::Membership::draw(dice))),
     (versions::NAME, |dice| Box::new(versions::Versions::draw(dice))),
+    (tools::NAME, |dice| Box::new(tools::Tools::draw(dice))),
 ];
 
 /// Returns the matching static name from [`ALL`], or `None` if there is no such fault.

@@ -305,6 +305,7 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
         recovery_limit_ns: RECOVERY_LIMIT.as_nanos() as u64,
         clients: client_numbers,
         complaints: cluster.complaints(),
+        comparisons: cluster.comparisons(),
         conduct: world.net.conduct(),
         contradictions: witness::take(),
         unwatched,

@@ -27,6 +27,7 @@
 //! [`parse`] reads a file, [`play`] plays it, and [`std::fmt::Display`] writes it so that it can be read again.
 
 mod calls;
+mod etcd_peer;
 mod parse;
 pub mod play;
 mod print;

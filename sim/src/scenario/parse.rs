@@ -295,7 +295,7 @@ fn when(words: &mut LineWords) -> Result<(When, bool), ScenarioError> {
     Ok((when, words.take("maybe")))
 }
 
-const VERBS: [&str; 51] = [
+const VERBS: [&str; 55] = [
     "wait",
     "let",
     "start",
@@ -321,6 +321,10 @@ const VERBS: [&str; 51] = [
     "lose",
     "wipe",
     "restore",
+    "convert",
+    "replace",
+    "rehearse",
+    "erase",
     "back",
     "update",
     "set",

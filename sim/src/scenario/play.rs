@@ -14,6 +14,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::witness;
 
 use super::calls::TimelineCaller;
+use super::etcd_peer::EtcdPeer;
 use super::{
     Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, Quantity, TimelineCall, TimelineLine,
     WantedResult, WatchedEvents, When, must_wait,
@@ -173,6 +174,10 @@ impl Player {
                 let machine = self.one(who).await?;
                 self.stage.cluster.restore(self.stage.cluster.machine(machine), backup);
             }
+            Deed::EraseFiles(who) => {
+                self.machines_of(who).await?.iter().try_for_each(|machine| machine.erase_files())?
+            }
+            Deed::RunEtcd(minor, who, time) => self.run_etcd(*minor, who, *time).await?,
             Deed::SetApart(who) => {
                 for machine in self.machines_of(who).await? {
                     self.stage.cluster.retire(&machine);
@@ -225,6 +230,24 @@ impl Player {
                 }
             }
         }
+        Ok(())
+    }
+
+    async fn run_etcd(&mut self, minor: u64, who: &MachineSelector, time: Duration) -> LineResult {
+        let (stopped, leader) = (self.one(who).await?, self.some_leader().await?);
+        let cluster = Arc::clone(&self.stage.cluster);
+        let (stopped, leader) = (cluster.machine(stopped), cluster.machine(leader));
+        let id = stopped.last_member().filter(|_| !stopped.is_running()).ok_or("that is no stopped member")?;
+        let (leader, server) = leader.member().zip(leader.server()).ok_or("the leader does not serve")?;
+        let etcd = EtcdPeer { cluster, minor, id, leader };
+        // On the leader's runtime, because it calls the leader's handler directly.
+        server.rt.spawn(Box::pin(async move {
+            quorate_runtime::select! {
+                biased;
+                () = etcd.run() => {}
+                () = clock::sleep(time) => {}
+            }
+        }));
         Ok(())
     }
 

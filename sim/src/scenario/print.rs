@@ -200,6 +200,10 @@ impl Display for Deed {
             Deed::Stop(who) => write!(f, "stop {who}"),
             Deed::Lose(who) => write!(f, "lose {who}"),
             Deed::RestoreBackup(who) => write!(f, "restore the backup on {who}"),
+            Deed::EraseFiles(who) => write!(f, "erase the files of {who}"),
+            Deed::RunEtcd(minor, who, time) => {
+                write!(f, "run etcd 3.{minor} as {who} for {}", Span(time.as_nanos() as u64))
+            }
             Deed::Wipe(who) => write!(f, "wipe {who}"),
             Deed::SetApart(who) => write!(f, "set {who} apart"),
             Deed::DeclareLost(who) => write!(f, "declare lost what {who} lacks"),

@@ -12,11 +12,13 @@
 //! A start that fails, or a stop that was not asked for, becomes a complaint, and the run fails. There is an exception:
 //! if the simulator has injected errors into the member's disk, its supervisor just starts it again.
 
+mod chores;
 mod machines;
 mod process;
 
 pub use machines::{client_machine, client_runtime, machine_name, machine_number, member_ip};
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -28,6 +30,7 @@ use quorate_api::Api;
 use quorate_member::{ClusterState, Member, MemberConfig, StopReason};
 use quorate_runtime::Rt;
 use quorate_runtime::net::Address;
+use quorate_runtime::spawn::Spawn as _;
 use quorate_runtime::sync::watch;
 use quorate_store::View;
 use quorate_types::MemberId;
@@ -40,6 +43,7 @@ use crate::world::net::MachineId;
 use crate::world::release::{Installed, Minor};
 use crate::world::runtime::SimRuntime;
 use crate::world::settings::{SERVER_VERSION, Setting};
+use crate::world::tools::{ChoreUnderWay, Comparison};
 use crate::world::trace::TraceEvent;
 use crate::world::{World, lock};
 
@@ -118,6 +122,7 @@ pub struct Cluster {
     complaints: Mutex<Vec<String>>,
     crashes: Mutex<Vec<SimTime>>,
     installed: Mutex<Vec<Installed>>,
+    comparisons: Mutex<Vec<Comparison>>,
 }
 
 /// A machine on which a member can run.
@@ -136,6 +141,7 @@ pub struct MemberMachine {
     pub peer_url: String,
     limits: Limits,
     state: Mutex<MachineState>,
+    chores: Mutex<VecDeque<ChoreUnderWay>>,
 }
 
 /// How a process ended after it was asked to stop.
@@ -278,6 +284,7 @@ impl Cluster {
                     release: limits.settings.server_version,
                     has_run: false,
                 }),
+                chores: Mutex::default(),
                 limits,
             })
         });
@@ -289,6 +296,7 @@ impl Cluster {
             complaints: Mutex::default(),
             crashes: Mutex::default(),
             installed: Mutex::default(),
+            comparisons: Mutex::default(),
         })
     }
 
@@ -383,6 +391,7 @@ impl Cluster {
     pub fn wipe(&self, machine: &MemberMachine, death: Death) {
         self.kill(machine, death);
         machine.disk.replace();
+        lock(&machine.chores).clear();
     }
 
     /// Makes `machine` spare, because its member was removed. A process that still runs there is not told, and must
@@ -447,7 +456,7 @@ impl Cluster {
         self.world.net.power_returned(machine.machine);
         let node = self.world.new_node(&format!("{}.{number}", machine.name));
         let errors_before = machine.disk.counters().errors;
-        let runtime: Rt = Arc::new(SimRuntime {
+        let runtime = Arc::new(SimRuntime {
             machine: machine.machine,
             node: node.clone(),
             clock: Arc::clone(&machine.clock),
@@ -464,7 +473,7 @@ impl Cluster {
         runtime.spawn(Box::pin(process::live(
             Arc::clone(self),
             Arc::clone(machine),
-            Rt::clone(&runtime),
+            Arc::clone(&runtime),
             number,
             flags,
         )));

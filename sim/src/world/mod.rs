@@ -9,6 +9,7 @@
 //! member sees them through its machine's [`clock::MachineClock`].
 
 pub mod backup;
+mod bolt_file;
 pub mod clock;
 pub mod cluster;
 pub mod dice;
@@ -23,6 +24,7 @@ pub mod runtime;
 pub mod service;
 pub mod settings;
 pub mod tls;
+pub mod tools;
 pub mod trace;
 pub mod units;
 pub mod wakes;

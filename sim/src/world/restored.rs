@@ -10,7 +10,6 @@ use std::io;
 use std::path::Path;
 
 use prost::Message as _;
-use quorate_bolt::{PAGE_BYTES, Planner, Writer};
 use quorate_member::{MemberConfig, ids};
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::wal::{self, Batch, SnapshotPosition, Wal, WalOptions};
@@ -19,8 +18,7 @@ use quorate_runtime::disk::OpenMode;
 use quorate_store::{StoreOptions, import_snapshot};
 use quorate_types::{LogIndex, MemberId};
 
-/// The name of a bucket, and its pairs in order.
-type Bucket = (&'static str, Vec<(Vec<u8>, Vec<u8>)>);
+use crate::world::bolt_file::{self, Bucket};
 
 /// Everything up to this revision is compacted.
 pub const COMPACTED: i64 = 1;
@@ -130,31 +128,15 @@ fn make_database(rt: &Rt, config: &MemberConfig, founders: &[RestoredFounder]) -
 /// The contents of the file that etcd's tool would write.
 fn contents(founders: &[RestoredFounder]) -> Vec<u8> {
     let members = founders.iter().map(|founder| (founder.id.to_string().into_bytes(), founder.json.clone()));
-    let mut members: Vec<_> = members.collect();
-    members.sort();
     let applied = founders.len() as u64;
-    let buckets: [Bucket; 3] = [
-        ("key", vec![(MADE_UP.to_vec(), Vec::new())]),
-        ("members", members),
-        (
-            "meta",
-            vec![
-                (b"consistent_index".to_vec(), applied.to_be_bytes().to_vec()),
-                (b"scheduledCompactRev".to_vec(), MADE_UP.to_vec()),
-                (b"term".to_vec(), 1u64.to_be_bytes().to_vec()),
-            ],
-        ),
+    let meta = [
+        (b"consistent_index".to_vec(), applied.to_be_bytes().to_vec()),
+        (b"scheduledCompactRev".to_vec(), MADE_UP.to_vec()),
+        (b"term".to_vec(), 1u64.to_be_bytes().to_vec()),
     ];
-    let mut planner = Planner::new(PAGE_BYTES);
-    for (name, pairs) in &buckets {
-        planner.bucket(name.len());
-        pairs.iter().for_each(|(key, value)| planner.pair(key.len(), value.len()));
-    }
-    let mut writer = Writer::new(planner.finish());
-    for (name, pairs) in &buckets {
-        writer.bucket(name.as_bytes()).expect("in order");
-        pairs.iter().for_each(|(key, value)| writer.pair(key, value).expect("in order"));
-    }
-    writer.finish().expect("as planned");
-    std::iter::from_fn(|| writer.pop_chunk()).flatten().collect()
+    bolt_file::content(&[
+        Bucket { name: "key".into(), pairs: [(MADE_UP.to_vec(), Vec::new())].into() },
+        Bucket { name: "members".into(), pairs: members.collect() },
+        Bucket { name: "meta".into(), pairs: meta.into() },
+    ])
 }

@@ -33,6 +33,7 @@ use crate::world::wakes::{self, WakeOrder};
 use crate::world::whose;
 
 /// The world as one process sees it.
+#[derive(Clone)]
 pub struct SimRuntime {
     /// The machine that the process runs on.
     pub machine: MachineId,
@@ -234,6 +235,18 @@ impl Disk for SimRuntime {
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.disk.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_dir(path)
+    }
+
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        self.disk.exchange(one, other)
+    }
+
+    fn leads_elsewhere(&self, path: &Path) -> io::Result<bool> {
+        self.disk.leads_elsewhere(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

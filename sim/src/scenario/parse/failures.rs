@@ -8,6 +8,7 @@ use crate::scenario::read::{LineWords, ScenarioError};
 use crate::scenario::{Deed, MachineSelector};
 use crate::world::dice::Latency;
 use crate::world::net::NetKnobs;
+use crate::world::tools::{Chore, Layout, Vintage};
 use crate::world::units::Signed;
 
 /// Reads the failures that only scenarios have, such as `partition` or `wipe`. Also reads `heal` and `crash`.
@@ -29,6 +30,14 @@ pub(super) fn harm(words: &mut LineWords) -> Result<Option<Deed>, ScenarioError>
         Deed::Wipe(who(words)?)
     } else if words.take("restore the backup on") {
         Deed::RestoreBackup(who(words)?)
+    } else if words.take("erase the files of") {
+        Deed::EraseFiles(who(words)?)
+    } else if words.take("run etcd") {
+        let minor = words.value("a release, as in 3.6", |text| text.strip_prefix("3.")?.parse().ok())?;
+        words.need("as")?;
+        let who = who(words)?;
+        words.need("for")?;
+        Deed::RunEtcd(minor, who, span(words)?)
     } else if words.take("set") {
         let who = who(words)?;
         words.need("apart")?;
@@ -122,8 +131,33 @@ pub(super) fn action(words: &mut LineWords) -> Result<Option<Action<MachineSelec
         words.need("by")?;
         Action::ClockLeap(who, span(words)?)
     } else {
+        return chore(words);
+    }))
+}
+
+fn chore(words: &mut LineWords) -> Result<Option<Action<MachineSelector>>, ScenarioError> {
+    Ok(Some(if words.take("convert") {
+        let who = who(words)?;
+        words.need("to etcd")?;
+        let vintage = optional(words, Vintage::WORDS);
+        words.need(", then back")?;
+        Action::Chore(who, Chore::Convert(vintage, optional(words, Layout::WORDS)))
+    } else if words.take("replace") {
+        let who = who(words)?;
+        words.need("by a copy")?;
+        Action::Chore(who, Chore::ReplaceByCopy)
+    } else if words.take("rehearse a restore of") {
+        Action::Chore(who(words)?, Chore::RehearseRestore)
+    } else if words.take("rehearse a backup of") {
+        Action::Chore(who(words)?, Chore::RehearseBackup)
+    } else {
         return Ok(None);
     }))
+}
+
+/// Returns the value whose words come next, or else the last one.
+fn optional<T: Copy>(words: &mut LineWords, [first, second, last]: [(T, &str); 3]) -> T {
+    [first, second].into_iter().find(|(_, phrase)| words.take(phrase.trim())).unwrap_or(last).0
 }
 
 /// Reads the properties of the network that differ from the usual ones.

@@ -16,13 +16,27 @@ use crate::world::discovery::find_founders;
 use crate::world::net::frames::FrameNet;
 use crate::world::net::meter::MeteredListener;
 use crate::world::release::Installed;
+use crate::world::runtime::SimRuntime;
 use crate::world::settings::Setting;
 use crate::world::tls::MemberTls;
+use crate::world::tools::NO_ROOM;
 use crate::world::{clock, lock, restored};
 
 /// Runs process `number` of `machine` until its member stops or fails to start.
-pub(super) async fn live(cluster: Arc<Cluster>, machine: Arc<MemberMachine>, rt: Rt, number: u64, flags: Vec<Setting>) {
+pub(super) async fn live(
+    cluster: Arc<Cluster>,
+    machine: Arc<MemberMachine>,
+    process: Arc<SimRuntime>,
+    number: u64,
+    flags: Vec<Setting>,
+) {
     let mut settings = cluster.settings(&machine, &flags);
+    match cluster.do_chores(&machine, &process, &settings) {
+        Err(error) if error.contains(NO_ROOM) => return cluster.ended(&machine, number, &error, true).await,
+        Err(error) => return cluster.exited(&machine, number, format!("fails at a chore: {error}")).await,
+        Ok(()) => {}
+    }
+    let rt: Rt = process;
     if let Some(url) = cluster.discovery_url.get()
         && let Err(error) = find_founders(&rt, url, &mut settings).await
     {

@@ -1,7 +1,7 @@
 //! One directory on the simulated disk: the names that readers see, the durable names, and the changes between them.
 //! `SimDisk` has one for each directory, and tells it of every change and every crash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::clock::{self, SimTime};
 use crate::world::dice::Dice;
@@ -26,6 +26,16 @@ pub enum NameChange {
         /// The file or directory.
         node: InodeId,
     },
+    /// Lets two names point at each other's file or directory, in one step. Holds the result.
+    Exchange([(String, InodeId); 2]),
+    /// Removes the name of a file that has got another one in the directory `to`. A rename never loses both names, so only
+    /// a sync makes this durable, and that syncs `to` first.
+    MoveAway {
+        /// The old name.
+        name: String,
+        /// The directory with the new name.
+        to: InodeId,
+    },
     /// Makes all earlier changes durable when it ends.
     Sync,
 }
@@ -46,11 +56,18 @@ impl CachedDirectory {
 
     /// Every file or directory that a name may point at after some crash.
     pub fn reachable(&self) -> impl Iterator<Item = InodeId> {
-        let pending = self.pending.iter().filter_map(|item| match &item.change {
-            NameChange::Link(_, node) | NameChange::Rename { node, .. } => Some(*node),
-            NameChange::Unlink(_) | NameChange::Sync => None,
+        let pending = self.pending.iter().flat_map(|item| match &item.change {
+            NameChange::Link(_, node) | NameChange::Rename { node, .. } => vec![*node],
+            NameChange::Exchange([(_, one), (_, other)]) => vec![*one, *other],
+            NameChange::Unlink(_) | NameChange::MoveAway { .. } | NameChange::Sync => Vec::new(),
         });
         self.names.values().chain(self.durable.values()).copied().chain(pending)
+    }
+
+    /// The directories into which files have moved from here since the last sync.
+    pub fn moved_to(&self) -> BTreeSet<InodeId> {
+        let target = |change: &NameChange| if let NameChange::MoveAway { to, .. } = change { Some(*to) } else { None };
+        self.pending.iter().filter_map(|item| target(&item.change)).collect()
     }
 
     /// Applies a change. It becomes durable with a later sync.
@@ -84,7 +101,7 @@ impl CachedDirectory {
         if !self.pending.is_empty() {
             let pattern = CrashPattern::draw(dice);
             for item in std::mem::take(&mut self.pending) {
-                if item.start > at || matches!(item.change, NameChange::Sync) {
+                if item.start > at || matches!(item.change, NameChange::Sync | NameChange::MoveAway { .. }) {
                     continue;
                 }
                 let keep = match pattern {
@@ -119,7 +136,8 @@ fn apply(names: &mut BTreeMap<String, InodeId>, change: &NameChange) {
         NameChange::Link(name, node) => {
             names.insert(name.clone(), *node);
         }
-        NameChange::Unlink(name) => {
+        NameChange::Exchange(pairs) => names.extend(pairs.clone()),
+        NameChange::Unlink(name) | NameChange::MoveAway { name, .. } => {
             names.remove(name);
         }
         NameChange::Rename { from, to, node } => {

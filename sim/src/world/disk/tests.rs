@@ -1,5 +1,7 @@
 //! Tests of the simulated disk as a process sees it: crashes, fuses, injected errors and changes of speed.
 
+use quorate_runtime::disk::{File, OpenMode};
+
 use super::*;
 
 fn disk(seed: u64) -> Arc<SimDisk> {

@@ -1,0 +1,63 @@
+//! The fault `tools`: an operator ends a member, and converts, copies or restores its files (`world::tools`). The power
+//! often fails meanwhile. The module `run` starts the fault if the plan of the run includes it.
+//!
+//! Its budget, that is what it may break and what must still hold: the same as for a kill or a power failure. The member
+//! must start afterwards with everything that it had.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_runtime::BoxFuture;
+
+use super::crash_in_call::{FuseOutcome, burn_down};
+use super::{Fault, Stage, draw_mean_secs, interval};
+use crate::actions::Action;
+use crate::world::dice::Dice;
+use crate::world::tools::{Chore, Layout, Vintage};
+
+/// The name of this fault.
+pub const NAME: &str = "tools";
+
+/// More than the disk calls of the longest chore.
+const CALLS_MAX: u64 = 300;
+
+/// Does chores on the files of members.
+pub struct Tools {
+    every: Duration,
+    /// Percent of attempts at a chore during which the power fails.
+    interrupted: u64,
+}
+
+impl Tools {
+    pub(super) fn draw(dice: &mut Dice) -> Self {
+        Self { every: draw_mean_secs(dice, 10, 40), interrupted: *dice.pick(&[30, 70]) }
+    }
+}
+
+impl Fault for Tools {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            while stage.pause(interval(&mut dice, self.every)).await {
+                let machine = dice.pick(&stage.cluster.members()).clone();
+                let number = machine.machine;
+                if !stage.act(dice.pick(&[Action::Kill(number), Action::Crash(number)])) {
+                    continue;
+                }
+                let convert = Chore::Convert(dice.pick(&Vintage::WORDS).0, dice.pick(&Layout::WORDS).0);
+                let chores = [convert, convert, Chore::ReplaceByCopy, Chore::RehearseRestore, Chore::RehearseBackup];
+                stage.act(&Action::Chore(number, *dice.pick(&chores)));
+                stage.strike(NAME);
+                while stage.act(&Action::Start(number)) && dice.percent(self.interrupted) && !stage.is_over() {
+                    stage.act(&Action::CrashAfter(number, dice.below(CALLS_MAX)));
+                    if burn_down(stage, &machine).await == FuseOutcome::Never {
+                        break;
+                    }
+                }
+            }
+        })
+    }
+}

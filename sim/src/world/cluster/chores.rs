@@ -1,0 +1,57 @@
+//! Keeps the chores of a machine until its next process has done them (`world::tools`).
+
+use std::sync::Arc;
+
+use quorate_member::MemberConfig;
+use quorate_runtime::Rt;
+use quorate_runtime::disk::remove_all;
+
+use super::{Cluster, MemberMachine};
+use crate::world::lock;
+use crate::world::runtime::SimRuntime;
+use crate::world::tools::{Chore, ChoreUnderWay, Comparison, Layout};
+
+impl Cluster {
+    /// What the chores have found in the files before and after them.
+    pub fn comparisons(&self) -> Vec<Comparison> {
+        lock(&self.comparisons).clone()
+    }
+
+    /// Does the chores of `machine`. After an error the next process goes on with them.
+    pub(super) fn do_chores(
+        &self,
+        machine: &MemberMachine,
+        process: &SimRuntime,
+        config: &MemberConfig,
+    ) -> Result<(), String> {
+        let mut chores = lock(&machine.chores);
+        while let Some(next) = chores.front_mut() {
+            let layout = if let Chore::Convert(_, layout) = next.chore { layout } else { Layout::Usual };
+            let rt: Rt = Arc::new(SimRuntime { disk: process.disk.for_tools(layout), ..process.clone() });
+            let is_done = next.go_on(&rt, config, &mut lock(&self.comparisons)).map_err(|error| error.to_string())?;
+            let result = if is_done { "done" } else { "not possible" };
+            self.world.tell(format!("{result}: {}", next.chore.of(&machine.name)));
+            chores.pop_front();
+        }
+        Ok(())
+    }
+}
+
+impl MemberMachine {
+    /// Lets the next process do `chore` before it starts the member.
+    pub fn add_chore(&self, chore: Chore) {
+        lock(&self.chores).push_back(ChoreUnderWay::new(chore));
+    }
+
+    /// True until all chores are done.
+    pub fn has_chores(&self) -> bool {
+        !lock(&self.chores).is_empty()
+    }
+
+    /// Removes the data directory of the serving member, which may then stop without a complaint.
+    pub fn erase_files(&self) -> Result<(), String> {
+        let server = self.server().ok_or_else(|| format!("{} does not serve", self.name))?;
+        lock(&self.state).process.iter_mut().for_each(|process| process.may_refuse = true);
+        remove_all(&*server.rt, &self.limits.settings.data_dir).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,80 @@
+//! Reads what the files of a stopped member hold, so that it can be compared before and after a chore.
+
+use std::collections::BTreeMap;
+
+use quorate_member::MemberConfig;
+use quorate_member::offline::StoppedMember;
+use quorate_runtime::Rt;
+use quorate_types::Revision;
+
+use super::Outcome;
+
+/// The parts that a new cluster takes over.
+const DATA: [&str; 4] = ["keys", "leases", "users and roles", "alarms"];
+
+/// The state of a member: each part by its name, as text. Empty if there is no member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holdings(pub BTreeMap<&'static str, String>);
+
+/// What a chore must keep.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Parts {
+    All,
+    Data,
+}
+
+/// The parts of a member's state that a chore must keep, before and after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// The chore and its machine, in words.
+    pub chore: String,
+    /// The original.
+    pub before: Holdings,
+    /// What the tools have written.
+    pub after: Holdings,
+}
+
+impl Comparison {
+    pub(super) fn new(chore: String, before: &Holdings, after: &Holdings, parts: Parts) -> Self {
+        let [before, after] = [before, after].map(|holdings| {
+            let mut kept = holdings.clone();
+            kept.0.retain(|part, _| parts == Parts::All || DATA.contains(part));
+            kept
+        });
+        Self { chore, before, after }
+    }
+}
+
+/// Opens the member's files. What a start would repair is repaired in memory only, so the tools meet it too.
+pub(super) fn look(rt: &Rt, config: &MemberConfig) -> Outcome<StoppedMember> {
+    Ok(StoppedMember::open(&quorate_utl::read_only(rt), config)?)
+}
+
+impl Holdings {
+    pub(super) fn of(rt: &Rt, config: &MemberConfig) -> Outcome<Self> {
+        let member = look(rt, config)?;
+        let view = member.store.reader().view();
+        let (hash, auth, conf_state) = (view.hash_kv(Revision(0))?, view.auth(), view.conf_state());
+        let sorted = |ids: &[u64]| ids.iter().copied().collect::<std::collections::BTreeSet<_>>();
+        let later = member.entries.iter().filter(|entry| entry.index() > view.applied().0.0);
+        let later: Vec<_> = later.map(|entry| (entry.index(), entry.term(), crc32c::crc32c(entry.data()))).collect();
+        // A term that only the database knows has no vote.
+        let vote = (member.hard_state.vote() != 0).then(|| (member.hard_state.term(), member.hard_state.vote()));
+        Ok(Self(BTreeMap::from([
+            ("keys", format!("{} with {hash:?}", view.key_count())),
+            ("leases", format!("{:?}", view.leases())),
+            ("users and roles", format!("{:?}", (auth.is_enabled(), auth.revision(), auth.users(), auth.roles()))),
+            ("alarms", format!("{:?}", view.alarms())),
+            ("members", format!("{:?}, and removed {:?}", view.members(), view.removed())),
+            (
+                "voters and learners",
+                format!("{:x?}", [&conf_state.voters, &conf_state.learners].map(|ids| sorted(ids))),
+            ),
+            ("cluster's version", format!("{:?}", (view.cluster_version(), view.downgrade_target()))),
+            ("v2 keys", format!("{:?} at index {}", view.v2_key_count(), view.v2_index())),
+            ("ids", format!("{} in {}", member.id, member.cluster_id)),
+            ("term and vote", format!("{vote:?}")),
+            ("log", format!("{:?}, then {later:?}", view.applied())),
+        ])))
+    }
+}
