@@ -1,5 +1,7 @@
-//! Defragmentations: takes operators' requests to the apply loop, and their results back. The API's `Maintenance`
-//! service calls it through `Member::defragment`.
+//! Defragmentations: takes operators' requests to the apply loop, and their results back.
+//!
+//! An operator compacts and then defragments, often in one script. So a defragmentation waits until this member has
+//! applied that compaction, and the store waits until the compaction has deleted its rows.
 //!
 //! The store copies its database while it goes on applying entries (`quorate_store`, `defragment`). One defragmentation
 //! runs at a time. Requests that arrive meanwhile wait for the next defragmentation and share it, because the copy
@@ -12,21 +14,29 @@
 //! With `--bootstrap-defrag-threshold-megabytes`, a member defragments once after its start. Unlike etcd, it serves
 //! clients meanwhile, and the start does not fail if the defragmentation does.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::clock::MonoTime;
+use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::mark;
 use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_store::{Defragmented, Store, StoreError, StoreReader, View};
 use quorate_types::{Error, GoDuration, HumanBytes};
 
 use crate::disk_room::DiskRoom;
+use crate::linearizer::Linearizer;
 use crate::messages::{ApplyCommand, DefragmentError, DefragmentReply};
+
+/// The longest wait for entries that other members have applied. A member without a quorum can be defragmented too.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
+/// Pause between two checks whether a compaction has finished.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Asks the apply loop for defragmentations.
 #[derive(Clone)]
 pub struct Defragmenter {
     pub reader: StoreReader,
+    pub linearizer: Arc<Linearizer>,
     pub disk_room: DiskRoom,
     pub apply_commands: mpsc::UnboundedSender<ApplyCommand>,
 }
@@ -35,12 +45,27 @@ impl Defragmenter {
     /// Copies the database into a new file, without the pages that it does not use, and continues with that file.
     /// Requests are served meanwhile.
     pub async fn defragment(&self) -> Result<(), DefragmentError> {
-        let checked = self.disk_room.check_copy(&self.reader).await;
-        checked.map_err(|text: String| DefragmentError::Failed(text.into()))?;
+        if self.linearizer.status.leader().is_some() {
+            let _behind = clock::timeout(&*self.disk_room.rt, CATCH_UP_LIMIT, self.linearizer.linearize()).await;
+        }
+        self.check_room().await.map_err(|text: String| DefragmentError::Failed(text.into()))?;
         let (reply, answer) = oneshot::channel();
         let asked = self.apply_commands.send(ApplyCommand::Defragment { reply });
         asked.map_err(|_gone| DefragmentError::Refused(Error::Stopped))?;
         answer.await.unwrap_or(Err(DefragmentError::Refused(Error::Stopped)))
+    }
+
+    /// Checks that the disk has room for the copy. A compaction that is under way may still make the copy small enough.
+    async fn check_room(&self) -> Result<(), String> {
+        let compaction = self.reader.view().compact_revision();
+        loop {
+            let is_finished = self.reader.view().finished_compact_revision() >= compaction;
+            let checked = self.disk_room.check_copy(&self.reader).await;
+            if checked.is_ok() || is_finished || self.apply_commands.is_closed() {
+                return checked;
+            }
+            self.disk_room.rt.sleep(LOOK_INTERVAL).await;
+        }
     }
 }
 

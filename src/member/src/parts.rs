@@ -169,6 +169,7 @@ impl MemberParts {
             },
             defragmenter: Defragmenter {
                 reader: reader.clone(),
+                linearizer: Arc::clone(&linearizer),
                 disk_room: DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: Arc::clone(&hasher.worker) },
                 apply_commands,
             },

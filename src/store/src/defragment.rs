@@ -1,7 +1,9 @@
 //! Defragmentation copies the database into a new, smaller file, which then replaces the old one. Entries are applied
 //! and flushed meanwhile. The writer (`store`) schedules the steps, and `job` runs them.
 //!
-//! 1. The new file is created beside the database. The next start removes a file with this name ([`unfinished`]).
+//! 1. The copy waits until all compactions that were applied before the request have deleted their rows; it would free
+//!    nothing otherwise. Then the new file is created beside the database. The next start removes a file with this name
+//!    ([`unfinished`]).
 //! 2. Each job copies one slice of rows, in their order. Between two slices, flushes append rows to the old file; the
 //!    copy reaches them later. The copy reaches the end, because a slice is larger than what is appended meanwhile. No
 //!    compaction deletes rows until the copy is complete.
@@ -51,6 +53,8 @@ pub(crate) fn remove_left_over(disk: &(dyn Disk + '_), path: &Path) -> Result<()
 pub(crate) struct DatabaseCopy {
     options: BackendOptions,
     slice_bytes_max: u64,
+    /// The revision of the compaction that must finish first.
+    after_compaction: i64,
     into: Option<OpenDatabase>,
     last: Option<RowKey>,
     rows: u64,
@@ -74,9 +78,14 @@ pub(crate) enum CopyStep {
 }
 
 impl DatabaseCopy {
-    /// A copy that contains nothing yet.
-    pub(crate) fn new(options: BackendOptions, slice_bytes_max: u64) -> Self {
-        Self { options, slice_bytes_max, into: None, last: None, rows: 0, row_bytes: 0 }
+    /// A copy that contains nothing yet. It begins once the compaction at the revision `after_compaction` has finished.
+    pub(crate) fn new(options: BackendOptions, slice_bytes_max: u64, after_compaction: i64) -> Self {
+        Self { options, slice_bytes_max, after_compaction, into: None, last: None, rows: 0, row_bytes: 0 }
+    }
+
+    /// True if the copy need not wait for a compaction in the database whose state record is `record`.
+    pub(crate) fn may_run(&self, record: &StateRecord) -> bool {
+        record.compact_finished >= self.after_compaction
     }
 
     /// Copies the next slice of the database `from`. Its file is `path`, and its state record is `record`.

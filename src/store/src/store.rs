@@ -430,13 +430,16 @@ impl Store {
         // may be deleted.
         let unfinished = self.durable.compact_finished < self.durable.compact_scheduled;
         // While a copy is under way, no row may be deleted: the copy may already contain it.
-        let may_delete = !matches!(self.jobs.defragment, DefragmentState::Copying(_));
+        let may_delete = !self.is_copying();
         (self.may_begin_job() && unfinished && may_delete).then_some(self.jobs.compact_at)
     }
 
     fn copy_due_at(&self) -> Option<MonoTime> {
-        (self.may_begin_job() && matches!(self.jobs.defragment, DefragmentState::Copying(_)))
-            .then_some(MonoTime::from_nanos(0))
+        (self.may_begin_job() && self.is_copying()).then_some(MonoTime::from_nanos(0))
+    }
+
+    fn is_copying(&self) -> bool {
+        matches!(&self.jobs.defragment, DefragmentState::Copying(copy) if copy.may_run(&self.durable))
     }
 
     /// Starts a defragmentation. The next jobs copy the database, one slice each. [`Store::defragmented`] returns the
@@ -449,6 +452,7 @@ impl Store {
         self.jobs.defragment = DefragmentState::Copying(Box::new(DatabaseCopy::new(
             self.options.backend(),
             self.options.defragment_slice_bytes,
+            self.published.lock().compacted,
         )));
     }
 

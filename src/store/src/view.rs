@@ -119,6 +119,11 @@ impl View {
         Revision(self.compacted)
     }
 
+    /// The revision of the last compaction that has deleted all its rows; -1 if there was none.
+    pub fn finished_compact_revision(&self) -> Revision {
+        Revision(self.rows.compact_finished())
+    }
+
     /// Index and term of the last entry that this view contains.
     pub fn applied(&self) -> (LogIndex, Term) {
         (self.applied_index, self.applied_term)

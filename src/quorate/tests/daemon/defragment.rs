@@ -1,4 +1,4 @@
-//! Tests the defragmentation at start (`--bootstrap-defrag-threshold-megabytes`).
+//! Tests the defragmentation at start (`--bootstrap-defrag-threshold-megabytes`), and right after a compaction.
 
 use std::fs;
 use std::path::Path;
@@ -65,4 +65,18 @@ fn a_start_defragments_the_database_if_that_frees_enough() {
     end(daemon);
     let after = file_bytes(dir.path());
     assert!(after < before / 2, "{before} bytes became {after}");
+}
+
+#[test]
+fn a_defragmentation_right_after_a_compaction_frees_its_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).arg("--compaction-batch-limit=1"));
+    let client = serving(&mut daemon);
+    let call = |path: &str, body: &str| assert!(send(&client, "POST", path, body).0.starts_with("HTTP/1.1 200"));
+    let put = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "YWJj".repeat(10_000));
+    (0..16).for_each(|_| call("/v3/kv/put", &put));
+    call("/v3/kv/compaction", r#"{"revision":"17"}"#);
+    call("/v3/maintenance/defragment", "{}");
+    let ended = daemon.wait_for("finished defragmenting directory");
+    assert!(ended["current-db-size-bytes"].as_u64().unwrap() < 60_000, "one value of 30 kB is left: {ended}");
 }

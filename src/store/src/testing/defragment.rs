@@ -100,6 +100,29 @@ fn a_defragmentation_returns_the_space_that_a_compaction_has_freed() {
 }
 
 #[test]
+fn a_defragmentation_waits_for_the_compaction_before_it() {
+    // The request comes before the compaction is flushed, and after each of its first jobs.
+    for jobs_before in 0..4 {
+        let mut bench = used();
+        for _ in 0..50 {
+            put(&mut bench, "key 1", 0);
+        }
+        bench.run_jobs().expect("a healthy disk");
+        let full = bench.store.reader().view();
+        compact(&mut bench, full.revision().0);
+        for _ in 0..jobs_before {
+            if let Some(job) = take_job(&mut bench) {
+                run(&mut bench, job).expect("a healthy disk");
+            }
+        }
+        defragment(&mut bench);
+        let view = bench.store.reader().view();
+        assert_eq!(view.db_size_bytes(), view.db_size_in_use_bytes(), "after {jobs_before} jobs");
+        assert!(view.db_size_bytes() < full.db_size_in_use_bytes());
+    }
+}
+
+#[test]
 fn entries_continue_and_compactions_wait_during_a_defragmentation() {
     let mut bench = used();
     bench.store.defragment();
