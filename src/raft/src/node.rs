@@ -174,8 +174,8 @@ impl Node {
             wire::hard_state_to_raft(&config.hard_state),
             wire::conf_state_to_raft(&config.conf_state),
         );
-        let raw =
-            RawNode::new(&raft_config, log, &drain::logger()).map_err(|error| NodeError::Refused(error.to_string()))?;
+        let raw = RawNode::new(&raft_config, log, &drain::logger(config.id))
+            .map_err(|error| NodeError::Refused(error.to_string()))?;
         let mut node = Self {
             jitter_drawn_for: (raw.raft.term, raw.raft.state, raw.raft.leader_id),
             raw,
@@ -644,6 +644,7 @@ impl Node {
         let raft = &self.raw.raft;
         let now = (raft.term, raft.state, raft.leader_id);
         if now != self.jitter_drawn_for {
+            drain::log_leader(self.id, self.jitter_drawn_for.2, raft.leader_id, raft.term);
             self.jitter_drawn_for = now;
             self.draw_election_timeout();
         }

@@ -1,7 +1,5 @@
 //! Periodically replaces the proxy's endpoints with the client URLs of the members (`--endpoints-auto-sync-interval`).
 //! An empty list never replaces them.
-//!
-//! `start` in the parent module begins the task.
 
 use std::sync::Arc;
 
@@ -17,6 +15,7 @@ pub fn begin(proxy: &Arc<Proxy>) {
     let Some(interval) = proxy.options.sync_interval else { return };
     let (proxy, rt) = (Arc::clone(proxy), proxy.upstream.rt.clone());
     rt.clone().spawn(Box::pin(async move {
+        let mut synced = Vec::new();
         loop {
             rt.sleep(interval).await;
             let (nobody, request) = (Caller::default(), MemberListRequest::default());
@@ -24,7 +23,10 @@ pub fn begin(proxy: &Arc<Proxy>) {
                 Ok(listed) => {
                     let found = endpoints(listed);
                     // If no member has a usable client URL, the present endpoints stay.
-                    if !found.is_empty() {
+                    if !found.is_empty() && found != synced {
+                        let endpoints: Vec<&str> = found.iter().map(|endpoint| endpoint.text.as_str()).collect();
+                        tracing::info!(?endpoints, "set etcd endpoints by autoSync");
+                        synced.clone_from(&found);
                         proxy.upstream.members.replace(found);
                     }
                 }

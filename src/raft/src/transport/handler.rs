@@ -108,18 +108,23 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
     let kind = kind.filter(|_| !from.contains('/')).ok_or(invalid_path)?;
     let from = headers::parse_member_id(from).ok_or((StatusCode::NOT_FOUND, "invalid from"))?;
     if local.inbox.is_removed(from) {
-        tracing::warn!(%from, "refused a stream to a member that was removed");
+        tracing::warn!(remote_peer_id_from = %from, "rejected stream from remote peer because it was removed");
         return Err((StatusCode::GONE, "removed member"));
     }
     let not_found = (StatusCode::NOT_FOUND, "error sender not found");
     let Some(peer) = transport.member(from) else {
         learn(transport, headers, from);
-        tracing::warn!(%from, cluster = %local.config.cluster_id, "refused a stream to an unknown member");
+        tracing::warn!(remote_peer_id_from = %from, cluster_id = %local.config.cluster_id, "failed to find remote peer in cluster");
         return Err(not_found);
     };
     let to = headers::text(headers, &headers::TO).unwrap_or("");
     if to != local.config.id.to_string() {
-        tracing::warn!(%from, to, own = %local.config.id, "refused a stream that is meant for another member");
+        tracing::warn!(
+            local_member_id = %local.config.id,
+            remote_peer_id_header = to,
+            remote_peer_id_from = %from,
+            "ignored streaming request; ID mismatch"
+        );
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
     StreamBody::attach(peer, kind).ok_or(not_found)

@@ -111,14 +111,21 @@ pub fn check_compatible(headers: &HeaderMap, config: &TransportConfig) -> Result
             version = shown(remote),
             needs_at_least = shown(remote_oldest),
             own_version = config.server_version,
-            "refused a request of a member whose version does not fit ours"
+            "failed version compatibility check"
         );
         return Err(INCOMPATIBLE_VERSION);
     }
     // Compared as text, as etcd does it.
     let cluster = text(headers, &CLUSTER_ID).unwrap_or("");
     if cluster != config.cluster_id.to_string() {
-        tracing::warn!(from, cluster, own_cluster = %config.cluster_id, "refused a request of a member of another cluster");
+        tracing::warn!(
+            local_member_id = %config.id,
+            local_member_cluster_id = %config.cluster_id,
+            remote_peer_server_name = from,
+            remote_peer_cluster_id = cluster,
+            reason = "the sender is a member of another cluster",
+            "request cluster ID mismatch"
+        );
         return Err(CLUSTER_ID_MISMATCH);
     }
     Ok(())

@@ -200,7 +200,7 @@ impl Transport {
             // An unknown sender may have become a member. The URLs in the member list replace the URLs that it sent.
             handle.peer.urls.update(&urls);
             handle.become_member();
-            tracing::info!(peer = %id, ?urls, "added a peer");
+            tracing::info!(remote_peer_id = %id, remote_peer_urls = ?urls, "added remote peer");
         }
     }
 
@@ -225,7 +225,7 @@ impl Transport {
     pub fn update_peer(&self, id: MemberId, urls: Vec<String>) {
         if let Some(handle) = self.peers().by_id.get(&id) {
             handle.peer.urls.update(&urls);
-            tracing::info!(peer = %id, ?urls, "updated a peer");
+            tracing::info!(updated_remote_peer_id = %id, updated_remote_peer_urls = ?urls, "updated remote peer");
         }
     }
 
@@ -234,7 +234,7 @@ impl Transport {
     pub fn remove_peer(&self, id: MemberId) {
         let removed = self.peers().by_id.remove(&id);
         if removed.is_some() {
-            tracing::info!(peer = %id, "removed a peer");
+            tracing::info!(removed_remote_peer_id = %id, "removed remote peer");
         }
     }
 

@@ -172,7 +172,7 @@ impl Peer {
         if activity.since.is_none() {
             activity.since = Some(now);
             drop(activity);
-            tracing::info!(peer = %self.id, "peer became active");
+            tracing::info!(peer_id = %self.id, "peer became active");
         }
     }
 
@@ -182,7 +182,8 @@ impl Peer {
         if activity.since.take().is_some() {
             activity.disconnects += 1;
             drop(activity);
-            tracing::warn!(peer = %self.id, channel, action, %reason, "peer became inactive");
+            let error = format!("failed to {action} {} on {channel} ({reason})", self.id);
+            tracing::warn!(peer_id = %self.id, error, "peer became inactive (message send to peer failed)");
         } else {
             drop(activity);
             tracing::debug!(peer = %self.id, channel, action, %reason, "peer is still inactive");

@@ -27,6 +27,8 @@ const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
 enum OpenStreamError {
     /// The peer's release does not serve such streams. The peer may still be alive.
     Unsupported,
+    /// The peer belongs to the cluster with this id.
+    OtherCluster(String),
     Failed(CallError),
 }
 
@@ -59,10 +61,23 @@ pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
             Ok((mut connection, body)) => {
                 peer.activate();
                 last_failure.clear();
-                tracing::info!(peer = %peer.id(), stream = kind.name(), "reading the peer's stream");
+                let (stream_reader_type, local_member_id, remote_peer_id) =
+                    (kind.log_name(), peer.local().config.id, peer.id());
+                tracing::info!(
+                    stream_reader_type,
+                    %local_member_id,
+                    %remote_peer_id,
+                    "established TCP streaming connection with remote peer"
+                );
                 let mut wait_limit = WaitLimit::new(peer.rt().clone(), peer.local().read_limit());
                 let ended = connection.drive(read_frames(&peer, kind, body, &mut wait_limit)).await;
-                tracing::warn!(peer = %peer.id(), stream = kind.name(), reason = %ended, "lost the peer's stream");
+                tracing::warn!(
+                    stream_reader_type,
+                    %local_member_id,
+                    %remote_peer_id,
+                    error = %ended,
+                    "lost TCP streaming connection with remote peer"
+                );
                 if !matches!(ended, StreamEnd::Closed) {
                     peer.deactivate(kind.name(), "read", ended);
                 }
@@ -70,6 +85,14 @@ pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
             Err(failure) => {
                 let text = match failure {
                     OpenStreamError::Unsupported => "the peer's version does not serve such streams".to_owned(),
+                    OpenStreamError::OtherCluster(theirs) => {
+                        let text = format!("its cluster is {theirs}, ours is {}", peer.local().config.cluster_id);
+                        peer.deactivate(kind.name(), "dial", headers::CLUSTER_ID_MISMATCH);
+                        if text != last_failure {
+                            log_other_cluster(&peer, &theirs);
+                        }
+                        text
+                    }
                     OpenStreamError::Failed(error) => {
                         let text = error.to_string();
                         peer.deactivate(kind.name(), "dial", error);
@@ -85,6 +108,18 @@ pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
         }
         peer.rt().sleep_until(started + REDIAL_INTERVAL).await;
     }
+}
+
+fn log_other_cluster(peer: &Peer, theirs: &str) {
+    let config = &peer.local().config;
+    tracing::warn!(
+        remote_peer_id = %peer.id(),
+        remote_peer_cluster_id = theirs,
+        local_member_id = %config.id,
+        local_member_cluster_id = %config.cluster_id,
+        error = headers::CLUSTER_ID_MISMATCH,
+        "request sent was ignored by remote peer due to cluster ID mismatch"
+    );
 }
 
 async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), OpenStreamError> {
@@ -111,12 +146,11 @@ async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), O
                     local.inbox.removed(peer.id());
                     return Err(CallError::Refused("this member was removed from the cluster".to_owned()).into());
                 }
-                let theirs = headers::text(&head.headers, &headers::CLUSTER_ID).unwrap_or("");
-                let whose = match text == headers::CLUSTER_ID_MISMATCH {
-                    true => format!(" (its cluster is {theirs}, ours is {})", local.config.cluster_id),
-                    false => String::new(),
-                };
-                Err(CallError::Refused(format!("the peer answered {status}: {text}{whose}")).into())
+                if text == headers::CLUSTER_ID_MISMATCH {
+                    let theirs = headers::text(&head.headers, &headers::CLUSTER_ID).unwrap_or("");
+                    return Err(OpenStreamError::OtherCluster(theirs.to_owned()));
+                }
+                Err(CallError::Refused(format!("the peer answered {status}: {text}")).into())
             }
         }
     }

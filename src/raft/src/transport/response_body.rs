@@ -96,10 +96,10 @@ impl StreamBody {
     pub fn attach(peer: Arc<Peer>, kind: StreamKind) -> Option<Self> {
         let (number, replaced) = peer.outbox(kind).attach()?;
         if replaced {
-            tracing::info!(peer = %peer.id(), stream = kind.name(), "the peer dialed again; its old stream is closed");
+            log_writer(&peer, kind, "closed");
             peer.report_unreachable();
         }
-        tracing::info!(peer = %peer.id(), stream = kind.name(), "the peer reads our stream");
+        log_writer(&peer, kind, "established");
         peer.activate();
         let heartbeat = peer.rt().sleep(LINK_HEARTBEAT_INTERVAL);
         Some(Self { kind, number, encoder: Encoder::new(kind), heartbeat, batch: Vec::new(), rest: Bytes::new(), peer })
@@ -140,6 +140,16 @@ impl StreamBody {
     }
 }
 
+/// Logs etcd's line about a stream to `peer` that was `established`, `closed` or `lost`.
+fn log_writer(peer: &Peer, kind: StreamKind, event: &str) {
+    tracing::info!(
+        stream_writer_type = kind.log_name(),
+        local_member_id = %peer.local().config.id,
+        remote_peer_id = %peer.id(),
+        "{event} TCP streaming connection with remote peer"
+    );
+}
+
 impl Body for StreamBody {
     type Data = Bytes;
     type Error = std::convert::Infallible;
@@ -157,6 +167,7 @@ impl Drop for StreamBody {
         // The body was still attached, so the connection has broken. Messages that the connection had taken may be
         // lost, so Raft is told even if the outbox is empty.
         if self.peer.outbox(self.kind).detach(self.number) {
+            log_writer(&self.peer, self.kind, "lost");
             self.peer.deactivate(self.kind.name(), "write", "the connection is gone");
             self.peer.report_unreachable();
         }

@@ -42,6 +42,14 @@ pub enum StreamKind {
 }
 
 impl StreamKind {
+    /// The name in etcd's log lines.
+    pub(super) fn log_name(self) -> &'static str {
+        match self {
+            StreamKind::Message => "stream Message",
+            StreamKind::MsgApp => "stream MsgApp v2",
+        }
+    }
+
     /// The name of the stream in URL paths.
     pub const fn name(self) -> &'static str {
         match self {
