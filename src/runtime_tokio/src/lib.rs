@@ -11,7 +11,7 @@
 //!    returned, no thread can touch a file any more.
 //!
 //! Each trait of `quorate_runtime` has a file here: `clock`, `disk`, `net`, `random`, and `spawn` with the workers.
-//! `dns` looks up service records for `net`.
+//! `dns` looks up service records and the names of addresses for `net`.
 
 mod clock;
 mod disk;

@@ -81,6 +81,11 @@ impl Net for TokioRuntime {
 
     fn lookup_names(&self, address: IpAddr) -> BoxFuture<'_, io::Result<Vec<String>>> {
         Box::pin(async move {
+            match dns::lookup_names(address, self.random_u64() as u16).await {
+                // The system may have further sources of names (nsswitch.conf), but would wait for the same servers.
+                Err(error) if error.kind() != io::ErrorKind::TimedOut => {}
+                found => return found,
+            }
             // Tokio's threads for blocking calls also look up host names.
             let lookup = move || dns_lookup::getnameinfo(&SocketAddr::new(address, 0), 0);
             match tokio::task::spawn_blocking(lookup).await {

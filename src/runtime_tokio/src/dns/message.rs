@@ -1,13 +1,16 @@
-//! DNS messages (RFC 1035): a query for service records, and its answer. The resolver in `dns` writes and reads them,
-//! and a fuzz target tests the reader.
+//! DNS messages (RFC 1035): queries for service records and for the names of an address, and their answers.
 //!
 //! An answer may come from any host that can send a packet to this machine. So [`read_answer`] checks all lengths, and
 //! ignores a damaged answer.
+
+use std::net::IpAddr;
 
 use quorate_runtime::net::SrvRecord;
 
 /// The type of service records (RFC 2782).
 const SRV: u16 = 33;
+/// The type of records that give an address a name.
+const PTR: u16 = 12;
 /// The class of the internet.
 const INTERNET: u16 = 1;
 
@@ -22,12 +25,14 @@ const OUTCOME: u16 = 0xf;
 const NAME_BYTES_MAX: usize = 255;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// A DNS server's answer to a query for service records.
+/// A DNS server's answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsAnswer {
     /// The records, in the order of the message. There is at least one.
     Records(Vec<SrvRecord>),
-    /// The name does not exist, or has no service records.
+    /// The names of an address, in the order of the message. There is at least one.
+    Names(Vec<String>),
+    /// The name does not exist, or has no records of the wanted type.
     NoSuchName,
     /// The answer is too long for a packet. It has to be asked for over TCP.
     Truncated,
@@ -37,6 +42,19 @@ pub enum DnsAnswer {
 
 /// Makes the query for the service records of `name`. `None` if that is no valid name.
 pub fn write_query(id: u16, name: &str) -> Option<Vec<u8>> {
+    write(id, name, SRV)
+}
+
+/// Makes the query for the names of `address` (RFC 1035 3.5, RFC 3596 2.5).
+pub fn write_reverse_query(id: u16, address: IpAddr) -> Vec<u8> {
+    let (labels, domain): (Vec<String>, _) = match address {
+        IpAddr::V4(ip) => (ip.octets().iter().rev().map(u8::to_string).collect(), "in-addr.arpa"),
+        IpAddr::V6(ip) => (format!("{:032x}", ip.to_bits()).chars().rev().map(String::from).collect(), "ip6.arpa"),
+    };
+    write(id, &format!("{}.{domain}", labels.join(".")), PTR).expect("an address makes a valid name")
+}
+
+fn write(id: u16, name: &str, kind: u16) -> Option<Vec<u8>> {
     let mut query = Vec::with_capacity(HEADER_BYTES + name.len() + 6);
     // One question, and no records.
     for field in [id, WANTS_RECURSION, 1, 0, 0, 0] {
@@ -52,7 +70,7 @@ pub fn write_query(id: u16, name: &str) -> Option<Vec<u8>> {
     if query.len() - HEADER_BYTES > NAME_BYTES_MAX {
         return None;
     }
-    query.extend(SRV.to_be_bytes());
+    query.extend(kind.to_be_bytes());
     query.extend(INTERNET.to_be_bytes());
     Some(query)
 }
@@ -76,7 +94,9 @@ pub fn read_answer(query: &[u8], message: &[u8]) -> Option<DnsAnswer> {
         3 => return Some(DnsAnswer::NoSuchName),
         _ => return Some(DnsAnswer::Failed),
     }
-    let mut records = Vec::new();
+    // A query ends with the type and the class that it asks for.
+    let wanted = MessageCursor { message: query, at: query.len() - 4 }.u16()?;
+    let (mut records, mut names) = (Vec::new(), Vec::new());
     for _ in 0..answers {
         // The record's name is not checked: an alias (CNAME) may have led to another name.
         reader.skip_name()?;
@@ -84,18 +104,23 @@ pub fn read_answer(query: &[u8], message: &[u8]) -> Option<DnsAnswer> {
         let _time_to_live = reader.bytes(4)?;
         let len_bytes = usize::from(reader.u16()?);
         let end = reader.at + len_bytes;
-        if (kind, class) == (SRV, INTERNET) {
-            let (priority, weight, port) = (reader.u16()?, reader.u16()?, reader.u16()?);
-            let target = reader.name()?;
-            if reader.at != end {
-                return None;
-            }
-            records.extend(target.map(|target| SrvRecord { target, port, priority, weight }));
-        } else {
+        if (kind, class) != (wanted, INTERNET) {
             reader.bytes(len_bytes)?;
+        } else if kind == PTR {
+            names.extend(reader.name()?);
+        } else {
+            let (priority, weight, port) = (reader.u16()?, reader.u16()?, reader.u16()?);
+            records.extend(reader.name()?.map(|target| SrvRecord { target, port, priority, weight }));
+        }
+        if reader.at != end {
+            return None;
         }
     }
-    Some(if records.is_empty() { DnsAnswer::NoSuchName } else { DnsAnswer::Records(records) })
+    Some(match (records.is_empty(), names.is_empty()) {
+        (false, _) => DnsAnswer::Records(records),
+        (_, false) => DnsAnswer::Names(names),
+        _ => DnsAnswer::NoSuchName,
+    })
 }
 
 /// Reads a message from its beginning. Each method returns `None` if the message is too short.
@@ -198,6 +223,11 @@ pub(super) mod tests {
         record(SRV, &numbers.chain(target.iter().copied()).collect::<Vec<u8>>())
     }
 
+    /// A record with a name of an address.
+    pub fn ptr(name: &[u8]) -> Vec<u8> {
+        record(PTR, name)
+    }
+
     pub fn found(target: &str, port: u16, priority: u16, weight: u16) -> SrvRecord {
         SrvRecord { target: target.into(), port, priority, weight }
     }
@@ -211,6 +241,13 @@ pub(super) mod tests {
             assert_eq!(write_query(1, name), None, "{name}");
         }
         assert!(write_query(1, &"abcdefg.".repeat(31)).is_some());
+    }
+
+    #[test]
+    fn a_reverse_query_has_the_address_backward() {
+        let query = |address: &str| write_reverse_query(1, address.parse().unwrap());
+        assert_eq!(Some(query("10.1.2.3")), write(1, "3.2.1.10.in-addr.arpa", PTR));
+        assert_eq!(Some(query("fd00::1a")), write(1, &format!("a.1.{}d.f.ip6.arpa", "0.".repeat(28)), PTR));
     }
 
     #[test]

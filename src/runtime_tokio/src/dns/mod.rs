@@ -1,5 +1,5 @@
-//! Looks up DNS service records. The system's own functions (`getaddrinfo`) only find addresses. `net` calls this
-//! module for `Net::lookup_srv`, by which members and clients discover a cluster.
+//! Looks up DNS service records, and all names of an address. The system's own functions find no service records
+//! (`getaddrinfo`), and only the first name (`getnameinfo`). The workspace's manifest says why no library does this.
 //!
 //! The rules are those of Go's resolver, which etcd uses. The servers of `/etc/resolv.conf` are asked in turn, over
 //! UDP, and over TCP if the answer is too long for a packet. The variable `QUORATE_RESOLV_CONF` can name another file
@@ -19,10 +19,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use message::{DnsAnswer, read_answer, write_query};
+use message::{DnsAnswer, read_answer, write_query, write_reverse_query};
 use settings::{DnsSettings, FILE_VARIABLE};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
+const HOSTS: &str = "/etc/hosts";
 
 /// The longest packet. Without an extension, servers send at most 512 bytes.
 const PACKET_BYTES_MAX: usize = 4096;
@@ -30,46 +31,76 @@ const PACKET_BYTES_MAX: usize = 4096;
 /// Returns the service records of `name`, in the order in which a client should try them. `random` returns random
 /// numbers.
 pub async fn lookup_srv(name: &str, random: impl Fn() -> u64) -> io::Result<Vec<SrvRecord>> {
-    let file = env::var(FILE_VARIABLE).unwrap_or_else(|_| RESOLV_CONF.into());
-    let text = match fs::read_to_string(&file) {
-        Ok(text) => text,
-        // As in the C library, a missing file means the defaults. But a file that an operator has named must exist.
-        Err(error) if error.kind() == io::ErrorKind::NotFound && file == RESOLV_CONF => String::new(),
-        Err(error) => return Err(io::Error::new(error.kind(), format!("lookup {name}: {file}: {error}"))),
-    };
-    let mut records = lookup(&DnsSettings::parse(&text), name, &random).await?;
+    let mut records = lookup(&read_settings(name)?, name, &random).await?;
     sort(&mut records, random);
     Ok(records)
+}
+
+/// Returns all names of `address`: those in `/etc/hosts`, or else those in DNS. `id` is a random number.
+pub async fn lookup_names(address: IpAddr, id: u16) -> io::Result<Vec<String>> {
+    // As in Go, a file that cannot be read has no names.
+    let listed = names_in_hosts(&String::from_utf8_lossy(&fs::read(HOSTS).unwrap_or_default()), address);
+    if !listed.is_empty() {
+        return Ok(listed);
+    }
+    ask_for_names(&read_settings(&address.to_string())?, address, id).await
+}
+
+fn names_in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
+    let mut names = Vec::new();
+    for line in hosts.lines() {
+        let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+        if words.next().and_then(|first| first.parse().ok()) == Some(address) {
+            names.extend(words.map(str::to_owned));
+        }
+    }
+    names
+}
+
+async fn ask_for_names(settings: &DnsSettings, address: IpAddr, id: u16) -> io::Result<Vec<String>> {
+    match ask_all(settings, &write_reverse_query(id, address), &address.to_string()).await? {
+        DnsAnswer::Names(names) => Ok(names),
+        _ => unreachable!("an answer has the type of its query"),
+    }
+}
+
+/// Reads the settings for a look-up of `name`.
+fn read_settings(name: &str) -> io::Result<DnsSettings> {
+    let file = env::var(FILE_VARIABLE).unwrap_or_else(|_| RESOLV_CONF.into());
+    match fs::read_to_string(&file) {
+        Ok(text) => Ok(DnsSettings::parse(&text)),
+        // As in the C library, a missing file means the defaults. But a file that an operator has named must exist.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && file == RESOLV_CONF => Ok(DnsSettings::parse("")),
+        Err(error) => Err(io::Error::new(error.kind(), format!("lookup {name}: {file}: {error}"))),
+    }
 }
 
 async fn lookup(settings: &DnsSettings, name: &str, random: &impl Fn() -> u64) -> io::Result<Vec<SrvRecord>> {
     let mut failure = io::Error::new(io::ErrorKind::InvalidInput, format!("lookup {name}: no such host"));
     for candidate in settings.candidates(name) {
         let Some(query) = write_query(random() as u16, &candidate) else { continue };
-        match ask_all(settings, &query).await {
-            Ok(records) => return Ok(records),
-            Err((server, error)) => {
-                failure = io::Error::new(error.kind(), format!("lookup {name} on {server}: {error}"));
-            }
+        match ask_all(settings, &query, name).await {
+            Ok(DnsAnswer::Records(records)) => return Ok(records),
+            Ok(_) => unreachable!("an answer has the type of its query"),
+            Err(error) => failure = error,
         }
     }
     Err(failure)
 }
 
-/// Asks the servers until one knows the answer. The error is that of the last server that was asked.
-async fn ask_all(settings: &DnsSettings, query: &[u8]) -> Result<Vec<SrvRecord>, (SocketAddr, io::Error)> {
+/// Asks the servers about `name` until one knows the answer, and returns an answer with records. The error is that of
+/// the last server that was asked.
+async fn ask_all(settings: &DnsSettings, query: &[u8], name: &str) -> io::Result<DnsAnswer> {
     let mut failure = None;
     for server in settings.servers.iter().cycle().take(settings.attempts * settings.servers.len()) {
-        let error = match timeout(settings.patience, ask(*server, query)).await {
-            Ok(Ok(DnsAnswer::Records(records))) => return Ok(records),
-            Ok(Ok(DnsAnswer::NoSuchName)) => {
-                return Err((*server, io::Error::new(io::ErrorKind::NotFound, "no such host")));
-            }
-            Ok(Ok(DnsAnswer::Failed | DnsAnswer::Truncated)) => io::Error::other("server misbehaving"),
-            Ok(Err(error)) => error,
-            Err(_) => io::Error::new(io::ErrorKind::TimedOut, "i/o timeout"),
-        };
-        failure = Some((*server, error));
+        let named = |kind, why: &str| io::Error::new(kind, format!("lookup {name} on {server}: {why}"));
+        failure = Some(match timeout(settings.patience, ask(*server, query)).await {
+            Ok(Ok(found @ (DnsAnswer::Records(_) | DnsAnswer::Names(_)))) => return Ok(found),
+            Ok(Ok(DnsAnswer::NoSuchName)) => return Err(named(io::ErrorKind::NotFound, "no such host")),
+            Ok(Ok(DnsAnswer::Failed | DnsAnswer::Truncated)) => named(io::ErrorKind::Other, "server misbehaving"),
+            Ok(Err(error)) => named(error.kind(), &error.to_string()),
+            Err(_) => named(io::ErrorKind::TimedOut, "i/o timeout"),
+        });
     }
     Err(failure.expect("there is a server, and it was asked"))
 }
@@ -130,7 +161,7 @@ mod tests {
     use quorate_runtime::join;
     use tokio::net::TcpListener;
 
-    use super::message::tests::{NAME, answer, found, srv};
+    use super::message::tests::{NAME, answer, found, ptr, srv};
     use super::*;
 
     /// Runs `test` on an event loop, with the settings for these servers.
@@ -196,6 +227,18 @@ mod tests {
             let truncated = serve_once(&udp, |query| vec![answer(query, 1 << 9, &[])]);
             let (found_records, (), ()) = join!(lookup(&settings, NAME, &|| 7), truncated, over_tcp);
             assert_eq!(found_records.unwrap(), [found("m1", 2380, 0, 5)]);
+        });
+    }
+
+    #[test]
+    fn all_names_of_an_address_are_found() {
+        let address = "10.0.0.7".parse().unwrap();
+        let hosts = "10.0.0.7 a b # c\n10.0.0.70 d\n#10.0.0.7 e\n\n10.0.0.7\tf\n";
+        assert_eq!(names_in_hosts(hosts, address), ["a", "b", "f"]);
+        with_servers(async |[socket]: [UdpSocket; 1], settings| {
+            let records = [ptr(b"\x02m1\x07clients\0"), srv(0, 0, 1, b"\x01x\0"), ptr(b"\x02m1\x05peers\0")];
+            let serving = serve_once(&socket, |query| vec![answer(query, 0, &records.each_ref().map(Vec::as_slice))]);
+            assert_eq!(join!(ask_for_names(&settings, address, 7), serving).0.unwrap(), ["m1.clients", "m1.peers"]);
         });
     }
 
