@@ -4,9 +4,13 @@ one of three.
 `openssl` makes the certificates, as docs/security.md describes it.
 """
 
+import argparse
+import contextlib
 import json
 import os
+import socket
 import ssl
+import struct
 import subprocess
 import threading
 import time
@@ -14,7 +18,7 @@ import urllib.request
 from pathlib import Path
 
 import install
-from report import Problem
+from report import Problem, Report
 from server import Server, free_ports
 
 CALL_TIMEOUT_SECS = 20
@@ -134,6 +138,8 @@ def check(report, options, work):
     check_clients(report, options, work, authority)
     check_rotation(report, options, work)
     check_starts(report, options, work, authority)
+    check_files(report, options, work, authority)
+    check_names(report, options, work, authority)
     check_members(report, options, work, authority)
     check_switch(report, options, work, authority)
 
@@ -249,6 +255,75 @@ def check_starts(report, options, work, authority):
     with kubeadm.start() as running:
         report.check("tls: the flags of kubeadm start a member", *expect(Client(running.endpoint, authority.ca, (cert, key)).etcdctl("put", "a", "1"), "OK"))
         report.check("tls: its metrics are served without TLS", *expect(call(["curl", "--silent", f"http://127.0.0.1:{metrics}/readyz"]), "ok"))
+
+
+def check_files(report: Report, options: argparse.Namespace, work: Path, authority: Authority) -> None:
+    """Odd files and suites with which etcd starts, and files that are refused by name."""
+    folder = authority.directory
+    for name, bits in (("rsa", 2048), ("short", 1024)):
+        own = ["-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", f"{name}.key", "-out", f"{name}.crt"]
+        authority.openssl("req", "-x509", "-newkey", f"rsa:{bits}", "-nodes", *own)
+    authority.openssl("rsa", "-in", "rsa.key", "-traditional", "-aes128", "-passout", "pass:word", "-out", "locked.key")
+    authority.openssl("pkey", "-in", "rsa.key", "-outform", "DER", "-out", "der.key")
+    cert = (folder / "rsa.crt").read_text()
+    (folder / "odd.key").write_text((folder / "rsa.key").read_text().replace("PRIVATE KEY", "RSA PRIVATE KEY"))
+    (folder / "cut.crt").write_text(cert + cert[:300])
+
+    def server(program: str, name: str, cert: str, key: str, *more: str) -> SecureServer:
+        flags = ["--cert-file", str(folder / cert), "--key-file", str(folder / key), *more]
+        return SecureServer(program, work / f"{name}.etcd", free_ports(2), flags, context=context_for(str(folder / "rsa.crt")))
+
+    suites = "--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
+    for name, program in (("etcd", install.go_build("etcd37", install.HERE / "mixed")), ("quorate", options.server)):
+        with server(program, f"odd-{name}", "cut.crt", "odd.key", suites).start() as running:
+            asked = Client(running.endpoint, str(folder / "rsa.crt")).curl("/health", "--tls-max", "1.2")
+            report.check(f"tls: {name} serves with a weak suite, a cut bundle and a mislabelled key", *expect(asked, '"true"', is_part=True))
+            log = running.log_text()
+    report.check("tls: the log names what is left out", "weak TLS cipher suites are left out" in log and "cut off" in log, log)
+    for cert, key, why in (("rsa.crt", "locked.key", "it is encrypted"), ("rsa.crt", "der.key", "is DER"), ("short.crt", "short.key", "has 1024 bits")):
+        status, said = call(server(options.server, key, cert, key).command())
+        report.check(f"tls: a key is refused because it {why.removeprefix('it ')}", status == 1 and why in said, said)
+
+
+class ResolvingServer(Server):
+    """A server that asks the DNS servers of the file `resolv.conf` beside its data directory."""
+
+    def command(self) -> list[str]:
+        return ["env", f"QUORATE_RESOLV_CONF={self.data_dir.with_name('resolv.conf')}", *super().command()]
+
+
+def check_names(report: Report, options: argparse.Namespace, work: Path, authority: Authority) -> None:
+    """A peer's certificate may match any name of its address, as for a pod behind two services."""
+    cert, key = authority.issue("pod", "IP:127.0.0.1")
+    port, peer_port = free_ports(2)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as dns:
+        dns.bind(("127.0.0.1", 0))
+        threading.Thread(target=serve_names, args=[dns, ["m1.clients.ns.svc", "m1.peers.ns.svc"]], daemon=True).start()
+        (work / "resolv.conf").write_text(f"nameserver [127.0.0.1]:{dns.getsockname()[1]}\n")
+        url = f"https://127.0.0.1:{peer_port}"
+        flags = [
+            "--peer-cert-file", cert, "--peer-key-file", key, "--peer-trusted-ca-file", authority.ca, "--name=m1",
+            f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}", f"--initial-cluster=m1={url}",
+        ]
+        with ResolvingServer(options.server, work / "names.etcd", (port, peer_port), flags).start():
+            asked = {
+                service: Client(url, authority.ca, authority.issue(service, f"DNS:*.{service}.ns.svc")).curl("/version", "--interface", "127.0.0.77")
+                for service in ("peers", "others")
+            }
+            report.check("tls: a peer's certificate may match the second name of its address", *expect(asked["peers"], "etcdserver", is_part=True))
+            report.check("tls: it must match one of them", *refused(asked["others"]))
+            said = call([options.ctl, "--endpoints", url, "--cacert", authority.ca, "--command-timeout=1s", "get", "a"])[1]
+            report.check("tls: a client at the port for peers is told so", "this port is for other members" in said, said)
+
+
+def serve_names(dns: socket.socket, names: list[str]) -> None:
+    """Answers each query with these names of an address, until the socket is closed."""
+    encoded = [b"".join(bytes([len(label)]) + label.encode() for label in name.split(".")) + b"\0" for name in names]
+    records = b"".join(struct.pack(">HHHIH", 0xC00C, 12, 1, 60, len(name)) + name for name in encoded)
+    with contextlib.suppress(OSError):
+        while True:
+            query, client = dns.recvfrom(512)
+            dns.sendto(query[:2] + struct.pack(">HHHHH", 0x8180, 1, len(names), 0, 0) + query[12:] + records, client)
 
 
 class Cluster:

@@ -53,6 +53,14 @@ impl<'a> Certificate<'a> {
         last.map(|name| String::from_utf8_lossy(name.as_slice()).into_owned()).unwrap_or_default()
     }
 
+    /// The size of the key, if it is an RSA key that is too short to be used.
+    pub fn short_rsa_bits(&self) -> Option<usize> {
+        match self.fields.public_key().parsed() {
+            Ok(x509_parser::public_key::PublicKey::RSA(key)) => Some(key.key_size()).filter(|bits| *bits < 2048),
+            _ => None,
+        }
+    }
+
     /// The serial number without leading zeros.
     pub fn serial(&self) -> &'a [u8] {
         without_leading_zeros(self.fields.raw_serial())

@@ -330,6 +330,7 @@ impl ChainSearch<'_> {
         let key = key.subject_public_key.data.as_ref();
         match matching.any(|algorithm| algorithm.verify_signature(key, signed, signature).is_ok()) {
             true => Ok(()),
+            false if issuer.short_rsa_bits().is_some() => Err("crypto/rsa: the key has fewer than 2048 bits"),
             false if *key_algorithm == *alg_id::RSA_ENCRYPTION => Err("crypto/rsa: verification error"),
             false if *key_algorithm == *alg_id::ED25519 => Err("x509: Ed25519 verification failure"),
             false => Err("x509: ECDSA verification failure"),

@@ -26,6 +26,7 @@ pub mod fuzzing;
 mod generated;
 mod identity;
 mod listener;
+mod pem;
 mod prefixed;
 mod protocol;
 mod revocation;

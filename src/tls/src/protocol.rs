@@ -1,6 +1,4 @@
 //! Versions and cipher suites of TLS, by the names that etcd's flags use.
-//!
-//! The program builds a `Protocol` from the flags (`tls` in `quorate`). Each handshake takes it from `TlsSettings`.
 
 use std::sync::Arc;
 
@@ -25,7 +23,9 @@ const SUITES_1_2: [(&str, CipherSuite); 8] = [
 ];
 
 /// Cipher suites that Go has and this program lacks. They are insecure, or have no forward secrecy.
-const SUITES_LACKING: [&str; 14] = [
+const SUITES_LACKING: [&str; 16] = [
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA",
@@ -58,10 +58,10 @@ impl Default for Protocol {
 
 impl Protocol {
     /// Uses the versions from `lowest` to `highest` (`TLS1.2` or `TLS1.3`; empty for no limit). `suites` are the cipher
-    /// suites for TLS 1.2; an empty list enables all of them.
+    /// suites for TLS 1.2; an empty list enables all of them. Weak suites are left out, with a warning.
     ///
     /// # Errors
-    /// A name is unknown or weak, or the values contradict each other. If etcd refuses the value too, the text is
+    /// A name is unknown, or the values contradict each other. If etcd refuses the value too, the text is
     /// etcd's.
     pub fn new(suites: &[String], lowest: &str, highest: &str) -> Result<Self, String> {
         let (first, last) = (version(lowest)?.unwrap_or(2), version(highest)?.unwrap_or(3));
@@ -71,17 +71,12 @@ impl Protocol {
         if first == 3 && !suites.is_empty() {
             return Err("cipher suites cannot be configured when only TLS1.3 is enabled".into());
         }
-        let mut chosen = Vec::new();
+        let (mut chosen, mut weak) = (Vec::new(), Vec::new());
         for name in suites {
             match SUITES_1_2.iter().find(|(known, _)| known == name) {
                 Some((_, suite)) => chosen.push(*suite),
                 None if SUITES_1_3.contains(&name.as_str()) => {}
-                None if SUITES_LACKING.contains(&name.as_str()) => {
-                    return Err(format!(
-                        "Quorate does not have the TLS cipher suite {}, because it is weak: remove it from --cipher-suites",
-                        Quoted(name)
-                    ));
-                }
+                None if SUITES_LACKING.contains(&name.as_str()) => weak.push(name.as_str()),
                 None => return Err(format!("unexpected TLS cipher suite {}", Quoted(name))),
             }
         }
@@ -98,7 +93,14 @@ impl Protocol {
             .filter_map(|(is_used, version)| is_used.then_some(version))
             .collect();
         if protocol.versions.is_empty() {
-            return Err("none of the given TLS cipher suites can be used with TLS1.2".into());
+            return Err(format!(
+                "none of the given TLS cipher suites can be used with TLS1.2, and weak ones are left out: add one such as {}",
+                SUITES_1_2[4].0
+            ));
+        }
+        if !weak.is_empty() {
+            let rest = if has_1_2 { "" } else { "; none remains for TLS 1.2, so only TLS 1.3 is used" };
+            tracing::warn!(cipher_suites = ?weak, "weak TLS cipher suites are left out{rest}");
         }
         Ok(protocol)
     }
@@ -161,7 +163,14 @@ mod tests {
         ] {
             assert_eq!(protocol(suites, lowest, highest), Err(error.to_owned()));
         }
-        let weak = protocol(&["TLS_RSA_WITH_AES_128_CBC_SHA"], "", "").unwrap_err();
-        assert!(weak.contains("TLS_RSA_WITH_AES_128_CBC_SHA") && weak.contains("--cipher-suites"), "{weak}");
+    }
+
+    #[test]
+    fn weak_suites_are_left_out() {
+        for weak in SUITES_LACKING {
+            assert_eq!(protocol(&[weak, "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"], "", ""), Ok((4, 2)));
+            assert_eq!(protocol(&[weak], "", ""), Ok((3, 1)), "TLS 1.3 remains");
+            assert!(protocol(&[weak], "", "TLS1.2").unwrap_err().contains("weak ones are left out"));
+        }
     }
 }

@@ -97,7 +97,7 @@ impl TlsSettings {
             return Ok(None);
         }
         let pem = files::read(rt, self.trusted_ca_file.as_ref())?;
-        let trusted = identity::certificates(&pem).map_err(|error| format!("{}: {error}", self.trusted_ca_file))?;
+        let trusted = identity::certificates_in(&self.trusted_ca_file, &pem)?;
         Ok(Some(Arc::new(Roots::new(trusted))))
     }
 
