@@ -233,6 +233,8 @@ def check_refusals(report, options, work):
         three.data_dir.rename(aside)
         bootstrapped = f"member {own} has already been bootstrapped"
         refused(report, "an empty directory under a known name, state new", three, bootstrapped)
+        said = three.log_lines("cannot start the member")[-1]
+        report.check("the refusal says what to do", "add it again" in said.get("advice", ""), said)
         flags = three.flags
         three.with_flags(*flags, "--initial-cluster-state", "existing")
         refused(report, "an empty directory under a known name, state existing", three, bootstrapped)

@@ -100,15 +100,37 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Refuses an empty directory for the member `id`, which has been running before, and logs what to do.
+    /// Refuses an empty directory for the member `id`, which has been running before.
     pub(crate) fn already_bootstrapped(id: MemberId) -> Self {
-        tracing::warn!(
-            local_member_id = %id,
-            "the cluster knows this member by its name, yet its data directory is empty: what it has voted and acknowledged would be \
-             forgotten. Bring the directory back; or remove the member from the cluster, add it again, and start it with an empty \
-             directory and --initial-cluster-state=existing"
-        );
         Self::AlreadyBootstrapped { id }
+    }
+
+    /// What the operator can do, for errors whose text does not say it because it is etcd's.
+    pub fn advice(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::AlreadyBootstrapped { .. } => {
+                "the cluster knows this member by its name, yet its data directory is empty: what it has voted and acknowledged \
+                 would be forgotten. Bring the directory back; or remove the member from the cluster, add it again, and start it \
+                 with an empty directory and --initial-cluster-state=existing"
+            }
+            Self::NameNotFound { .. } => "make --name one of the names in --initial-cluster",
+            Self::PeerUrlsDiffer(_) => {
+                "give this member the same URLs in --initial-cluster and in --initial-advertise-peer-urls"
+            }
+            Self::DuplicateUrl { .. } => "give each member in --initial-cluster a URL of its own",
+            Self::NoClusterInfo(_) => {
+                "check that a member in --initial-cluster runs, and that this machine reaches its peer URL. To found a \
+                 cluster, use --initial-cluster-state=new"
+            }
+            Self::MembersDiffer { .. } => {
+                "add this member with `quoratectl member add`, and start it with the settings that the command prints"
+            }
+            Self::Incompatible => {
+                "compare the versions in `quoratectl endpoint status --cluster` with `quorate --version`"
+            }
+            Self::TooManyLearners => "promote or remove a learner, or raise --max-learners",
+            _ => return None,
+        })
     }
 
     /// Refuses data at `path` that does not belong together; `what` says why.

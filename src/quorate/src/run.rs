@@ -14,6 +14,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::{ApiOptions, ApiService, ServerOptions, Traffic};
@@ -22,7 +23,7 @@ use quorate_member::{DataDirError, Member, StartError, StopReason};
 use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{Rt, select, spawn};
-use quorate_tls::Port;
+use quorate_tls::{Port, TlsServer};
 use quorate_types::GoDuration;
 
 use crate::config::Config;
@@ -45,6 +46,8 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// If a signal comes during startup, the process ends at most this much later, whatever the member is doing. That is
 /// safe: the member has acknowledged nothing yet, and it recovers from a crash at any point.
 const START_CUT_OFF_AFTER: Duration = Duration::from_secs(1);
+
+const MEMBER_FAILED: &str = "cannot start the member";
 
 /// Runs a member until it ends.
 pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
@@ -71,8 +74,8 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
             tell_removed();
             ExitReason::Status(0)
         }
-        Err(StartFailure::Because(error)) => {
-            fatal!(error, "discovery failed");
+        Err(StartFailure::Because { heading, error, advice }) => {
+            fatal!(error, advice, "{heading}");
             ExitReason::Status(1)
         }
         Err(StartFailure::NotAFounder(error)) => match fallback {
@@ -87,8 +90,9 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
 
 /// Why a member did not start.
 enum StartFailure {
-    /// The start has failed with this error.
-    Because(String),
+    /// A step has failed. `heading` names the step. `error` has etcd's text, and `advice` says what to do if that text
+    /// does not.
+    Because { heading: &'static str, error: String, advice: Option<&'static str> },
     /// The member was removed from its cluster. The exit status is 0, so that a supervisor does not restart it.
     Removed,
     /// The discovery service does not accept the member as a founder. The log has the reason, unless a proxy takes the
@@ -96,9 +100,24 @@ enum StartFailure {
     NotAFounder(JoinError),
 }
 
-impl From<String> for StartFailure {
-    fn from(error: String) -> Self {
-        StartFailure::Because(error)
+impl StartFailure {
+    fn of_member(error: String) -> Self {
+        StartFailure::Because { heading: MEMBER_FAILED, error, advice: None }
+    }
+
+    fn of_tls(error: String) -> Self {
+        let advice = "check the flags for TLS, and that the member's user can read their files";
+        StartFailure::Because { heading: "cannot set up TLS", error, advice: Some(advice) }
+    }
+
+    fn of_listener(error: String) -> Self {
+        let advice = "the address must belong to this machine, and be free: stop the process that has it, which may be \
+                      etcd, or change the --listen-*-urls";
+        StartFailure::Because { heading: "cannot listen", error, advice: Some(advice) }
+    }
+
+    fn of_discovery(error: String) -> Self {
+        StartFailure::Because { heading: "discovery failed", error, advice: None }
     }
 }
 
@@ -106,7 +125,7 @@ impl From<StartError> for StartFailure {
     fn from(error: StartError) -> Self {
         match error {
             StartError::Removed { .. } => StartFailure::Removed,
-            error => StartFailure::Because(error.to_string()),
+            error => StartFailure::Because { heading: MEMBER_FAILED, error: error.to_string(), advice: error.advice() },
         }
     }
 }
@@ -135,7 +154,7 @@ impl RunningMember {
     /// Binds the listeners, starts the member, and serves its peers.
     async fn start(rt: Rt, mut config: Config, found: DataDirContent) -> Result<RunningMember, StartFailure> {
         if config.locks_memory {
-            memory::lock()?;
+            memory::lock().map_err(StartFailure::of_member)?;
         }
         if config.listen != ListenOptions::default() {
             tracing::info!(
@@ -149,27 +168,29 @@ impl RunningMember {
         }
         tracing::info!(listen_peer_urls = ?urls::texts(&config.listen_peer), "configuring peer listeners");
         let clients = [config.listen_client.as_slice(), &config.listen_http];
-        let tls = ListenerTls::prepare(&rt, &config.tls, config.data_dir(), &config.listen_peer, &clients)?;
-        let options = config.listen;
-        let peers = tls.server(Port::Peers, &config.listen_peer)?;
-        let peer_listeners = bind(&rt, &config.listen_peer, options, peers.as_ref()).await?;
+        let tls = ListenerTls::prepare(&rt, &config.tls, config.data_dir(), &config.listen_peer, &clients)
+            .map_err(StartFailure::of_tls)?;
+        let server = |port, urls: &[urls::Url]| tls.server(port, urls).map_err(StartFailure::of_tls);
+        let listen = async |urls: &[urls::Url], tls: &Option<Arc<TlsServer>>| {
+            bind(&rt, urls, config.listen, tls.as_ref()).await.map_err(StartFailure::of_listener)
+        };
+        let peer_listeners = listen(&config.listen_peer, &server(Port::Peers, &config.listen_peer)?).await?;
         tracing::info!(listen_client_urls = ?urls::texts(&config.listen_client), "configuring client listeners");
-        let client_tls = tls.server(Port::Clients, &clients.concat())?;
-        let clients = bind(&rt, &config.listen_client, options, client_tls.as_ref()).await?;
-        let http = bind(&rt, &config.listen_http, options, client_tls.as_ref()).await?;
-        let metrics_tls = tls.server(Port::Metrics, &config.listen_metrics)?;
-        let metrics_listeners = bind(&rt, &config.listen_metrics, options, metrics_tls.as_ref()).await?;
+        let client_tls = server(Port::Clients, &clients.concat())?;
+        let clients = listen(&config.listen_client, &client_tls).await?;
+        let http = listen(&config.listen_http, &client_tls).await?;
+        let metrics_listeners = listen(&config.listen_metrics, &server(Port::Metrics, &config.listen_metrics)?).await?;
         let traffic = if http.is_empty() { Traffic::Both } else { Traffic::Grpc };
         let clients = clients.into_iter().map(|listener| (listener, traffic));
         let client_listeners = clients.chain(http.into_iter().map(|listener| (listener, Traffic::Http))).collect();
 
         if let Some(discovery) = &config.discovery {
-            discovery.look_up(&rt, &mut config.member, &tls).await?;
+            discovery.look_up(&rt, &mut config.member, &tls).await.map_err(StartFailure::of_discovery)?;
         }
         log_start(&rt, &config, found);
         if let Some(discovery) = &config.discovery {
             discovery.join(&rt, &mut config.member).await.map_err(|failure| match failure {
-                DiscoveryFailure::Settings(error) => StartFailure::Because(error),
+                DiscoveryFailure::Settings(error) => StartFailure::of_discovery(error),
                 DiscoveryFailure::Join(error) => {
                     if !(config.proxy.is_fallback && error == JoinError::Full) {
                         discovery::log_failure(&error, config.discovery.as_ref(), &config.member);
@@ -187,7 +208,8 @@ impl RunningMember {
 
         let (stop_clients, _) = watch::channel(false);
         let (stop_peers, _) = watch::channel(false);
-        let api = quorate_api::service(rt.clone(), member.clone(), api_options(&config)?);
+        let api =
+            quorate_api::service(rt.clone(), member.clone(), api_options(&config).map_err(StartFailure::of_member)?);
         let peer_port = quorate_api::PeerPort::new(api.clone(), member.clone());
         let mut peer_servers = Vec::new();
         for BoundListener { listener, .. } in peer_listeners {

@@ -135,7 +135,7 @@ fn a_certificate_that_cannot_be_read_is_named() {
         "--key-file=missing.key",
     ]);
     assert_eq!(said.status.code(), Some(1));
-    assert_eq!(said.line("discovery failed")["error"], "open missing.pem: no such file or directory");
+    assert_eq!(said.line("cannot set up TLS")["error"], "open missing.pem: no such file or directory");
 }
 
 /// All files below `dir` with their contents.

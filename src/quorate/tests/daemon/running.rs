@@ -200,7 +200,7 @@ fn a_taken_port_ends_the_start_before_anything_is_written() {
     for flag in ["--listen-client-urls", "--listen-peer-urls"] {
         let said = run(quorate(dir.path()).args(FREE_PORTS).arg(format!("{flag}=http://{taken}")));
         assert_eq!(said.status.code(), Some(1));
-        let error = said.line("discovery failed")["error"].as_str().unwrap().to_owned();
+        let error = said.line("cannot listen")["error"].as_str().unwrap().to_owned();
         assert_eq!(error, format!("listen tcp {taken}: bind: address already in use"));
         assert!(!dir.path().join("data").exists());
     }
@@ -278,9 +278,10 @@ fn a_cluster_without_running_members_cannot_be_joined() {
     let said = run(quorate(dir.path()).args(FREE_PORTS).arg(FIRST_OF_THREE).arg("--initial-cluster-state=existing"));
     assert_eq!(said.status.code(), Some(1));
     assert_eq!(
-        said.line("discovery failed")["error"],
+        said.line("cannot start the member")["error"],
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
     );
+    assert!(said.line("cannot start the member")["advice"].as_str().unwrap().contains("--initial-cluster-state=new"));
     assert!(!dir.path().join("data").exists());
 }
 
