@@ -96,7 +96,7 @@ class Run:
 
     def __init__(self, program, folder, server, **places):
         self.program, self.folder = str(program), folder
-        self.places = {"endpoint": f"127.0.0.1:{server.client_port}", "new": "0", **places}
+        self.places = {"endpoint": f"127.0.0.1:{server.client_port}", "port": str(server.client_port), "new": "0", **places}
         self.new_ids = []
 
     def output(self, line):
@@ -223,10 +223,16 @@ def check_certificates(report, options, work, newest):
     flags = ["--cert-file", certificate[0], "--key-file", certificate[1], "--trusted-ca-file", authority.ca, "--client-cert-auth"]
     context = context_for(authority.ca, client)
     with SecureServer(options.server, work / "secure", free_ports(2), [*flags, *options.server_flags], context=context).start() as server:
-        places = {"ca": authority.ca, "other": other.ca, "cert": client[0], "key": client[1], "port": str(server.client_port)}
+        places = {"ca": authority.ca, "other": other.ca, "cert": client[0], "key": client[1]}
         for line in (Line(Command(0, text)) for text in SECURE_LINES):
             expected, found = (Run(program, work, server, **places).output(line) for program in (newest, work / "etcdctl"))
             report.check(f"with certificates: {line.name}", expected == found, difference(expected, found))
+        ours = Run(work / "etcdctl", work, server, **places)
+        files = "--cacert {ca} --cert {cert} --key {key}"
+        said = [ours.output(Line(Command(0, f"{files} {text}")))[:2] for text in ("set old 1", "get old")]
+        report.check("with certificates: `set` takes the flags of v3, and `get` finds its key", said == [(0, "1\n")] * 2, said)
+        plain = subprocess.run([options.ctl, "--endpoints", f"127.0.0.1:{server.client_port}", "put", "a", "1"], capture_output=True, text=True)
+        report.check("a client without TLS is told that the server expects it", "expect TLS" in plain.stderr, plain)
 
 
 def check_long_commands(report, options, work):

@@ -1,8 +1,7 @@
 //! Parses and dials endpoints as users write them: `127.0.0.1:2379`, `https://host:2379`, `unix:///run/etcd.sock`.
-//! `quoratectl`, the gRPC proxy and discovery use it.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use quorate_runtime::Rt;
 use quorate_runtime::net::{Address, BoxStream, TlsClient};
@@ -100,18 +99,29 @@ impl Endpoint {
                 _ => ("", text),
             },
         };
-        let secure = match scheme {
+        let scheme = scheme.to_ascii_lowercase();
+        let secure = match scheme.as_str() {
             "https" | "unixs" => Secure::Always,
             "http" => Secure::Never,
             _ => Secure::IfSet,
         };
-        let place = match scheme {
-            "unix" | "unixs" => Place::Unix(rest.into()),
+        let place = match scheme.as_str() {
+            // As in Go, `@name` is an abstract socket.
+            "unix" | "unixs" => {
+                Place::Unix(rest.strip_prefix('@').map_or(rest.into(), |name| format!("\0{name}").into()))
+            }
             _ => {
-                let authority = rest.split('/').next().unwrap_or_default();
+                let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+                let authority = authority.rsplit_once('@').map_or(authority, |(_user, authority)| authority);
                 let (host, port) = authority.rsplit_once(':').ok_or_else(|| format!("address {text}: missing port"))?;
                 let port = port.parse().map_err(|_| format!("address {text}: invalid port"))?;
-                Place::Tcp(host.trim_matches(['[', ']']).to_owned(), port)
+                let host = match host.trim_matches(['[', ']']) {
+                    "" => "localhost".to_owned(),
+                    // A URL escapes the percent sign before the zone of an IPv6 address.
+                    host if !scheme.is_empty() => host.replace("%25", "%"),
+                    host => host.to_owned(),
+                };
+                Place::Tcp(host, port)
             }
         };
         Ok(Self { text: text.to_owned(), place, secure })
@@ -126,8 +136,10 @@ impl Endpoint {
     pub fn host(&self) -> String {
         match &self.place {
             Place::Tcp(host, _) => host.clone(),
+            // As in etcd, a socket called `localhost:2379` has the certificate of `localhost`.
             Place::Unix(path) => {
-                path.file_name().map(Path::new).map_or_else(String::new, |name| name.display().to_string())
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                name.split(':').next().unwrap_or_default().to_owned()
             }
         }
     }
@@ -146,10 +158,15 @@ mod tests {
             ("https://[::1]:2379/", tcp("::1", 2379), Secure::Always),
             ("unix:///run/etcd.sock", Place::Unix("/run/etcd.sock".into()), Secure::IfSet),
             ("unixs:etcd.sock", Place::Unix("etcd.sock".into()), Secure::Always),
+            (":2379", tcp("localhost", 2379), Secure::IfSet),
+            ("HTTPS://ann:a@host:1?x=a:b", tcp("host", 1), Secure::Always),
+            ("http://[fe80::1%25eth0]:1#x", tcp("fe80::1%eth0", 1), Secure::Never),
+            ("unix:@etcd", Place::Unix("\0etcd".into()), Secure::IfSet),
         ] {
             let endpoint = Endpoint::parse(text).unwrap();
             assert_eq!((endpoint.place, endpoint.secure), (place, secure), "{text}");
         }
+        assert_eq!(Endpoint::parse("unixs://localhost:2379").unwrap().host(), "localhost");
         for (text, why) in
             [("", "missing"), ("host", "missing"), ("host:port", "invalid"), ("http://host:99999", "invalid")]
         {

@@ -24,6 +24,7 @@ mod output;
 mod password;
 mod queue;
 mod screen;
+pub mod secrets;
 mod signals;
 mod text;
 mod v2;
@@ -46,10 +47,15 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let program = arguments.next().unwrap_or_default();
     let program = Path::new(&program).file_name().map_or("quoratectl".into(), |name| name.to_string_lossy());
     let words: Vec<Bytes> = arguments.map(|word| word.into_vec().into()).collect();
+    let api = env::var("ETCDCTL_API").unwrap_or_default();
     let done = match words.first().map(|word| &word[..]) {
         Some(word) if word == COMPLETE.as_bytes() => complete(&ROOT, &program, &words[1..], true),
         Some(word) if word == COMPLETE_NAMES.as_bytes() => complete(&ROOT, &program, &words[1..], false),
-        _ if v2::is_wanted(&words, &env::var("ETCDCTL_API").unwrap_or_default()) => v2::run(&program, &words),
+        _ if v2::is_wanted(&words, &api) => v2::run(&program, &words),
+        // Guides for etcd 2 and 3.3 ask for the version like this.
+        Some(b"-v" | b"-version" | b"--version") if words.len() == 1 => {
+            cli::execute(&program, cli::find(&ROOT, vec!["version".into()]))
+        }
         _ => {
             let found = cli::find(&ROOT, words);
             if let Some(arguments) = offline::arguments(&found) {

@@ -14,6 +14,7 @@ use crate::failure::{Exit, Failure};
 use crate::log;
 use crate::output::{OutputForm, Printer};
 use crate::password;
+use crate::secrets::shown_value;
 
 macro_rules! global {
     ($($name:ident: $type:ty = $value:expr;)*) => {
@@ -157,7 +158,8 @@ impl GlobalOptions {
         if flags.get(&DEBUG) {
             for flag in GLOBAL {
                 let list = flag.kind == crate::cli::flag::Kind::Texts;
-                let value = if list { format!("[{}]", flags.text(flag)) } else { flags.text(flag).to_owned() };
+                let value = shown_value(flag.name, flags.text(flag));
+                let value = if list { format!("[{value}]") } else { value };
                 eprintln!("{}={value}", variable(flag));
             }
         }
@@ -234,6 +236,12 @@ fn endpoints(flags: &Values) -> Result<Vec<String>, Failure> {
     Ok(found)
 }
 
+/// True if `ETCDCTL_API=3` says that the user means the v3 API. Without the variable, the command line may be from a
+/// guide for etcd 3.3 or older, whose default was the v2 API.
+pub fn is_v3_chosen() -> bool {
+    env::var_os("ETCDCTL_API").is_some_and(|api| api == "3")
+}
+
 /// The variable of a flag: `ETCDCTL_WRITE_OUT` for `--write-out`.
 fn variable(flag: &Definition) -> String {
     format!("ETCDCTL_{}", flag.name.to_uppercase().replace('-', "_"))
@@ -267,7 +275,7 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
                 let known =
                     |(other, only): &(&str, Option<&str>)| *other == name && only.is_none_or(|only| only == value);
                 if !OTHER_VARIABLES.iter().any(known) {
-                    let variable = format!("{name}={value}");
+                    let variable = format!("{name}={}", shown_value(&name, &value));
                     log::line("warn", "unrecognized environment variable", &[("environment-variable", &variable)]);
                 }
             }

@@ -1,5 +1,4 @@
-//! Quotes and parses keys, values and ids by Go's rules, and computes the end of a prefix's range. The commands read
-//! their arguments with it, and `output` quotes keys with it.
+//! Quotes and parses keys, values and ids by Go's rules, and computes the end of a prefix's range.
 
 use std::fmt::Write;
 use std::num::{IntErrorKind, ParseIntError};
@@ -17,6 +16,12 @@ pub fn quoted(bytes: &[u8]) -> String {
         }
     }
     text + "\""
+}
+
+/// Quotes a text like Go's `%q`, and so that a shell expands nothing in it. Control characters stay escapes, so the
+/// result is one line.
+pub fn shell_quoted(text: &str) -> String {
+    Quoted(text).to_string().replace('$', "\\$").replace('`', "\\`")
 }
 
 /// The end of the range of all keys that begin with `prefix`. `\0` means that the range has no end.

@@ -1,5 +1,4 @@
-//! Connects to one of the user's endpoints, with TLS if needed. Each attempt has a time limit. The client (`client`)
-//! calls it whenever it has no open connection. The v2 client uses only `load`, to read its certificates.
+//! Connects to one of the user's endpoints, with TLS if needed. Each attempt has a time limit.
 
 use std::io;
 use std::sync::Arc;
@@ -17,9 +16,15 @@ use quorate_types::io_error_text;
 
 use crate::failure::{Exit, Failure};
 use crate::options::{ClientLimits, TlsOptions};
+use crate::secrets::shown_value;
 
 /// Servers end connections that ping more often than this.
 const PING_AFTER_MIN: Duration = Duration::from_secs(10);
+
+/// The longest wait for a server's answer that may explain why it has closed a connection.
+const EXPLANATION_LIMIT: Duration = Duration::from_secs(1);
+
+const AT_PEER_PORT: &str = "this port is for other members (--listen-peer-urls); clients use another one, usually 2379";
 
 /// Makes connections to the endpoints of a user.
 pub struct Dialer {
@@ -39,13 +44,23 @@ impl Dialer {
         let wanted = security.is_wanted();
         let parse = |text: &String| {
             let mut endpoint = Endpoint::parse(text)?;
+            endpoint.text = shown_value("", text);
             if endpoint.secure == Secure::IfSet {
                 endpoint.secure = if wanted { Secure::Always } else { Secure::Never };
             }
             Ok(endpoint)
         };
-        let endpoints = endpoints.iter().map(parse).collect::<Result<Vec<_>, String>>();
-        let endpoints = endpoints.map_err(|text| Failure::Text(Exit::BadArguments, text))?;
+        // As with etcdctl, one usable endpoint is enough. Scripts often end their list with a comma.
+        let parsed: Vec<Result<Endpoint, String>> = endpoints.iter().map(parse).collect();
+        if let (Some(Err(text)), true) = (parsed.first(), parsed.iter().all(Result::is_err)) {
+            return Err(Failure::Text(Exit::BadArguments, text.clone()));
+        }
+        for (text, parsed) in endpoints.iter().zip(&parsed) {
+            if let (Err(why), false) = (parsed, text.is_empty()) {
+                eprintln!("{why}; using the other endpoints");
+            }
+        }
+        let endpoints: Vec<Endpoint> = parsed.into_iter().flatten().collect();
         let tls = match wanted || endpoints.iter().any(|endpoint| endpoint.secure == Secure::Always) {
             true => Some(load(rt, security).map_err(Failure::arguments)?.for_http2()),
             false => None,
@@ -63,21 +78,22 @@ impl Dialer {
         })
     }
 
-    /// The endpoint at a position, as the user has written it.
-    pub fn name(&self, at: usize) -> &str {
-        &self.endpoints[at].text
+    /// The usable endpoints. Positions refer to this list. For each endpoint it is decided whether it uses TLS.
+    pub fn endpoints(&self) -> &[Endpoint] {
+        &self.endpoints
     }
 
     /// Connects to an endpoint, and returns its position. Several endpoints are tried at the same time, and the first
-    /// to answer wins. The endpoint at position `avoided` is tried only if there is no other.
+    /// to answer wins. The endpoints at the positions `avoided` are tried only if there is no other.
     ///
     /// # Errors
     /// All endpoints that were tried have failed. The text is the reason for the last one.
-    pub async fn connect(&self, avoided: Option<usize>) -> Result<(usize, Connection), String> {
+    pub async fn connect(&self, avoided: &[usize]) -> Result<(usize, Connection), String> {
         if let [endpoint] = &self.endpoints[..] {
             return Ok((0, self.connect_to(endpoint).await?));
         }
-        let others = self.endpoints.iter().enumerate().filter(|(at, _)| Some(*at) != avoided);
+        let has_other = (0..self.endpoints.len()).any(|at| !avoided.contains(&at));
+        let others = self.endpoints.iter().enumerate().filter(|(at, _)| !has_other || !avoided.contains(at));
         let attempts = others.map(|(at, endpoint)| -> BoxFuture<'_, _> {
             Box::pin(async move {
                 let connection = self.connect_to(endpoint).await?;
@@ -91,8 +107,11 @@ impl Dialer {
     async fn connect_to(&self, endpoint: &Endpoint) -> Result<Connection, String> {
         let named = |text: String| format!("{}: {text}", endpoint.text);
         let connecting = async {
-            let (stream, address) =
-                self.stream(endpoint, self.tls.as_ref()).await.map_err(|error| io_error_text(&error))?;
+            let (stream, address) = self.stream(endpoint, self.tls.as_ref()).await.map_err(|error| {
+                // Only the port for peers refuses HTTP/2 in the handshake.
+                let text = io_error_text(&error);
+                if text.ends_with("no application protocol") { format!("{text}: {AT_PEER_PORT}") } else { text }
+            })?;
             let connection = Connection::with_pings(&self.rt, stream, address, self.pings).await;
             connection.map_err(|error| error.to_string())
         };
@@ -126,13 +145,25 @@ impl Dialer {
         // An error status also counts as an answer, unless the connection has failed.
         match asked {
             Ok(_) if !connection.is_closed() => Ok(()),
-            _ => Err(format!("{}: no answer", endpoint.text)),
+            Ok(_) => Err(format!("{}: {}", endpoint.text, self.why_closed(endpoint).await.unwrap_or("no answer"))),
+            Err(_) => Err(format!("{}: no answer", endpoint.text)),
         }
     }
 
-    /// Reads a page of the first endpoint over HTTP.
-    pub async fn page(&self, path: &str) -> Result<String, String> {
-        let endpoint = &self.endpoints[0];
+    /// Why a server has closed a connection, if the user has chosen the wrong port or scheme. It asks for a page that
+    /// only the port for peers has.
+    pub async fn why_closed(&self, endpoint: &Endpoint) -> Option<&'static str> {
+        match timeout(&*self.rt, EXPLANATION_LIMIT, self.page(endpoint, "/raft/probing")).await.ok()? {
+            Ok(page) if page.contains("\"OK\"") => Some(AT_PEER_PORT),
+            Err(answer) if answer.contains(" 400 ") && endpoint.secure == Secure::Never => {
+                Some("the server seems to expect TLS: use https://, and --cacert")
+            }
+            _ => None,
+        }
+    }
+
+    /// Reads a page of an endpoint over HTTP.
+    pub async fn page(&self, endpoint: &Endpoint, path: &str) -> Result<String, String> {
         // `self.tls` negotiates HTTP/2. The page is read by HTTP/1, so it needs a TLS dialer of its own.
         let tls = self.tls.as_ref().map(|_| load(&self.rt, &self.security)).transpose()?;
         let (mut stream, _) = self.stream(endpoint, tls.as_ref()).await.map_err(|error| io_error_text(&error))?;

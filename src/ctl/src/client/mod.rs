@@ -1,11 +1,12 @@
 //! A gRPC client for one cluster. It finds a server that answers, logs in, repeats calls where that is safe, and
-//! enforces time limits. The commands in `commands` make their calls through it.
+//! enforces time limits.
 //!
 //! The rules are those of etcd's Go client:
 //!
 //! - While no server can be reached, a call waits until its time limit has passed.
 //! - A call that changes nothing is repeated at another server if the current server is unavailable. A call that
 //!   changes something is sent once, because it may have been executed although its answer was lost.
+//! - A call that a learner has refused goes to another endpoint, whether it changes something or not.
 //! - If the server has forgotten the token of a user, the client logs in again.
 
 pub mod dialer;
@@ -16,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message;
-use quorate_client::Connection;
+use quorate_client::{Connection, Endpoint};
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -79,6 +80,8 @@ struct ConnectionState {
     failed: Option<String>,
     /// The position of the endpoint whose connection was given up last. The next attempt tries the others first.
     avoided: Option<usize>,
+    /// The positions of the endpoints that have refused a call because they are learners. They are avoided too.
+    learners: Vec<usize>,
     /// True once the client has connected, or has told the user that it cannot. It prints that message at most once.
     is_settled: bool,
 }
@@ -141,7 +144,13 @@ impl GrpcClient {
 
     /// Reads a page of the first endpoint over HTTP.
     pub async fn page(&self, path: &str) -> Result<String, String> {
-        self.shared.dialer.page(path).await
+        self.shared.dialer.page(&self.shared.dialer.endpoints()[0], path).await
+    }
+
+    /// The endpoint of the current connection.
+    pub fn endpoint(&self) -> Option<&Endpoint> {
+        let at = self.state().connection.as_ref()?.0;
+        Some(&self.shared.dialer.endpoints()[at])
     }
 
     async fn limited<T>(
@@ -162,14 +171,18 @@ impl GrpcClient {
         call: impl AsyncFn(GrpcLink) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
         loop {
-            let status = match call(self.link().await?).await {
+            let link = self.link().await?;
+            let at = link.endpoint;
+            let status = match call(link).await {
                 Ok(answer) => return Ok(answer.into_inner()),
-                Err(status) => status,
+                Err(status) => self.explained(at, status).await,
             };
             let outdated = [Error::InvalidAuthToken, Error::AuthOldRevision];
             let is_forgotten = outdated.iter().any(|error| error.message() == status.message());
             if is_forgotten && matches!(self.shared.login, LoginMethod::Password { .. }) {
                 self.state().token = None;
+                self.reconnect();
+            } else if self.leaves_learner(at, &status) {
                 self.reconnect();
             } else if repeats && status.code() == Code::Unavailable {
                 self.reconnect();
@@ -181,10 +194,36 @@ impl GrpcClient {
         }
     }
 
+    /// Replaces the error of a broken connection to the endpoint `at` by its cause, if that can be found.
+    async fn explained(&self, at: usize, status: Status) -> Status {
+        let dialer = &self.shared.dialer;
+        if status.code() != Code::Unavailable || !status.message().starts_with("connection failed") {
+            return status;
+        }
+        dialer.why_closed(&dialer.endpoints()[at]).await.map_or(status, Status::unavailable)
+    }
+
+    /// True if the endpoint `at` has refused a call because it is a learner, and another endpoint may be a voter.
+    fn leaves_learner(&self, at: usize, status: &Status) -> bool {
+        if status.message() != Error::NotSupportedForLearner.message() {
+            return false;
+        }
+        let mut state = self.state();
+        if !state.learners.contains(&at) {
+            state.learners.push(at);
+        }
+        let has_other = state.learners.len() < self.shared.dialer.endpoints().len();
+        if !has_other {
+            // One of them may be promoted before the next call.
+            state.learners.clear();
+        }
+        has_other
+    }
+
     /// Records why the avoided endpoint has failed, for the message after a timeout.
     fn note(&self, status: &Status) {
         let mut state = self.state();
-        let endpoint = state.avoided.map(|at| self.shared.dialer.name(at)).unwrap_or_default();
+        let endpoint = state.avoided.map(|at| self.shared.dialer.endpoints()[at].text.as_str()).unwrap_or_default();
         state.failed = Some(format!("{endpoint}: {}", status.message()));
     }
 
@@ -192,16 +231,22 @@ impl GrpcClient {
     async fn link(&self) -> Result<GrpcLink, CallError> {
         let mut pause = PAUSE;
         loop {
-            if let Some(connection) = self.open_connection() {
-                return Ok(self.link_over(connection));
+            if let Some((endpoint, connection)) = self.open_connection() {
+                return Ok(self.link_over(endpoint, connection));
             }
-            let avoided = self.state().avoided;
-            match self.shared.dialer.connect(avoided).await {
-                Ok((endpoint, connection)) => {
-                    let connection = self.log_in(connection).await?;
-                    self.state().connection = Some((endpoint, connection));
-                    self.state().is_settled = true;
-                }
+            let avoided: Vec<usize> = {
+                let state = self.state();
+                state.learners.iter().copied().chain(state.avoided).collect()
+            };
+            match self.shared.dialer.connect(&avoided).await {
+                Ok((endpoint, connection)) => match self.log_in(endpoint, connection).await {
+                    Ok(connection) => {
+                        self.state().connection = Some((endpoint, connection));
+                        self.state().is_settled = true;
+                    }
+                    Err(status) if self.leaves_learner(endpoint, &status) => {}
+                    Err(status) => return Err(self.explained(endpoint, status).await.into()),
+                },
                 Err(reason) => {
                     // Without a time limit, no timeout error would ever tell the user that the endpoint may be wrong.
                     if self.limit.is_none() && !std::mem::replace(&mut self.state().is_settled, true) {
@@ -209,6 +254,7 @@ impl GrpcClient {
                     }
                     self.state().failed = Some(reason);
                     self.state().avoided = None;
+                    self.state().learners.clear();
                     self.shared.rt.sleep(pause).await;
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -216,23 +262,22 @@ impl GrpcClient {
         }
     }
 
-    fn open_connection(&self) -> Option<Connection> {
-        let state = self.state();
-        state.connection.as_ref().map(|(_, connection)| connection).filter(|open| !open.is_closed()).cloned()
+    fn open_connection(&self) -> Option<(usize, Connection)> {
+        self.state().connection.clone().filter(|(_, connection)| !connection.is_closed())
     }
 
     /// Gives a new connection the user's token.
-    async fn log_in(&self, connection: Connection) -> Result<Connection, CallError> {
+    async fn log_in(&self, endpoint: usize, connection: Connection) -> Result<Connection, Status> {
         let known = self.state().token.clone();
         let token = match (known, &self.shared.login) {
             (Some(token), _) => token,
             (None, LoginMethod::Password { name, password }) => {
                 let request =
                     quorate_proto::etcdserverpb::AuthenticateRequest { name: name.clone(), password: password.clone() };
-                match self.link_over(connection.clone()).auth().authenticate(request).await {
+                match self.link_over(endpoint, connection.clone()).auth().authenticate(request).await {
                     Ok(answer) => answer.into_inner().token,
                     Err(status) if status.message() == Error::AuthNotEnabled.message() => return Ok(connection),
-                    Err(status) => return Err(status.into()),
+                    Err(status) => return Err(status),
                 }
             }
             (None, _) => return Ok(connection),
@@ -242,9 +287,9 @@ impl GrpcClient {
         Ok(connection)
     }
 
-    fn link_over(&self, connection: Connection) -> GrpcLink {
+    fn link_over(&self, endpoint: usize, connection: Connection) -> GrpcLink {
         let ClientLimits { request_bytes, answer_bytes, .. } = self.shared.limits;
-        GrpcLink { connection, request_bytes, answer_bytes }
+        GrpcLink { endpoint, connection, request_bytes, answer_bytes }
     }
 
     fn state(&self) -> MutexGuard<'_, ConnectionState> {
@@ -254,6 +299,8 @@ impl GrpcClient {
 
 /// A connection, with the size limits for its requests and responses.
 pub struct GrpcLink {
+    /// The position of its endpoint.
+    endpoint: usize,
     connection: Connection,
     request_bytes: usize,
     answer_bytes: usize,

@@ -1,21 +1,20 @@
-//! The command `member`: lists, adds, removes, updates and promotes members. `quoratectl` runs it through the command
-//! table in `commands`.
+//! The command `member`: lists, adds, removes, updates and promotes members.
 
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest,
 };
-use quorate_types::{Quoted, Url};
+use quorate_types::Url;
 
 use super::{AVAILABLE, answer, get};
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;
-use crate::options::GlobalOptions;
+use crate::options::{GlobalOptions, is_v3_chosen};
 use crate::output::{MemberAddAnswer, MemberChangeAnswer, MemberListAnswer, OutputForm};
 use crate::screen::print;
-use crate::text::parse_id;
+use crate::text::{parse_id, shell_quoted};
 
 static CONSISTENCY: Flag<String> =
     Flag::text("consistency", "l", "Linearizable(l) or Serializable(s)").choices(&["l", "s"]);
@@ -80,7 +79,7 @@ static UPDATE: Command = Command {
 };
 
 fn add(invocation: &Invocation) -> Result<(), Failure> {
-    let arguments: Vec<String> = (0..invocation.arguments.len()).map(|at| invocation.text(at)).collect();
+    let (arguments, urls) = with_urls(invocation, &NEW_URLS);
     let [name] = &arguments[..] else {
         if arguments.is_empty() {
             return Err(Failure::arguments("member name not provided"));
@@ -89,7 +88,6 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
         let hints: String = urls.map(|url| format!(", did you mean --peer-urls={url}")).collect();
         return Err(Failure::arguments(format!("too many arguments{hints}")));
     };
-    let urls = invocation.flag(&NEW_URLS);
     let request = MemberAddRequest { peer_ur_ls: split_urls(&urls)?, is_learner: invocation.flag(&LEARNER) };
     let options = GlobalOptions::read(invocation)?;
     let answer = with_client(&options, async |client| {
@@ -106,13 +104,24 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
         let settings = format!(
             "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\n\
              ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
-            Quoted(name),
-            Quoted(&cluster),
-            Quoted(&urls)
+            shell_quoted(name),
+            shell_quoted(&cluster),
+            shell_quoted(&urls)
         );
         print(settings.as_bytes());
     }
     Ok(())
+}
+
+/// The arguments, and the peer URLs. Guides for the v2 API write the URLs as the second argument, not as `flag`.
+fn with_urls(invocation: &Invocation, flag: &Flag<String>) -> (Vec<String>, String) {
+    let arguments: Vec<String> = (0..invocation.arguments.len()).map(|at| invocation.text(at)).collect();
+    match &arguments[..] {
+        [first, urls] if urls.contains("://") && !invocation.flags.has(&flag.definition) && !is_v3_chosen() => {
+            (vec![first.clone()], urls.clone())
+        }
+        _ => (arguments, invocation.flag(flag)),
+    }
 }
 
 fn split_urls(urls: &str) -> Result<Vec<String>, Failure> {
@@ -126,11 +135,12 @@ fn split_urls(urls: &str) -> Result<Vec<String>, Failure> {
 
 /// The only argument, a member's id in hex.
 fn only_id(invocation: &Invocation) -> Result<u64, Failure> {
-    if invocation.arguments.len() != 1 {
-        return Err(Failure::arguments("member ID is not provided"));
-    }
-    parse_id(&invocation.text(0))
-        .map_err(|reason| Failure::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex")))
+    id_in(&(0..invocation.arguments.len()).map(|at| invocation.text(at)).collect::<Vec<_>>())
+}
+
+fn id_in(arguments: &[String]) -> Result<u64, Failure> {
+    let [id] = arguments else { return Err(Failure::arguments("member ID is not provided")) };
+    parse_id(id).map_err(|reason| Failure::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex")))
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
@@ -162,8 +172,9 @@ fn remove(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn update(invocation: &Invocation) -> Result<(), Failure> {
-    let id = only_id(invocation)?;
-    let request = MemberUpdateRequest { id, peer_ur_ls: split_urls(&invocation.flag(&CHANGED_URLS))? };
+    let (arguments, urls) = with_urls(invocation, &CHANGED_URLS);
+    let id = id_in(&arguments)?;
+    let request = MemberUpdateRequest { id, peer_ur_ls: split_urls(&urls)? };
     answer(invocation, async |client| {
         let answer = client.write(async |link| link.cluster().member_update(request.clone()).await).await?;
         let answer = MemberListResponse { header: answer.header, members: answer.members };

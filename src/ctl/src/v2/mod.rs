@@ -12,6 +12,7 @@ mod cli;
 mod client;
 mod commands;
 mod failure;
+mod fallback;
 mod options;
 mod output;
 
@@ -20,8 +21,9 @@ use bytes::Bytes;
 use crate::cli::flag::Definition;
 use crate::failure::Failure;
 use crate::options::GLOBAL as GLOBAL_V3;
-use cli::flag::{Flag, Kind};
+use cli::flag::Kind;
 use commands::PROGRAM;
+pub use fallback::value_of;
 
 /// Commands that only the v2 API has. Old guides use them without the variable `ETCDCTL_API`.
 const ONLY_V2: [&str; 13] = [
@@ -40,28 +42,30 @@ const ONLY_V2: [&str; 13] = [
     "updatedir",
 ];
 
-/// True if a command line is for the v2 API: its command exists only there, or the variable `ETCDCTL_API` is 2.
+/// True if a command line is for the v2 API: the variable `ETCDCTL_API` is 2, or the command exists only there. Unless
+/// the variable is 3, a global flag that only the v2 API has is enough too.
 pub fn is_wanted(words: &[Bytes], api: &str) -> bool {
-    api == "2" || command(words).is_some_and(|word| ONLY_V2.iter().any(|name| name.as_bytes() == word))
-}
-
-/// The first word that is neither a global flag of one of the two APIs nor its value.
-fn command(words: &[Bytes]) -> Option<&[u8]> {
     let mut words = words.iter();
+    let mut has_v2_flag = false;
     while let Some(word) = words.next() {
         let text = String::from_utf8_lossy(word);
-        let Some(name) = text.strip_prefix('-') else { return Some(word) };
-        let name = name.strip_prefix('-').unwrap_or(name);
-        let has_value = |flag: &&Flag| flag.kind != Kind::Switch && flag.names.contains(&name);
-        let has_value_in_v3 = |flag: &&Definition| {
-            let is_called = flag.name == name || flag.letter.is_some_and(|letter| name.chars().eq([letter]));
-            is_called && flag.takes_next(name)
+        let Some(flag) = text.strip_prefix('-') else {
+            return api == "2" || ONLY_V2.contains(&&*text) || (has_v2_flag && api != "3");
         };
-        if options::GLOBAL.iter().any(has_value) || GLOBAL_V3.iter().any(has_value_in_v3) {
+        let flag = flag.strip_prefix('-').unwrap_or(flag);
+        let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+        let in_v2 = options::GLOBAL.iter().find(|flag| flag.names.contains(&name));
+        let is_called =
+            |flag: &&&Definition| flag.name == name || flag.letter.is_some_and(|letter| name.chars().eq([letter]));
+        let in_v3 = GLOBAL_V3.iter().find(is_called);
+        has_v2_flag |= in_v2.is_some() && in_v3.is_none();
+        let has_value =
+            in_v2.is_some_and(|flag| flag.kind != Kind::Switch) || in_v3.is_some_and(|flag| flag.takes_next(name));
+        if has_value && value.is_none() {
             words.next();
         }
     }
-    None
+    api == "2"
 }
 
 /// Runs a command line. `program` is the name under which the program was called.
@@ -93,5 +97,13 @@ mod tests {
         for line in ["get /a", "member list", "put set a", "--endpoints set get a", "-w json get ls", "", "--debug"] {
             assert!(!wanted(line, "") && !wanted(line, "4") && wanted(line, "2"), "{line}");
         }
+    }
+
+    #[test]
+    fn flags_of_v2_need_no_variable() {
+        for line in ["--ca-file a member list", "--peers=http://a:1 get a", "--debug -o json get a"] {
+            assert!(wanted(line, "") && !wanted(line, "3"), "{line}");
+        }
+        assert!(!wanted("--endpoints=a:1 --cacert --peers get a", "") && !wanted("put a -C", ""));
     }
 }

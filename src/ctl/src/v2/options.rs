@@ -41,6 +41,15 @@ global! {
     TOTAL_TIMEOUT = Flag::duration(&["total-timeout"], "5s", "timeout for the command execution (except watch)");
 }
 
+static CACERT: Flag = Flag::text(&["cacert"], "");
+static CERT: Flag = Flag::text(&["cert"], "");
+static KEY: Flag = Flag::text(&["key"], "");
+static USER: Flag = Flag::text(&["user"], "");
+static PASSWORD: Flag = Flag::text(&["password"], "");
+static SKIP_VERIFY: Flag = Flag::switch(&["insecure-skip-tls-verify"], "");
+/// The options of the v3 API for certificates and logins. Guides mix them with the commands of the v2 API.
+pub static OF_V3: &[&Flag] = &[&CACERT, &CERT, &KEY, &USER, &PASSWORD, &SKIP_VERIFY];
+
 /// The endpoints if no flag, variable or DNS record names any. Version 2.0 listened on both ports.
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
@@ -105,29 +114,46 @@ impl V2GlobalOptions {
             true => Vec::new(),
             false => discovered(rt, &domain, accepts_insecure).await.map_err(|text| plain(&text))?,
         };
+        let of_v3 = TlsOptions {
+            cert: given(&CERT, "ETCDCTL_CERT"),
+            key: given(&KEY, "ETCDCTL_KEY"),
+            cacert: given(&CACERT, "ETCDCTL_CACERT"),
+            skip_verify: call.globals.switch(&SKIP_VERIFY),
+            ..TlsOptions::default()
+        };
         if urls.is_empty() {
             let places =
                 [(&ENDPOINTS, "ETCDCTL_ENDPOINTS"), (&ENDPOINT, "ETCDCTL_ENDPOINT"), (&PEERS, "ETCDCTL_PEERS")];
             let text = places.iter().map(|(flag, variable)| given(flag, variable)).find(|text| !text.is_empty());
-            urls = text.as_deref().unwrap_or(DEFAULT_ENDPOINTS).split(',').map(str::to_owned).collect();
-            urls.retain(|url| !url.is_empty());
+            // As in the v3 API, these flags make an endpoint without a scheme use TLS.
+            let wants_tls =
+                of_v3.skip_verify || [&CACERT, &CERT].iter().any(|flag| !call.globals.text(flag).is_empty());
+            let default = if wants_tls { "127.0.0.1:2379" } else { DEFAULT_ENDPOINTS };
+            let complete =
+                |url: &str| if wants_tls && !url.contains("://") { format!("https://{url}") } else { url.into() };
+            urls = text.as_deref().unwrap_or(default).split(',').filter(|url| !url.is_empty()).map(complete).collect();
         }
         let endpoints = urls.iter().map(|url| ServerUrl::parse(url)).collect::<Result<Vec<_>, _>>();
         let endpoints = endpoints.map_err(|text| plain(&text))?;
         if endpoints.is_empty() {
             return Err(plain("client: no endpoints available"));
         }
+        let or = |own: String, other: String| if own.is_empty() { other } else { own };
         let security = TlsOptions {
-            cert: given(&CERT_FILE, "ETCDCTL_CERT_FILE"),
-            key: given(&KEY_FILE, "ETCDCTL_KEY_FILE"),
-            cacert: given(&CA_FILE, "ETCDCTL_CA_FILE"),
-            ..TlsOptions::default()
+            cert: or(given(&CERT_FILE, "ETCDCTL_CERT_FILE"), of_v3.cert),
+            key: or(given(&KEY_FILE, "ETCDCTL_KEY_FILE"), of_v3.key),
+            cacert: or(given(&CA_FILE, "ETCDCTL_CA_FILE"), of_v3.cacert),
+            ..of_v3
+        };
+        let user = match (given(&USER, "ETCDCTL_USER"), given(&PASSWORD, "ETCDCTL_PASSWORD")) {
+            (user, password) if user.is_empty() || password.is_empty() => user,
+            (user, password) => format!("{user}:{password}"),
         };
         Ok(Self {
             endpoints,
             security,
             server_name: Some(domain).filter(|domain| !domain.is_empty() && !accepts_insecure),
-            login: login(&given(&USERNAME, "ETCDCTL_USERNAME"))?,
+            login: login(&or(given(&USERNAME, "ETCDCTL_USERNAME"), user))?,
             request_limit: call.globals.duration(&TIMEOUT).positive(),
             total_limit: call.globals.duration(&TOTAL_TIMEOUT).positive().unwrap_or_default(),
             syncs: !call.globals.switch(&NO_SYNC),

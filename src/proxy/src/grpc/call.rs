@@ -19,6 +19,7 @@ use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_api::grpc::{CONTENT_TYPE_GRPC, is_grpc};
 use quorate_client::{Connection, ResponseBody};
 use quorate_runtime::Rt;
+use quorate_types::Error;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower_service::Service as _;
@@ -126,6 +127,10 @@ impl Upstream {
                 {
                     self.rt.sleep(REPEAT_PAUSE).await;
                 }
+                // A learner has not executed the call, and the next attempt has the next member's turn.
+                Err(status)
+                    if status.message() == Error::NotSupportedForLearner.message()
+                        && attempts < self.members.endpoints().len() * 4 => {}
                 answered => return answered,
             }
         }

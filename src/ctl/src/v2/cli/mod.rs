@@ -90,6 +90,8 @@ pub struct Program {
     pub commands: &'static [&'static Command],
     /// The flags that stand before a command.
     pub flags: &'static [&'static Flag],
+    /// Further such flags, which the help text leaves out.
+    pub hidden_flags: &'static [&'static Flag],
 }
 
 impl Program {
@@ -101,7 +103,7 @@ impl Program {
 
 /// Runs a command line.
 pub fn execute(program: &Program, name: &str, words: &[Bytes]) -> Result<(), Failure> {
-    let flags = [program.flags, &[&HELP, &VERSION]].concat();
+    let flags = [program.flags, program.hidden_flags, &[&HELP, &VERSION]].concat();
     let (globals, words) = parse(&flags, words).map_err(|wrong| {
         let text = match &wrong {
             WrongFlag::Invalid(text) => format!("Incorrect Usage. {text}\n\n"),

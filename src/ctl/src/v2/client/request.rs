@@ -2,10 +2,10 @@
 //! `curl` line that `--debug` prints for a request hides its password.
 
 use bytes::Bytes;
-use quorate_types::Quoted;
 
 use super::url::{ServerUrl, form};
 use crate::output::json::quoted;
+use crate::text::shell_quoted;
 
 /// What [`Request::curl`] shows instead of a password.
 const HIDDEN: &str = "\"*****\"";
@@ -77,7 +77,7 @@ impl Request {
             V2RequestBody::Form(values) => Some(form(values)),
             V2RequestBody::Json(fields) => Some(object(fields, true)),
         };
-        let body = body.map(|body| format!(" -d {}", Quoted(&body))).unwrap_or_default();
+        let body = body.map(|body| format!(" -d {}", shell_quoted(&body))).unwrap_or_default();
         format!("curl -X {} {server}{target}{body}", self.method)
     }
 }

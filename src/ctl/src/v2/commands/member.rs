@@ -1,12 +1,13 @@
 //! The command `member` for the v2 API: lists, adds, removes and updates members. `quoratectl` runs it through the
 //! command table in `v2::commands`.
 
-use quorate_types::{Quoted, Url};
+use quorate_types::Url;
 
 use super::{no_arguments, with_admin, with_client};
 use crate::failure::Failure;
 use crate::output::json::quoted;
 use crate::screen::{print, say};
+use crate::text::shell_quoted;
 use crate::v2::cli::{Body, Call, Command};
 use crate::v2::client::error::V2CallError;
 use crate::v2::client::json::read;
@@ -93,7 +94,10 @@ fn add(call: &Call) -> Result<(), Failure> {
             return Err(refusal(&answer.body));
         }
         let new: Member = read(&answer.body)?;
-        say!("Added member named {name} with ID {} to cluster", new.id);
+        // Scripts source the whole output, this line too.
+        let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter));
+        let shown = if is_plain { name.clone() } else { shell_quoted(&name) };
+        say!("Added member named {shown} with ID {} to cluster", new.id);
         let members = client.members().await?;
         print(settings(&name, &new.id, &members).as_bytes());
         Ok(())
@@ -109,8 +113,8 @@ fn settings(name: &str, id: &str, members: &[Member]) -> String {
     let cluster = peers.collect::<Vec<_>>().join(",");
     format!(
         "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
-        Quoted(name),
-        Quoted(&cluster)
+        shell_quoted(name),
+        shell_quoted(&cluster)
     )
 }
 

@@ -24,7 +24,7 @@ use super::client::V2HttpClient;
 use super::client::error::V2CallError;
 use super::client::keys::Event;
 use super::failure::{V2Exit, failed, plain, reported};
-use super::options::{GLOBAL, V2GlobalOptions};
+use super::options::{GLOBAL, OF_V3, V2GlobalOptions};
 use crate::client::with_runtime;
 use crate::failure::Failure;
 
@@ -32,6 +32,7 @@ use crate::failure::Failure;
 pub static PROGRAM: Program = Program {
     about: "A simple command line client for etcd.",
     flags: GLOBAL,
+    hidden_flags: OF_V3,
     commands: &[
         &backup::BACKUP,
         &cluster_health::CLUSTER_HEALTH,
