@@ -63,7 +63,6 @@ const FAST_LEASE_KEEP_ALIVE: &str = "FastLeaseKeepAlive";
 const PRIORITY_REQUEST: &str = "PriorityRequest";
 /// Feature gate: connections to peers are made from the address that this member advertises.
 const SET_MEMBER_LOCAL_ADDR: &str = "SetMemberLocalAddr";
-const TXN_MODE_WRITE_WITH_SHARED_BUFFER: &str = "TxnModeWriteWithSharedBuffer";
 /// Feature gate: gRPC's health service reports "not serving" while the database is defragmented.
 const STOP_GRPC_SERVICE_ON_DEFRAG: &str = "StopGRPCServiceOnDefrag";
 /// Feature gate: members compare the hashes of their compactions.
@@ -136,6 +135,7 @@ fn auto_compaction(settings: &Settings) -> Result<Option<AutoCompaction>, String
 /// Checks the settings and builds the configuration. Warnings go to the log. `default_host` returns the address by
 /// which other machines reach this one.
 pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, String>) -> Result<Config, String> {
+    settings.warn_of_old_names();
     let tls = check(settings)?;
     refuse_missing(settings)?;
     warn_no_effect(settings);
@@ -417,13 +417,9 @@ fn warn_no_effect(settings: &Settings) {
     if settings.is_given("max-snapshots") {
         tracing::warn!("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8");
     }
-    if !settings.gate(TXN_MODE_WRITE_WITH_SHARED_BUFFER) {
+    if !settings.gate(table::UNUSED_GATE) {
         let reason = "transactions have no buffer to share";
-        tracing::warn!(
-            feature_gate = TXN_MODE_WRITE_WITH_SHARED_BUFFER,
-            reason,
-            "feature gate has no effect in this version"
-        );
+        tracing::warn!(feature_gate = table::UNUSED_GATE, reason, "feature gate has no effect in this version");
     }
     if settings.bool("unsafe-no-fsync") {
         tracing::warn!("--unsafe-no-fsync is set: a crash of this machine loses acknowledged writes");
@@ -552,14 +548,7 @@ fn slow_after(settings: &Settings) -> Duration {
 }
 
 fn watch_progress_interval(settings: &Settings) -> Duration {
-    let (name, old_name) = ("watch-progress-notify-interval", "experimental-watch-progress-notify-interval");
-    if settings.is_given(old_name) {
-        tracing::warn!(
-            "--{old_name} is deprecated in v3.6 and will be decommissioned in v3.7. Use '--{name}' instead."
-        );
-    }
-    let asked = if settings.is_given(name) { settings.duration(name) } else { settings.duration(old_name) };
-    match asked.positive() {
+    match settings.duration("watch-progress-notify-interval").positive() {
         None => WATCH_PROGRESS_INTERVAL_DEFAULT,
         Some(interval) if interval < WATCH_PROGRESS_INTERVAL_MIN => {
             tracing::warn!(

@@ -151,11 +151,10 @@ impl LogConfig {
     /// Reads the configuration from the settings. Errors have etcd's texts where etcd has the same check.
     pub fn from_settings(settings: &Settings) -> Result<LogConfig, String> {
         match settings.text("logger") {
-            "zap" => {}
-            "capnslog" => return Err("--logger=capnslog is removed in v3.5".into()),
+            "zap" | "capnslog" => {}
             other => return Err(format!("unknown logger option {other:?}")),
         }
-        let level = settings.text("log-level");
+        let level = settings.log_level();
         let Some(least) = Severity::parse(level) else {
             return Err(format!(
                 "unrecognized level: {level:?}: --log-level takes debug, info, warn, error, panic or fatal"
@@ -654,7 +653,7 @@ mod tests {
             config(&["--log-format=xml"]),
             Err("unknown log format: xml, supported values json, console".to_owned())
         );
-        assert_eq!(config(&["--logger=capnslog"]), Err("--logger=capnslog is removed in v3.5".to_owned()));
+        assert_eq!(config(&["--logger=capnslog"]), Ok(LogConfig::default()));
     }
 
     #[test]

@@ -160,6 +160,7 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
         Some(Err(why)) => (Vec::new(), Err(VariableError::Invalid(why)), None),
     };
 
+    settings.adopt_old_names();
     let log_config = LogConfig::from_settings(&settings);
     let shown = log_config.as_ref().cloned().unwrap_or_default();
     let (log, log_error) = match RunningLog::start(shown) {

@@ -8,7 +8,10 @@ const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 2, 3));
 fn config(line: &[&str]) -> Result<Config, String> {
     let words: Vec<String> = line.iter().map(|word| (*word).to_owned()).collect();
     match flags::read(&words) {
-        Ok(ServerAction::Run(settings)) => build(&settings, || Ok(HOST)),
+        Ok(ServerAction::Run(mut settings)) => {
+            settings.adopt_old_names();
+            build(&settings, || Ok(HOST))
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -209,12 +212,14 @@ fn errors_have_etcds_texts() {
 
 #[test]
 fn a_missing_feature_is_refused_and_named() {
-    let text = refused(&["--enable-distributed-tracing", "--distributed-tracing-sampling-rate=9"]);
-    assert_eq!(
-        text,
-        "this version of Quorate does not have OpenTelemetry tracing (--enable-distributed-tracing, \
-         --distributed-tracing-sampling-rate): start without these settings"
-    );
+    for flag in ["--enable-distributed-tracing", "--experimental-enable-distributed-tracing"] {
+        assert_eq!(
+            refused(&[flag, "--distributed-tracing-sampling-rate=9"]),
+            "this version of Quorate does not have OpenTelemetry tracing (--enable-distributed-tracing): start without these \
+             settings"
+        );
+    }
+    assert!(config(&["--distributed-tracing-sampling-rate=9"]).is_ok(), "alone it does nothing in etcd either");
     assert_eq!(
         refused(&["--feature-gates=LeaseCheckpointPersist=true"]),
         "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint"

@@ -54,6 +54,9 @@ const FILE_KEYS: &[(&str, &str)] = &[
     ("peer-cert-allowed-hostname", "peer-transport-security.allowed-hostname"),
     ("peer-auto-tls", "peer-transport-security.auto-tls"),
     ("peer-skip-client-san-verification", "peer-transport-security.skip-client-san-verification"),
+    ("ca-file", "client-transport-security.ca-file"),
+    ("peer-ca-file", "peer-transport-security.ca-file"),
+    ("experimental-snapshot-catchup-entries", "experimental-snapshot-catch-up-entries"),
 ];
 
 /// Flags that a file cannot set.
@@ -344,7 +347,8 @@ fn shown(value: &YamlNode) -> String {
 fn parse(flag: &Flag, value: &YamlNode) -> Result<FlagValue, String> {
     let wrong = |wanted: &str| format!("cannot unmarshal {} into {wanted}", shown(value));
     let scalar = match value {
-        YamlNode::List(words) if LISTS.contains(&flag.name) => {
+        // `log-output` is a text in etcd 3.3, and a list in 3.4.
+        YamlNode::List(words) if LISTS.contains(&flag.name) || flag.name == "log-output" => {
             let words = words.iter().map(|word| match word {
                 YamlNode::Scalar(Scalar { resolved: ScalarValue::Null, .. }) => Some(""),
                 YamlNode::Scalar(Scalar { text, .. }) => Some(text.as_str()),
@@ -436,6 +440,21 @@ mod tests {
         assert_eq!(settings.words("peer-cert-allowed-cn"), ["a", "b"]);
         assert_eq!(settings.origin("name"), Origin::File);
         assert!(!settings.is_given("wal-dir"));
+    }
+
+    #[test]
+    fn the_keys_of_older_releases_are_accepted() {
+        for output in ["stdout", "[stdout]"] {
+            let text = format!(
+                "log-output: {output}\ndebug: false\nlog-package-levels:\nexperimental-initial-corrupt-check: true\n\
+                 experimental-snapshot-catch-up-entries: 7\npeer-transport-security: {{ca-file: /ca, trusted-ca-file: ''}}\n"
+            );
+            let ConfigFile { mut settings, warnings } = read(text.as_bytes()).unwrap();
+            settings.adopt_old_names();
+            assert_eq!((warnings, settings.words("log-outputs")), (vec![], ["stdout".to_owned()].as_slice()));
+            assert_eq!((settings.uint("snapshot-catchup-entries"), settings.text("peer-trusted-ca-file")), (7, "/ca"));
+            assert!(settings.gate("InitialCorruptCheck"));
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@
 pub mod environment;
 pub mod file;
 pub mod go_rules;
-pub mod secrets;
+mod old_names;
 pub mod table;
 pub mod value;
 pub mod yaml;
@@ -24,6 +24,7 @@ use std::fmt::Write as _;
 use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command};
+pub use quorate_ctl::secrets;
 use quorate_types::{GoDuration, Quoted};
 
 use crate::urls::Url;
@@ -116,7 +117,7 @@ pub fn command() -> Command {
                     .num_args(1)
                     .require_equals(true)
                     .default_value(flag.default)
-                    .help(flag.help)
+                    .help(flag.description())
                     .help_heading(group.heading)
                     .hide(group.heading == HIDDEN_HEADING)
                     .value_parser(parser(flag)),
@@ -370,6 +371,19 @@ mod tests {
         assert!(help.contains("\nMember:\n  --name 'default'\n    Name of this member"), "{help}");
         assert!(help.contains("  --listen-client-urls 'http://localhost:2379'\n"));
         assert!(!help.contains("cluster-active-size"));
+    }
+
+    #[test]
+    fn help_says_which_flags_do_not_work() {
+        let help = help();
+        for part in [
+            "--max-wals '5'\n    Has no effect: log files are removed",
+            "--socket-reuse-address 'false'\n    Has no effect: ",
+            "--enable-distributed-tracing 'false'\n    Stops the start: ",
+            "--experimental-downgrade-check-time '5s'\n    Has no effect. Old name of --downgrade-check-time.",
+        ] {
+            assert!(help.contains(part), "{part}");
+        }
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! All flags of etcd 3.7, and how this version supports them. Two flags are not etcd's: `max-inflight-bytes` and
-//! `convert`. `discovery`, `discovery-proxy` and the `proxy` flags come from older versions of etcd.
+//! `convert`. `discovery`, `discovery-proxy`, the `proxy` flags and the old names come from older versions of etcd.
 //!
 //! The command line, the help text, the variables, the configuration file and the check for missing features all use
 //! this table. Names, types and defaults are etcd's. The help texts are our own.
@@ -19,6 +19,12 @@ pub enum Support {
     Missing(&'static str),
     /// A name from before etcd 2.0. Like etcd, this version accepts it, logs a warning and ignores it.
     Dropped,
+    /// An old name of this flag.
+    OldName(&'static str),
+    /// An old name of this feature gate.
+    OldGate(&'static str),
+    /// An old flag whose values differ from those of the flag that replaces it. The text is the replacement.
+    Replaced(&'static str),
 }
 
 /// A flag of the command line.
@@ -58,10 +64,50 @@ impl Flag {
         self.support = Support::NoEffect(why);
         self
     }
+
+    const fn replaced_by(mut self, new: &'static str) -> Flag {
+        self.support = Support::Replaced(new);
+        self
+    }
+
+    /// What to write in place of an old flag, without the first dashes. `None` for other flags.
+    pub fn replacement(&self) -> Option<String> {
+        match self.support {
+            Support::OldName(new) | Support::Replaced(new) => Some(new.to_owned()),
+            Support::OldGate(gate) => Some(format!("feature-gates={gate}={}", self.default != "true")),
+            _ => None,
+        }
+    }
+
+    /// The help text. If the flag does not work as in etcd, the text begins by saying so.
+    pub fn description(&self) -> String {
+        let help = self.help;
+        match self.support {
+            Support::Works | Support::Dropped => help.to_owned(),
+            Support::NoEffect(why) => format!("Has no effect: {why}. In etcd: {help}"),
+            Support::Missing(what) => format!("Stops the start: Quorate does not have {what}. In etcd: {help}"),
+            Support::OldName(new) => match find(new).map(|new| new.support) {
+                Some(Support::NoEffect(_)) => format!("Has no effect. Old name of --{new}."),
+                Some(Support::Missing(_)) => format!("Stops the start. Old name of --{new}."),
+                _ => format!("Old name of --{new}."),
+            },
+            Support::OldGate(UNUSED_GATE) => format!("Has no effect. Old name of the feature gate {UNUSED_GATE}."),
+            Support::OldGate(gate) => format!("Old name of the feature gate {gate}."),
+            Support::Replaced(new) => format!("{help} Use --{new} instead."),
+        }
+    }
 }
 
 const fn dropped(name: &'static str) -> Flag {
     Flag { name, kind: FlagType::Dropped, default: "", help: "", support: Support::Dropped }
+}
+
+const fn old_name(name: &'static str, kind: FlagType, default: &'static str, new: &'static str) -> Flag {
+    Flag { name, kind, default, help: "", support: Support::OldName(new) }
+}
+
+const fn old_gate(name: &'static str, default: &'static str, gate: &'static str) -> Flag {
+    Flag { name, kind: Bool, default, help: "", support: Support::OldGate(gate) }
 }
 
 /// All groups, in the order of the help text. The last one is hidden.
@@ -76,6 +122,7 @@ pub const GROUPS: &[Group] = &[
     Group { heading: "Distributed tracing", flags: TRACING },
     Group { heading: "Features", flags: FEATURES },
     Group { heading: "Unsafe feature", flags: UNSAFE },
+    Group { heading: "Flags of etcd 3.3 to 3.6", flags: OLD },
     Group { heading: HIDDEN_HEADING, flags: HIDDEN },
 ];
 
@@ -92,7 +139,10 @@ pub fn find(name: &str) -> Option<&'static Flag> {
     all().find(|flag| flag.name == name)
 }
 
-const OPENTELEMETRY: &str = "OpenTelemetry tracing";
+/// The feature gate that has no effect here.
+pub const UNUSED_GATE: &str = "TxnModeWriteWithSharedBuffer";
+
+const NO_TRACES: &str = "there are no traces";
 
 const MEMBER: &[Flag] = &[
     flag("name", Text, "default", "Name of this member, as people read it."),
@@ -155,7 +205,8 @@ const MEMBER: &[Flag] = &[
     flag("grpc-keepalive-interval", Duration, "2h0m0s", "Idle time after which the server pings a client (0: never)."),
     flag("grpc-keepalive-timeout", Duration, "20s", "Time in which a client must answer a ping (0: no pings)."),
     flag("socket-reuse-port", Bool, "false", "Set SO_REUSEPORT on listeners."),
-    flag("socket-reuse-address", Bool, "false", "Set SO_REUSEADDR on listeners."),
+    flag("socket-reuse-address", Bool, "false", "Set SO_REUSEADDR on listeners.")
+        .no_effect("SO_REUSEADDR is always set"),
     flag("raft-read-timeout", Duration, "5s", "Longest wait for bytes from a peer, at least 5s."),
     flag("raft-write-timeout", Duration, "5s", "Longest wait to send bytes to a peer, at least 5s."),
     flag("enable-grpc-gateway", Bool, "true", "Also serve the gRPC API as JSON over HTTP."),
@@ -277,7 +328,7 @@ const MONITORING: &[Flag] = &[
 ];
 
 const LOGGING: &[Flag] = &[
-    flag("logger", Text, "zap", "Logger; only 'zap'."),
+    flag("logger", Text, "zap", "Logger: 'zap'. The old 'capnslog' is accepted, and means the same."),
     flag(
         "log-outputs",
         Words,
@@ -297,12 +348,11 @@ const LOGGING: &[Flag] = &[
 ];
 
 const TRACING: &[Flag] = &[
-    flag("enable-distributed-tracing", Bool, "false", "Send traces to a collector.").missing(OPENTELEMETRY),
-    flag("distributed-tracing-address", Text, "localhost:4317", "Address of the collector.").missing(OPENTELEMETRY),
-    flag("distributed-tracing-service-name", Text, "etcd", "Name of the service in traces.").missing(OPENTELEMETRY),
-    flag("distributed-tracing-instance-id", Text, "", "Name of this member in traces.").missing(OPENTELEMETRY),
-    flag("distributed-tracing-sampling-rate", Int, "0", "Number of traces kept out of a million.")
-        .missing(OPENTELEMETRY),
+    flag("enable-distributed-tracing", Bool, "false", "Send traces to a collector.").missing("OpenTelemetry tracing"),
+    flag("distributed-tracing-address", Text, "localhost:4317", "Address of the collector.").no_effect(NO_TRACES),
+    flag("distributed-tracing-service-name", Text, "etcd", "Name of the service in traces.").no_effect(NO_TRACES),
+    flag("distributed-tracing-instance-id", Text, "", "Name of this member in traces.").no_effect(NO_TRACES),
+    flag("distributed-tracing-sampling-rate", Int, "0", "Number of traces kept out of a million.").no_effect(NO_TRACES),
 ];
 
 const FEATURES: &[Flag] = &[
@@ -344,16 +394,50 @@ const UNSAFE: &[Flag] = &[
     ),
 ];
 
+const OLD: &[Flag] = &[
+    old_name("ca-file", Text, "", "trusted-ca-file"),
+    old_name("peer-ca-file", Text, "", "peer-trusted-ca-file"),
+    old_name("log-output", Words, "default", "log-outputs"),
+    flag("debug", Bool, "false", "Log details.").replaced_by("log-level=debug"),
+    flag(
+        "log-package-levels",
+        Text,
+        "",
+        "Levels as etcdserver=DEBUG,*=WARNING. The lowest one counts for the whole log.",
+    )
+    .replaced_by("log-level"),
+    old_name("experimental-backend-bbolt-freelist-type", Text, "map", "backend-bbolt-freelist-type"),
+    old_name("experimental-bootstrap-defrag-threshold-megabytes", Uint, "0", "bootstrap-defrag-threshold-megabytes"),
+    old_name("experimental-compact-hash-check-time", Duration, "1m0s", "compact-hash-check-time"),
+    old_name("experimental-compaction-batch-limit", Int, "0", "compaction-batch-limit"),
+    old_name("experimental-compaction-sleep-interval", Duration, "0s", "compaction-sleep-interval"),
+    old_name("experimental-corrupt-check-time", Duration, "0s", "corrupt-check-time"),
+    old_name("experimental-distributed-tracing-address", Text, "localhost:4317", "distributed-tracing-address"),
+    old_name("experimental-distributed-tracing-instance-id", Text, "", "distributed-tracing-instance-id"),
+    old_name("experimental-distributed-tracing-sampling-rate", Int, "0", "distributed-tracing-sampling-rate"),
+    old_name("experimental-distributed-tracing-service-name", Text, "etcd", "distributed-tracing-service-name"),
+    old_name("experimental-downgrade-check-time", Duration, "5s", "downgrade-check-time"),
+    old_name("experimental-enable-distributed-tracing", Bool, "false", "enable-distributed-tracing"),
+    old_name("experimental-memory-mlock", Bool, "false", "memory-mlock"),
+    old_name("experimental-peer-skip-client-san-verification", Bool, "false", "peer-skip-client-san-verification"),
+    old_name("experimental-snapshot-catchup-entries", Uint, "5000", "snapshot-catchup-entries"),
+    old_name("experimental-warning-apply-duration", Duration, "100ms", "warning-apply-duration"),
+    old_name("experimental-warning-unary-request-duration", Duration, "300ms", "warning-unary-request-duration"),
+    old_name("experimental-watch-progress-notify-interval", Duration, "0s", "watch-progress-notify-interval"),
+    old_gate("experimental-compact-hash-check-enabled", "false", "CompactHashCheck"),
+    old_gate("experimental-enable-lease-checkpoint", "false", "LeaseCheckpoint"),
+    old_gate("experimental-enable-lease-checkpoint-persist", "false", "LeaseCheckpointPersist"),
+    old_gate("experimental-initial-corrupt-check", "false", "InitialCorruptCheck"),
+    old_gate("experimental-stop-grpc-service-on-defrag", "false", "StopGRPCServiceOnDefrag"),
+    old_gate("experimental-txn-mode-write-with-shared-buffer", "true", UNUSED_GATE),
+    flag("experimental-enable-v2v3", Text, "", "Serve the v2 API from v3 keys below this prefix.")
+        .no_effect("the v2 API has keys of its own"),
+    flag("next-cluster-version-compatible", Bool, "false", "Let etcd 3.4 join a cluster of version 3.5.")
+        .no_effect("this is not etcd 3.4"),
+];
+
 const HIDDEN: &[Flag] = &[
     flag("version", Bool, "false", "Print the version and exit."),
-    flag(
-        "experimental-watch-progress-notify-interval",
-        Duration,
-        "0s",
-        "Old name of watch-progress-notify-interval, from etcd 3.4.",
-    ),
-    flag("experimental-enable-v2v3", Text, "", "Serve the v2 API from v3 keys below this prefix; from etcd 3.3.")
-        .no_effect("the v2 API has keys of its own"),
     dropped("cluster-active-size"),
     dropped("cluster-remove-delay"),
     dropped("cluster-sync-interval"),
@@ -375,7 +459,7 @@ const HIDDEN: &[Flag] = &[
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::value::FlagValue;
+    use super::super::value::{FEATURE_GATES, FlagValue};
     use super::*;
 
     #[test]
@@ -387,6 +471,22 @@ mod tests {
             assert!(default.is_ok(), "{}: {default:?}", flag.name);
             assert!(flag.kind != FlagType::Urls || flag.default.is_empty() || default != Ok(FlagValue::Nothing));
             assert_eq!(flag.kind == FlagType::Dropped, flag.support == Support::Dropped);
+        }
+    }
+
+    #[test]
+    fn an_old_name_has_the_type_and_the_default_of_the_new_one() {
+        for old in all() {
+            match old.support {
+                Support::OldName(new) => {
+                    assert_eq!(find(new).map(|new| (new.kind, new.default)), Some((old.kind, old.default)), "{new}");
+                }
+                Support::OldGate(name) => {
+                    let gate = FEATURE_GATES.iter().find(|gate| gate.name == name);
+                    assert_eq!(gate.map(|gate| gate.default.to_string()).as_deref(), Some(old.default), "{name}");
+                }
+                _ => {}
+            }
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Runs the program as an operator would, and checks its output, log, metrics and exit status.
 
+mod client;
 mod command_line;
 mod defragment;
 mod discovery;
 mod metrics;
+mod moving_in;
 mod process;
 mod proxies;
 mod running;

@@ -45,7 +45,7 @@ pub fn parse(line: &str) -> Value {
 pub fn quorate(dir: &std::path::Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("ETCD_") || name == "NOTIFY_SOCKET" {
+        if name.to_string_lossy().starts_with("ETCD") || name == "NOTIFY_SOCKET" {
             command.env_remove(name);
         }
     }
@@ -84,11 +84,16 @@ impl Daemon {
 
     /// Reads the log up to the line with the given message.
     pub fn wait_for(&mut self, message: &str) -> Value {
+        self.wait_until(message, |line| line["msg"] == message)
+    }
+
+    /// Reads the log up to the first line that `is_wanted`. `message` describes it, for a failure.
+    pub fn wait_until(&mut self, message: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
         let start = Instant::now();
         for line in self.lines.by_ref() {
             let line = parse(&line.unwrap());
             self.log.push(line.clone());
-            if line["msg"] == message {
+            if is_wanted(&line) {
                 return line;
             }
             assert!(start.elapsed() < PATIENCE, "no line {message:?}");
