@@ -1,10 +1,12 @@
 //! Runs the program as an operator would, and checks its output, log, metrics and exit status.
 
+mod client;
 mod command_line;
+mod data_dirs;
 mod defragment;
 mod discovery;
 mod metrics;
-mod moving;
+mod moving_in;
 mod process;
 mod proxies;
 mod running;
