@@ -243,7 +243,6 @@ fn joining_is_refused_in_etcds_words() {
 
         for (version, downgrade) in [
             (r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#, "false"),
-            (r#"{"etcdserver":"3.5.1","etcdcluster":"3.5.0"}"#, "false"),
             (r#"{"etcdserver":"3.8.0","etcdcluster":"3.8.0"}"#, "false"),
             (r#"{"etcdserver":"3.7.1","etcdcluster":"not_decided"}"#, "false"),
             (r#"{"etcdserver":"3.6.1","etcdcluster":"3.6.0"}"#, "true"),
@@ -257,11 +256,11 @@ fn joining_is_refused_in_etcds_words() {
         answer(&format!("[{},{}]", shown(11, &port.url, learner), shown(9, OWN, learner)));
         assert_eq!(refusal(&rt, join()).await, "membership: too many learner members in cluster");
 
-        // A cluster of version 3.6 can be joined.
+        // A cluster of version 3.5 can be joined.
         let spelled = port.url.replace("127.0.0.1", "localhost");
         let mut join = join();
         join.initial_cluster[1].1 = vec![spelled];
-        let version = r#"{"etcdserver":"3.6.1","etcdcluster":"3.6.0"}"#;
+        let version = r#"{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}"#;
         port.answers(PeerAnswers { version, ..PeerAnswers::with(fine) });
         let error = refusal(&rt, join.clone()).await;
         // As in etcd, `localhost` is never looked up.

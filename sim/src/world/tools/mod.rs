@@ -33,8 +33,14 @@ const SNAPSHOT: &str = "/operator.db";
 /// The words with which a command says that the volume is too small.
 pub const NO_ROOM: &str = "not enough room";
 
-/// The words with which the first command of a chore may refuse. The member then starts on its old files.
-const REFUSALS: [&str; 3] = [NO_ROOM, "of the v2 API, which etcd would not have", "does not contain any entry yet"];
+/// The words with which the first command of a chore may refuse. The member then starts on its old files. A simulated member
+/// can be of a later release than the tools.
+const REFUSALS: [&str; 4] = [
+    NO_ROOM,
+    "of the v2 API, which etcd would not have",
+    "does not contain any entry yet",
+    "the snapshot is of version 3.8",
+];
 
 #[derive(Clone, Copy)]
 enum Step {
@@ -116,7 +122,8 @@ impl ChoreUnderWay {
                 _ => {}
             }
             if let Err(error) = take(rt, step, config) {
-                let is_refused = self.done_steps == 0 && REFUSALS.iter().any(|words| error.to_string().contains(words));
+                let is_first = self.done_steps == 0 || matches!(step, Step::Restore);
+                let is_refused = is_first && REFUSALS.iter().any(|words| error.to_string().contains(words));
                 return if is_refused { compare(config, Parts::All).map(|()| false) } else { Err(error) };
             }
             self.done_steps += 1;

@@ -173,6 +173,6 @@ fn a_data_directory_of_etcd_is_refused_and_left_as_it_is() {
     assert_eq!(line["level"], "fatal");
     let error = line["error"].as_str().unwrap();
     assert!(error.contains("infra0.etcd/member/snap/db: this data directory belongs to etcd"), "{error}");
-    assert!(error.contains("etcdctl make-mirror"), "{error}");
+    assert!(error.contains("quorateutl convert --data-dir infra0.etcd"), "{error}");
     assert_eq!(contents(dir.path()), before);
 }
