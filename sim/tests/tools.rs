@@ -49,7 +49,7 @@ fn cut_at_every_call(chore: Chore) {
         let limits = Limits { depth: Depth::Core, reactors: 1, busy_percent: 0, has_tls: false, settings };
         let cluster = Cluster::new(&world, 1, 0, &limits);
         let machine = cluster.machine(1);
-        with_data(&cluster, machine).await;
+        Box::pin(with_data(&cluster, machine)).await;
         let mut calls = 0;
         loop {
             machine.add_chore(chore);
