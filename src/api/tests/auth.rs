@@ -13,6 +13,8 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{self as pb, WatchCreateRequest};
+use quorate_proto::v3electionpb::LeaderRequest;
+use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_runtime::net::ClientCertificate;
 use quorate_types::Error;
 use tonic::{Code, Status};
@@ -21,11 +23,11 @@ use tower_service::Service as _;
 use super::served::{ServedMember, with_member};
 
 /// A client in the name of one user.
-struct User(Connection);
+pub struct User(pub Connection);
 
 macro_rules! client {
     ($name:ident $client:ident) => {
-        fn $name(&self) -> $client<Connection> {
+        pub fn $name(&self) -> $client<Connection> {
             $client::with_origin(self.0.clone(), self.0.origin())
         }
     };
@@ -37,8 +39,9 @@ impl User {
     client!(lease LeaseClient);
     client!(maintenance MaintenanceClient);
     client!(cluster ClusterClient);
+    client!(election ElectionClient);
 
-    async fn put(&self, key: &str, lease: i64) -> Result<(), Status> {
+    pub async fn put(&self, key: &str, lease: i64) -> Result<(), Status> {
         let put = pb::PutRequest { key: key.to_owned().into(), lease, ..Default::default() };
         self.kv().put(put).await.map(drop)
     }
@@ -50,7 +53,7 @@ impl User {
 }
 
 impl ServedMember {
-    async fn user(&self, name: &str) -> User {
+    pub async fn user(&self, name: &str) -> User {
         User(self.connection.log_in(name, name).await.unwrap())
     }
 }
@@ -62,7 +65,7 @@ fn refused<T>(answer: Result<T, Status>, error: Error) {
 
 /// Makes the users `root` and `alice`, whose passwords are their names, and lets alice use the keys from b to d. Then
 /// clients must log in.
-async fn enable(served: &ServedMember) -> User {
+pub async fn enable(served: &ServedMember) -> User {
     let anonymous = User(served.connection.clone());
     let mut auth = anonymous.auth();
     for name in ["root", "alice"] {
@@ -81,7 +84,7 @@ async fn enable(served: &ServedMember) -> User {
     served.user("root").await
 }
 
-fn cheap(config: &mut quorate_member::MemberConfig, _: &mut quorate_api::ApiOptions) {
+pub fn cheap(config: &mut quorate_member::MemberConfig, _: &mut quorate_api::ApiOptions) {
     config.bcrypt_cost = 4;
 }
 
@@ -271,4 +274,54 @@ fn only_the_gateway_refuses_certificates_with_a_name() {
             assert_eq!(ask(name, path).await, status, "{path} for {name:?}");
         }
     });
+}
+
+#[test]
+fn an_observer_ends_when_its_user_is_deleted() {
+    with_member(cheap, 1, async |served| {
+        let root = enable(served).await;
+        root.put("b/1", 0).await.unwrap();
+        let observe = LeaderRequest { name: "b".into() };
+        let mut leaders = served.user("alice").await.election().observe(observe).await.unwrap().into_inner();
+        leaders.message().await.unwrap().expect("there is a leader");
+        root.auth().role_add(pb::AuthRoleAddRequest { name: "other".into() }).await.unwrap();
+        root.put("b/1", 0).await.unwrap();
+        leaders.message().await.unwrap().expect("a change of other roles does not matter");
+
+        root.auth().user_delete(pb::AuthUserDeleteRequest { name: "alice".into() }).await.unwrap();
+        root.put("b/1", 0).await.unwrap();
+        refused(served.within("the end", leaders.message()).await, Error::PermissionDenied);
+    });
+}
+
+#[test]
+fn a_streamed_range_and_a_snapshot_end_when_their_user_loses_the_right() {
+    with_member(cheap, 1, async |served| {
+        // Much more than a connection buffers.
+        for number in 0..30 {
+            served.put(&format!("x{number}"), vec![0; 1 << 20]).await;
+        }
+        let root = enable(served).await;
+        let grant = pb::AuthUserGrantRoleRequest { user: "alice".into(), role: "root".into() };
+        root.auth().user_grant_role(grant).await.unwrap();
+        let alice = async || {
+            let connection = Connection::connect(&served.rt, served.address.clone()).await.unwrap();
+            User(connection.log_in("alice", "alice").await.unwrap())
+        };
+        let all = pb::RangeRequest { key: "x".into(), range_end: "y".into(), ..Default::default() };
+        let mut pieces = alice().await.kv().range_stream(all).await.unwrap().into_inner();
+        let mut blobs = alice().await.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+        blobs.message().await.unwrap();
+        pieces.message().await.expect("a piece is smaller than the 4 MiB that clients take");
+
+        let revoke = pb::AuthUserRevokeRoleRequest { name: "alice".into(), role: "root".into() };
+        root.auth().user_revoke_role(revoke).await.unwrap();
+        refused(read_to_end(pieces).await, Error::PermissionDenied);
+        refused(read_to_end(blobs).await, Error::PermissionDenied);
+    });
+}
+
+async fn read_to_end<T>(mut stream: tonic::Streaming<T>) -> Result<(), Status> {
+    while stream.message().await?.is_some() {}
+    Ok(())
 }

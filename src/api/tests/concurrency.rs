@@ -2,8 +2,8 @@
 //! drains.
 
 use quorate_client::Connection;
-use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::{LeaseGrantRequest, RangeRequest};
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use quorate_proto::v3lockpb::LockRequest;
@@ -69,11 +69,28 @@ fn a_server_that_drains_ends_calls_that_wait_for_a_lock_or_a_leader() {
             served.service.drain();
         });
         let (waited, ()) = quorate_runtime::join!(locks.lock(ask(2)), drain);
-        // As from etcd, the error has lost its code on the way through a client.
         let status = waited.expect_err("it does not own the lock");
-        assert_eq!((status.code(), status.message()), (Code::Unknown, Error::Stopped.message()));
+        assert_eq!((status.code(), status.message()), (Code::Unavailable, Error::Stopped.message()));
         let status = leaders.message().await.expect_err("the stream ends");
         assert_eq!((status.code(), status.message()), (Code::Unavailable, Error::Stopped.message()));
         served.expect_queued("door", 1).await;
+    });
+}
+
+#[test]
+fn a_candidate_has_left_the_queue_when_a_server_that_drains_answers_it() {
+    with_member(plain, 2, async |served| {
+        served.grant(1).await;
+        served.grant(2).await;
+        let campaign = |lease| CampaignRequest { name: "post".into(), lease, value: "a".into() };
+        served.elections().campaign(campaign(1)).await.unwrap();
+        let (mut elections, drain) = (served.elections(), async {
+            served.expect_queued("post", 2).await;
+            served.service.drain();
+        });
+        let (waited, ()) = quorate_runtime::join!(elections.campaign(campaign(2)), drain);
+        let queue = RangeRequest { key: "post/".into(), range_end: "post0".into(), ..Default::default() };
+        assert_eq!(served.member.view().range(&queue).unwrap().count, 1);
+        assert_eq!(waited.expect_err("it does not lead").code(), Code::Unavailable);
     });
 }

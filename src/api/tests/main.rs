@@ -7,6 +7,7 @@ mod ends_of_calls;
 mod frames;
 mod member;
 mod room;
+mod routes;
 mod serve;
 mod served;
 mod v2;

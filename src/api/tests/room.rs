@@ -12,8 +12,8 @@ use quorate_client::Connection;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op};
-use quorate_types::Error;
-use tonic::Status;
+use quorate_proto::v3electionpb::CampaignRequest;
+use tonic::{Code, Status};
 use tower_service::Service;
 
 use super::served::{ServedMember, plain, with_member};
@@ -102,14 +102,24 @@ fn the_default_budget_allows_a_hundred_large_responses() {
 }
 
 #[test]
-fn calls_that_wait_for_memory_fail_after_the_time_limit_of_a_request() {
+fn a_client_that_does_not_read_loses_its_response_when_others_need_the_memory() {
     with_member(narrow, 1, async |served| {
         fill(served).await;
-        let first = range(&served.service, 0).await.unwrap();
-        let Err(refused) = range(&served.service, 0).await else { panic!("there was room") };
-        assert_eq!(refused.message(), Error::TooManyRequests.message());
-        drop(first);
+        let unread = range(&served.service, 0).await.unwrap();
         assert_eq!(rows(range(&served.service, 0).await.unwrap()).await, 1 + VALUES);
+        let rest = unread.into_body().collect().await.unwrap();
+        let status = Status::from_header_map(rest.trailers().unwrap()).unwrap();
+        assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+    });
+}
+
+#[test]
+fn a_read_that_fits_beside_an_unread_response_does_not_disturb_it() {
+    with_member(narrow, 1, async |served| {
+        fill(served).await;
+        let unread = range(&served.service, 2).await.unwrap();
+        assert_eq!(rows(range(&served.service, 0).await.unwrap()).await, 1 + VALUES);
+        assert_eq!(rows(unread).await, 2);
     });
 }
 
@@ -144,21 +154,71 @@ fn a_large_response_to_a_transaction_waits_too() {
     });
 }
 
+/// A put of `value_bytes` whose client stops after `sent_bytes`.
+async fn unfinished_put(served: &ServedMember, value_bytes: usize, sent_bytes: usize) -> Status {
+    let begun = framed(&put("k", value_bytes)).slice(..sent_bytes);
+    let begun = stream::once(async { Ok::<_, Infallible>(Frame::data(begun)) }).chain(stream::pending());
+    call(served.service.clone(), "/etcdserverpb.KV/Put", StreamBody::new(begun)).await.err().expect("it never ends")
+}
+
 #[test]
-fn a_large_request_waits_until_earlier_ones_are_answered() {
+fn bytes_that_are_only_announced_take_no_memory() {
     with_member(narrow, 1, async |served| {
-        // Announces a large message, but sends only its beginning.
-        let begun = framed(&put("k", 700 << 10)).slice(..1000);
-        let begun = stream::once(async { Ok::<_, Infallible>(Frame::data(begun)) }).chain(stream::pending());
-        let mut first = Box::pin(call(served.service.clone(), "/etcdserverpb.KV/Put", StreamBody::new(begun)));
+        let mut grpc = Box::pin(unfinished_put(served, 1 << 20, 5));
+        let form = http::Request::put("/v2/keys/a").header("content-type", "application/x-www-form-urlencoded");
+        let form = form.body(StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>())).unwrap();
+        let mut form = served.service.clone().call(form);
+        served.expect_waiting(&mut grpc).await;
+        served.expect_waiting(&mut form).await;
+        served.kv().put(put("k", 600 << 10)).await.unwrap();
+        served.expect_waiting(&mut grpc).await;
+        served.expect_waiting(&mut form).await;
+    });
+}
+
+#[test]
+fn a_client_that_stops_sending_loses_its_request_when_others_need_the_memory() {
+    with_member(narrow, 1, async |served| {
+        let mut first = Box::pin(unfinished_put(served, 700 << 10, 600 << 10));
         served.expect_waiting(&mut first).await;
         let large = || Full::new(framed(&put("k", 600 << 10)));
         let mut second = Box::pin(call(served.service.clone(), "/etcdserverpb.KV/Put", large()));
         served.expect_waiting(&mut second).await;
         served.kv().put(put("k", 10)).await.expect("a small one is not counted");
-        drop(first);
-        second.await.unwrap();
+        let (first, second) = served.within("both answers", async { quorate_runtime::join!(first, second) }).await;
+        assert_eq!(first.code(), Code::DeadlineExceeded, "{first}");
+        second.unwrap();
         call(served.service.clone(), "/etcdserverpb.KV/Put", large()).await.expect("what was answered takes no room");
+    });
+}
+
+#[test]
+fn requests_that_fill_the_memory_with_their_beginnings_are_all_answered() {
+    with_member(narrow, 1, async |served| {
+        let slowly = || {
+            let whole = framed(&put("k", 600 << 10));
+            let pieces: Vec<Bytes> = whole.chunks(16 << 10).map(Bytes::copy_from_slice).collect();
+            let pieces = stream::iter(pieces).then(async |piece| {
+                quorate_runtime::spawn::yield_once().await;
+                Ok::<_, Infallible>(Frame::data(piece))
+            });
+            call(served.service.clone(), "/etcdserverpb.KV/Put", StreamBody::new(pieces))
+        };
+        for answer in futures_util::future::join_all((0..20).map(|_| slowly())).await {
+            answer.unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_call_that_waits_for_a_lock_takes_no_memory_from_others() {
+    with_member(narrow, 1, async |served| {
+        served.put("post/first", "").await;
+        let campaign = CampaignRequest { name: "post".into(), lease: 0, value: vec![0; 600 << 10].into() };
+        let waiting = call(served.service.clone(), "/v3electionpb.Election/Campaign", Full::new(framed(&campaign)));
+        served.rt.spawn(Box::pin(async { drop(waiting.await) }));
+        served.expect_queued("post", 2).await;
+        served.kv().put(put("k", 600 << 10)).await.unwrap();
     });
 }
 

@@ -5,10 +5,12 @@ use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use quorate_api::{ApiBody, ApiOptions};
 use quorate_member::MemberConfig;
+use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use quorate_runtime::net::ClientCertificate;
 use quorate_store::v2::LEVELS_MAX;
 use tower_service::Service as _;
 
+use super::auth::{cheap, enable};
 use super::served::{ServedMember, plain, with_member};
 
 impl ServedMember {
@@ -19,6 +21,12 @@ impl ServedMember {
         let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).unwrap();
         let Ok(answer) = self.service.for_client(&self.address, certificate.clone()).call(request).await;
         answer
+    }
+
+    /// Writes a key past the checks of the API.
+    async fn write_unchecked(&self, path: &str) {
+        let put = pb::Request { method: "PUT".to_owned(), path: path.to_owned(), ..Default::default() };
+        self.member.v2_do(put).await.unwrap();
     }
 
     async fn v2(&self, method: Method, path: &str, body: &str) -> (u16, String) {
@@ -136,4 +144,75 @@ fn the_api_can_be_switched_off() {
             assert_eq!(served.v2(Method::GET, "/health", "").await.0, 200);
         },
     );
+}
+
+#[test]
+fn a_key_whose_new_directories_are_out_of_proportion_is_refused() {
+    with_member(plain, 1, async |served| {
+        let path = |levels| "/v2/keys".to_owned() + &format!("/{}", "x".repeat(60)).repeat(levels);
+        let before = served.member.view().db_size_bytes();
+        for method in [Method::PUT, Method::POST] {
+            let (status, answer) = served.v2(method, &path(498), "value=1").await;
+            assert!(status == 400 && answer.contains("directories"), "{status}");
+        }
+        assert_eq!(served.member.view().db_size_bytes(), before);
+        // Directories that exist do not count.
+        assert_eq!(served.v2(Method::PUT, &path(80), "dir=true").await.0, 201);
+        assert_eq!(served.v2(Method::PUT, &path(110), "value=1").await.0, 201);
+    });
+}
+
+#[test]
+fn a_stream_of_a_client_without_a_login_ends_when_clients_must_log_in() {
+    with_member(cheap, 1, async |served| {
+        let stream = "/v2/keys/a?wait=true&stream=true";
+        let mut lines = served.ask(&ClientCertificate::default(), Method::GET, stream, "").await.into_body();
+        enable(served).await;
+        served.write_unchecked("/1/a").await;
+        assert!(served.within("the end", lines.frame()).await.is_none());
+    });
+}
+
+#[test]
+fn a_stream_ends_when_its_v2_user_is_deleted() {
+    let change = |config: &mut MemberConfig, options: &mut ApiOptions| {
+        config.bcrypt_cost = 4;
+        options.has_certificate_users = true;
+    };
+    with_member(change, 1, async |served| {
+        for (path, body) in [
+            ("/v2/auth/users/root", r#"{"user":"root","password":"secret"}"#),
+            ("/v2/auth/users/alice", r#"{"user":"alice","password":"p","roles":["root"]}"#),
+            ("/v2/auth/roles/guest", r#"{"role":"guest"}"#),
+            ("/v2/auth/enable", ""),
+        ] {
+            assert!(served.v2(Method::PUT, path, body).await.0 < 300, "{path}");
+        }
+        let alice = ClientCertificate::awaited();
+        alice.set(Some("alice".to_owned()));
+        let mut lines = served.ask(&alice, Method::GET, "/v2/keys/a?wait=true&stream=true", "").await.into_body();
+        served.write_unchecked("/1/a").await;
+        assert!(served.within("a line", lines.frame()).await.is_some());
+        assert_eq!(served.ask(&alice, Method::DELETE, "/v2/auth/users/alice", "").await.status(), 200);
+        served.write_unchecked("/1/a").await;
+        assert!(served.within("the end", lines.frame()).await.is_none());
+    });
+}
+
+#[test]
+fn keys_from_before_an_upgrade_stay_open_until_authentication_is_enabled_again() {
+    with_member(cheap, 1, async |served| {
+        let root = enable(served).await;
+        root.auth().auth_disable(pb::AuthDisableRequest {}).await.unwrap();
+        // An earlier version makes these two entries, and no others.
+        served.write_unchecked("/1/a").await;
+        let switch_on = InternalRaftRequest { auth_enable: Some(pb::AuthEnableRequest {}), ..Default::default() };
+        served.member.propose(switch_on).await.unwrap();
+        assert_eq!(served.v2(Method::DELETE, "/v2/keys/a", "").await.0, 200);
+        assert_eq!(served.v2(Method::PUT, "/v2/keys/a", "value=1").await.0, 201);
+
+        served.user("root").await.auth().auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+        let (status, refusal) = served.v2(Method::GET, "/v2/keys/a", "").await;
+        assert!(status == 401 && refusal.contains("--enable-v2"), "{status} {refusal}");
+    });
 }

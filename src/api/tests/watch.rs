@@ -339,3 +339,24 @@ fn ten_thousand_watchers_get_all_events_in_order() {
         assert_eq!(served.metric("etcd_debugging_mvcc_slow_watcher_total"), 0.0);
     });
 }
+
+#[test]
+fn a_watcher_that_catches_up_gets_answers_that_every_client_takes() {
+    with_member(plain, 1, async |served| {
+        const PUTS: usize = 12;
+        for _ in 0..PUTS {
+            served.put("a", vec![0; 1 << 20]).await;
+        }
+        let mut watcher = served.open().await;
+        watcher.stream.create(WatchCreateRequest { start_revision: 2, prev_kv: true, ..on("a") });
+        assert!(watcher.next().await.created);
+        let mut events = 0;
+        while events < PUTS {
+            let answer = watcher.next().await;
+            assert!(answer.encoded_len() < 3 << 20, "an answer of {} bytes", answer.encoded_len());
+            assert!(!answer.fragment);
+            events += answer.events.len();
+        }
+        watcher.expect_nothing_more(1 + PUTS as i64).await;
+    });
+}

@@ -1,0 +1,188 @@
+//! Keeps the table of routes in docs/security.md true: calls each route without a login, as a user without rights, and
+//! as root.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::{BufMut as _, Bytes};
+use http::Request;
+use http_body::Body;
+use http_body_util::{BodyExt as _, Full};
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage};
+use quorate_api::{ApiOptions, CpuSamples, Method, PeerPort, Profiler};
+use quorate_member::MemberConfig;
+use quorate_proto::etcdserverpb as pb;
+use serde_json::{Value, json};
+use tonic::Status;
+use tower_service::Service as _;
+
+use super::auth::{User, cheap, enable};
+use super::served::{ServedMember, with_member};
+
+const PAGE: &str = include_str!("../../../docs/security.md");
+
+/// A route of the table. `allowed` is for a client without a login, a user without rights, and root.
+struct Route {
+    port: &'static str,
+    name: &'static str,
+    allowed: Vec<bool>,
+}
+
+fn table() -> Vec<Route> {
+    let section = PAGE.split("\n## ").find(|section| section.starts_with("Who may call what")).unwrap();
+    let rows = section.lines().filter(|line| line.starts_with("| ")).skip(1);
+    let mut routes = Vec::new();
+    for row in rows {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        let allowed: Vec<bool> = cells[3..6].iter().map(|cell| *cell == "yes").collect();
+        let names = cells[2].split('`').skip(1).step_by(2);
+        routes.extend(names.map(|name| Route { port: cells[1], name, allowed: allowed.clone() }));
+    }
+    routes
+}
+
+/// The name of a method in the table.
+fn name_of(method: Method) -> String {
+    format!("{}.{}", method.service().rsplit('.').next().unwrap(), method.name())
+}
+
+/// A request that suits every method, because unknown fields are ignored. It uses the key `x`, the queue `xxx` and the
+/// lease 1, to which the user `alice` has no right.
+fn request(variant: &str, method: Method) -> Value {
+    let mut request = json!({
+        "key": "eA==", "name": "eHh4", "ID": 1, "lease": 1, "TTL": 600, "keys": variant == "(keys)",
+        "compare": [{"key": "eA=="}], "create_request": {"key": "eA=="}, "leader": {"key": "eA==", "lease": 1},
+        "peerURLs": ["http://127.0.0.1:1"], "isLearner": true, "list_services": "",
+    });
+    if method == Method::Alarm && variant != "(list)" {
+        request["action"] = "DEACTIVATE".into();
+    }
+    request
+}
+
+/// True if the first part of a response refuses the caller.
+async fn is_refusal(response: http::Response<impl Body<Data = Bytes, Error = std::convert::Infallible>>) -> bool {
+    let (parts, body) = response.into_parts();
+    let error = |headers| Status::from_header_map(headers).map(|status| status.message().to_owned());
+    let text = match Box::pin(body).frame().await.map(|Ok(frame)| frame.into_data()) {
+        Some(Ok(data)) => String::from_utf8_lossy(&data).into_owned(),
+        Some(Err(trailers)) => error(trailers.trailers_ref().unwrap()).unwrap(),
+        None => error(&parts.headers).unwrap_or_default(),
+    };
+    assert!(!text.contains("404 page not found") && parts.status != 405, "there is no such route");
+    // Observe refuses by ending without a message.
+    let is_silent = parts.status == 200 && text.is_empty() && !parts.headers.contains_key("x-etcd-cluster-id");
+    // The peer port refuses a promotion with the status 500.
+    let is_refused = parts.status == 401 || text.contains("Internal Server Error");
+    is_silent || is_refused || text.contains("user name is empty") || text.contains("permission denied")
+}
+
+fn post(path: &str, token: Option<&str>, kind: &str, body: Vec<u8>) -> Request<Full<Bytes>> {
+    let request = Request::post(path).header("content-type", kind);
+    let request = token.into_iter().fold(request, |request, token| request.header("authorization", token));
+    request.body(Full::new(body.into())).unwrap()
+}
+
+/// The paths of the gateway, each with the name of its method.
+async fn gateway_paths(served: &ServedMember) -> Vec<(String, String)> {
+    let Ok(page) = served.service.clone().call(Request::get("/openapi.json").body(Full::default()).unwrap()).await;
+    let Ok(page) = page.into_body().collect().await;
+    let page: Value = serde_json::from_slice(&page.to_bytes()).unwrap();
+    let paths = page["paths"].as_object().unwrap().iter();
+    let name = |id: &str| id.trim_end_matches(char::is_numeric).replace('_', ".");
+    paths.map(|(path, item)| (path.clone(), name(item["post"]["operationId"].as_str().unwrap()))).collect()
+}
+
+/// One request for each way to call `route`: gRPC and the gateway's paths, or plain HTTP.
+fn calls(route: &Route, gateway: &[(String, String)], token: Option<&str>) -> Vec<Request<Full<Bytes>>> {
+    if let Some((verb, path)) = route.name.split_once(' ') {
+        let path = path.replace("ID", "1").replace("NAME", "x").replace("KEY", "x");
+        let mut request = post(&path, token, "application/json", br#"{"Level":"info"}"#.to_vec());
+        *request.method_mut() = verb.parse().unwrap();
+        return vec![request];
+    }
+    let (name, variant) = route.name.split_at(route.name.find('(').unwrap_or(route.name.len()));
+    let method = *Method::ALL.iter().find(|method| name_of(**method) == name).expect(name);
+    let pool = DescriptorPool::decode(quorate_proto::DESCRIPTORS).unwrap();
+    let kind = pool.get_service_by_name(method.service()).unwrap().methods().find(|it| it.name() == method.name());
+    let lenient = DeserializeOptions::new().deny_unknown_fields(false);
+    let message = DynamicMessage::deserialize_with_options(kind.unwrap().input(), request(variant, method), &lenient);
+    let message = message.expect(name).encode_to_vec();
+    let mut framed = vec![0];
+    framed.put_u32(message.len() as u32);
+    framed.extend(message);
+    let paths = gateway.iter().filter(|(_, known)| known == name);
+    let json = request(variant, method).to_string().into_bytes();
+    let over_json = paths.map(|(path, _)| post(path, token, "application/json", json.clone()));
+    over_json.chain([post(method.path(), token, "application/grpc", framed)]).collect()
+}
+
+/// Undoes what root's calls may have changed, and logs the callers in.
+async fn prepare(served: &ServedMember) -> [Option<String>; 3] {
+    if !served.member.auth().is_enabled() {
+        User(served.connection.clone()).auth().auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    }
+    let root = served.user("root").await;
+    if !served.member.view().lease_exists(quorate_types::LeaseId(1)) {
+        root.lease().lease_grant(pb::LeaseGrantRequest { id: 1, ttl: 600 }).await.unwrap();
+        root.put("xxx/1", 1).await.unwrap();
+    }
+    let token = async |name: &str| Some(served.member.log_in(name.to_owned(), name.to_owned()).await.unwrap());
+    [None, token("alice").await, token("root").await]
+}
+
+struct NoProfiles;
+
+impl Profiler for NoProfiles {
+    fn start_cpu(&self) -> Result<Box<dyn CpuSamples>, String> {
+        Err("none".to_owned())
+    }
+
+    fn heap(&self) -> Result<Vec<u8>, String> {
+        Err("none".to_owned())
+    }
+
+    fn function(&self, _: usize) -> Option<String> {
+        None
+    }
+}
+
+#[test]
+fn every_route_answers_the_callers_that_the_manual_names() {
+    let with_all_pages = |config: &mut MemberConfig, options: &mut ApiOptions| {
+        cheap(config, options);
+        config.unsafe_no_fsync = true;
+        options.has_recent_calls = true;
+        options.process.profiler = Some(Arc::new(NoProfiles));
+        options.process.set_log_level = Some(Arc::new(|_| true));
+    };
+    with_member(with_all_pages, 1, async |served| {
+        enable(served).await;
+        let (routes, gateway) = (table(), gateway_paths(served).await);
+        let listed: BTreeSet<&str> = routes.iter().map(|route| route.name).collect();
+        for name in Method::ALL.iter().map(|method| name_of(*method)).chain(gateway.iter().map(|it| it.1.clone())) {
+            assert!(listed.contains(name.as_str()), "docs/security.md lacks {name}");
+        }
+        let mut peers = PeerPort::new(served.service.clone(), served.member.clone());
+        let mut wrong = Vec::new();
+        for route in &routes {
+            for way in 0..calls(route, &gateway, None).len() {
+                for (caller, token) in prepare(served).await.iter().enumerate() {
+                    let call = calls(route, &gateway, token.as_deref()).swap_remove(way);
+                    let asked = format!("{} {} by caller {caller}", call.method(), call.uri());
+                    let is_refused = async {
+                        match route.port {
+                            "peers" => is_refusal(peers.call(call).await.unwrap()).await,
+                            _ => is_refusal(served.service.clone().call(call).await.unwrap()).await,
+                        }
+                    };
+                    if served.within(&asked, is_refused).await == route.allowed[caller] {
+                        wrong.push(asked);
+                    }
+                }
+            }
+        }
+        assert!(wrong.is_empty(), "docs/security.md is wrong about {wrong:#?}");
+    });
+}
