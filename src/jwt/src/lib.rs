@@ -6,7 +6,7 @@
 //!
 //! A token names its user, the auth revision at the login, and the time at which it expires. Every member that has the
 //! key can verify it. Names of options, texts of errors and the form of tokens are etcd's
-//! (`server/auth/{jwt,options}.go`).
+//! (`server/auth/{jwt,options}.go`). Only the claim `quorate_login` is not etcd's, and etcd ignores it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -203,6 +203,9 @@ struct Claims {
     nbf: Option<serde_json::Value>,
     revision: serde_json::Number,
     username: String,
+    /// Identifies the password of the login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    quorate_login: Option<String>,
 }
 
 fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<serde_json::Value>, D::Error> {
@@ -286,14 +289,15 @@ fn sections(pem: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, String> {
     sections.map_err(|error| format!("invalid key: damaged PEM data ({error})"))
 }
 
-impl TokenSigner for JwtSigner {
-    fn sign(&self, claims: &TokenClaims, now: WallTime) -> Result<String, Error> {
+impl JwtSigner {
+    fn token(&self, claims: &TokenClaims, login: Option<&str>, now: WallTime) -> Result<String, Error> {
         let header = JwtHeader { alg: self.method.clone(), typ: "JWT".into() };
         let content = Claims {
             exp: Some((now.unix_secs() + self.ttl.as_secs()).into()),
             nbf: None,
             revision: claims.revision.into(),
             username: claims.username.clone(),
+            quorate_login: login.map(str::to_owned),
         };
         let part = |json: serde_json::Result<String>| json.map(|json| BASE64_URL_SAFE_NO_PAD.encode(json));
         let (Ok(header), Ok(content)) = (part(serde_json::to_string(&header)), part(serde_json::to_string(&content)))
@@ -308,8 +312,22 @@ impl TokenSigner for JwtSigner {
         };
         Ok(format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)))
     }
+}
+
+impl TokenSigner for JwtSigner {
+    fn sign(&self, claims: &TokenClaims, now: WallTime) -> Result<String, Error> {
+        self.token(claims, None, now)
+    }
+
+    fn sign_login(&self, claims: &TokenClaims, login: &str, now: WallTime) -> Result<String, Error> {
+        self.token(claims, Some(login), now)
+    }
 
     fn verify(&self, token: &str, now: WallTime) -> Option<TokenClaims> {
+        self.verify_login(token, now).map(|(claims, _)| claims)
+    }
+
+    fn verify_login(&self, token: &str, now: WallTime) -> Option<(TokenClaims, Option<String>)> {
         let (message, signature) = token.rsplit_once('.')?;
         let (header, content) = message.split_once('.')?;
         let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
@@ -330,7 +348,7 @@ impl TokenSigner for JwtSigner {
             && time_of(claims.nbf.as_ref())?.is_none_or(|begin| now >= begin);
         // Go reads every number as a float.
         let revision = claims.revision.as_f64()? as u64;
-        is_valid.then_some(TokenClaims { username: claims.username, revision })
+        is_valid.then_some((TokenClaims { username: claims.username, revision }, claims.quorate_login))
     }
 }
 

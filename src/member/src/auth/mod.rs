@@ -12,6 +12,7 @@
 //! 3. With each request the client sends its token, and the member finds out the user ([`Logins::info`]).
 //!
 //! Members do not remember signed tokens (`--auth-token=jwt`). Each member verifies their signature ([`TokenSigner`]).
+//! A signed token names the password that its client has shown, so that it ends with that password.
 //!
 //! Source: etcd `server/auth/simple_token.go`, `server/etcdserver/v3_server.go`.
 
@@ -22,12 +23,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_proto::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest, RequestHeader};
 use quorate_runtime::Rt;
 use quorate_runtime::clock::WallTime;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_store::{AuthAnswer, AuthInfo, KeyAccess, Response, StoreReader};
+use quorate_store::{Auth, AuthAnswer, AuthInfo, KeyAccess, Response, StoreReader};
 use quorate_types::{Error, LeaseId};
+use sha2::{Digest as _, Sha256};
 
 use crate::linearizer::Linearizer;
 use crate::messages::ApplyCommand;
@@ -40,6 +44,9 @@ pub use tokens::{SimpleTokens, TokenChange};
 
 /// The user in whose name this member revokes leases that have ended.
 const ROOT: &str = "root";
+
+/// The log shows at most this much of the name of a failed login.
+const LOGGED_NAME_BYTES_MAX: usize = 256;
 
 /// The token and the certificate name by which a client proves its identity.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -78,6 +85,19 @@ pub trait TokenSigner: Send + Sync {
 
     /// The claims of a token. `None` if the signature is wrong or the token has expired.
     fn verify(&self, token: &str, now: WallTime) -> Option<TokenClaims>;
+
+    /// Makes a token that also contains `login`, which identifies the password that the client has shown.
+    ///
+    /// # Errors
+    /// As [`TokenSigner::sign`].
+    fn sign_login(&self, claims: &TokenClaims, _login: &str, now: WallTime) -> Result<String, Error> {
+        self.sign(claims, now)
+    }
+
+    /// The claims of a token, and the `login` of [`TokenSigner::sign_login`] if the token has one.
+    fn verify_login(&self, token: &str, now: WallTime) -> Option<(TokenClaims, Option<String>)> {
+        Some((self.verify(token, now)?, None))
+    }
 }
 
 /// The kind of tokens that clients get (`--auth-token`). It must be the same on all members.
@@ -146,7 +166,7 @@ impl Logins {
     /// in.
     ///
     /// # Errors
-    /// `InvalidAuthToken`.
+    /// `InvalidAuthToken`; `AuthOldRevision` for a signed token whose user was deleted or has a new password.
     pub async fn info(&self, credentials: &Credentials) -> Result<Option<AuthInfo>, Error> {
         let auth = self.reader.auth();
         if !auth.is_enabled() {
@@ -155,9 +175,13 @@ impl Logins {
         if let Some(token) = &credentials.token {
             let info = match &self.kind {
                 TokenKind::Simple { .. } => self.user_of(token).await,
-                TokenKind::Signed(signer) => signer
-                    .verify(token, self.rt.wall_now())
-                    .map(|TokenClaims { username, revision }| AuthInfo { username, revision }),
+                TokenKind::Signed(signer) => match signer.verify_login(token, self.rt.wall_now()) {
+                    Some((claims, Some(login))) if is_superseded(&auth, &claims, &login) => {
+                        tracing::warn!(user = claims.username, "invalid auth token");
+                        return Err(Error::AuthOldRevision);
+                    }
+                    verified => verified.map(|(TokenClaims { username, revision }, _)| AuthInfo { username, revision }),
+                },
                 TokenKind::None => None,
             };
             return match info {
@@ -169,6 +193,9 @@ impl Logins {
             };
         }
         let username = credentials.common_name.clone();
+        if let Some(name) = username.as_ref().filter(|name| !name.is_empty() && !auth.users().contains_key(*name)) {
+            log_failure(name, Error::UserNotFound);
+        }
         Ok(username.map(|username| AuthInfo { username, revision: auth.revision() }))
     }
 
@@ -194,16 +221,7 @@ impl Logins {
         let password: Arc<str> = password.into();
         loop {
             let auth = self.reader.auth();
-            let checked = match auth.password_hash(&name) {
-                Ok(hash) => self.passwords.check(&password, hash).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = checked {
-                if error != Error::AuthNotEnabled {
-                    tracing::warn!(user = name, %error, "invalid authentication was requested");
-                }
-                return Err(error);
-            }
+            self.verify(&auth, &name, &password).await?;
             let prefix = match self.kind {
                 TokenKind::Simple { .. } => tokens::random_prefix(&*self.rt),
                 TokenKind::Signed(_) | TokenKind::None => String::new(),
@@ -226,7 +244,10 @@ impl Logins {
             }
             return match &self.kind {
                 TokenKind::Simple { .. } => Ok(tokens::token(&prefix, index)),
-                TokenKind::Signed(signer) => signer.sign(&TokenClaims { username, revision }, self.rt.wall_now()),
+                TokenKind::Signed(signer) => {
+                    let login = login_of(auth.password_hash(&name)?);
+                    signer.sign_login(&TokenClaims { username, revision }, &login, self.rt.wall_now())
+                }
                 TokenKind::None => Err(Error::AuthFailed),
             };
         }
@@ -239,8 +260,18 @@ impl Logins {
     pub async fn check_password(&self, name: &str, password: String) -> Result<AuthInfo, Error> {
         self.linearizer.linearize().await?;
         let auth = self.reader.auth();
-        self.passwords.check(&password.into(), auth.password_hash(name)?).await?;
+        self.verify(&auth, name, &password.into()).await?;
         Ok(AuthInfo { username: name.to_owned(), revision: auth.revision() })
+    }
+
+    /// Compares a password with the user's hash in `auth`, and logs a failure.
+    async fn verify(&self, auth: &Auth, name: &str, password: &Arc<str>) -> Result<(), Error> {
+        let checked = async { self.passwords.check(password, auth.password_hash(name)?).await }.await;
+        checked.inspect_err(|error| {
+            if *error != Error::AuthNotEnabled {
+                log_failure(name, *error);
+            }
+        })
     }
 
     /// True if `hash` is a bcrypt hash of `password`.
@@ -270,6 +301,24 @@ impl Logins {
         self.apply_commands.send(question).map_err(|_gone| Error::Stopped)?;
         answer.await.map_err(|_gone| Error::Stopped)?
     }
+}
+
+fn log_failure(name: &str, error: Error) {
+    // The name comes from a client that has not logged in, and may have megabytes.
+    let user = &name[..name.floor_char_boundary(LOGGED_NAME_BYTES_MAX)];
+    tracing::warn!(user, %error, "invalid authentication was requested");
+}
+
+/// Identifies a password in signed tokens. The hash has a random salt, so the digest does not help to guess the
+/// password.
+fn login_of(password_hash: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(&Sha256::digest(password_hash)[..12])
+}
+
+/// True if the user of a token was deleted, or got a new password, after the token was made.
+fn is_superseded(auth: &Auth, claims: &TokenClaims, login: &str) -> bool {
+    // A token from a later revision may belong to a password that this member has not applied yet.
+    claims.revision < auth.revision() && !auth.password_hash(&claims.username).is_ok_and(|hash| login_of(hash) == login)
 }
 
 /// The header for a request that this member makes in the name of `root`. `None` if clients need not log in: then the
