@@ -271,6 +271,11 @@ impl Member {
         self.parts.core.reader.v2_needs_login()
     }
 
+    /// True if clients of the v2 API have to log in. The statistics do not count this as a read.
+    pub fn v2_has_logins(&self) -> bool {
+        self.parts.core.reader.v2_has_logins()
+    }
+
     /// Watches a key, and with `is_recursive` everything below it. `since` is the first index that the watcher wants; 0
     /// for the next one. A watch ends after its first event unless it is a stream.
     ///

@@ -442,6 +442,11 @@ impl StoreReader {
         self.v2_admission.load().needs_login()
     }
 
+    /// True if clients of the v2 API have to log in. The statistics do not count this as a read.
+    pub fn v2_has_logins(&self) -> bool {
+        self.v2_admission.load().has_logins()
+    }
+
     /// The numbers of requests about v2 keys.
     pub fn v2_statistics(&self) -> v2::Statistics {
         self.published.lock().v2.statistics()

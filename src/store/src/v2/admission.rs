@@ -41,6 +41,11 @@ impl V2Admission {
     /// True if clients have to log in. Counts as a read, as in etcd.
     pub(crate) fn needs_login(&self) -> bool {
         count(if self.needs_login.is_some() { &self.counters.gets_success } else { &self.counters.gets_fail });
+        self.has_logins()
+    }
+
+    /// True if clients have to log in. Does not count as a read.
+    pub(crate) fn has_logins(&self) -> bool {
         self.needs_login == Some(true)
     }
 
