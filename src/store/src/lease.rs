@@ -11,7 +11,7 @@
 //! Attachments are not stored. At the start they are rebuilt from the leases that the newest rows of live keys name. A
 //! key that names a missing lease is attached to nothing.
 //!
-//! Readers share the leases in shards. A snapshot of all leases costs one pointer, and a later change copies one shard.
+//! Readers share the leases in a tree. A snapshot of all leases costs one pointer, and a later change copies one path.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,11 @@ use crate::sync::Arc;
 /// The longest time to live that can be granted, in seconds. This is etcd's limit.
 pub(crate) const TTL_MAX_SECS: i64 = 9_000_000_000;
 
-const SHARDS: usize = 64;
+/// Each level of the tree tells leases apart by this many bits.
+const LEVEL_BITS: u32 = 4;
+const CHILDREN: usize = 1 << LEVEL_BITS;
+/// A leaf with more leases is divided.
+const LEAF_LEASES_MAX: usize = 32;
 
 /// A granted lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,38 +52,81 @@ impl Grant {
 }
 
 /// All leases at one moment, without their keys.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct LeaseSnapshot {
-    shards: Arc<[Arc<BTreeMap<LeaseId, Grant>>; SHARDS]>,
+    root: Arc<Node>,
 }
 
-impl Default for LeaseSnapshot {
+/// A node of a tree over the bits of ids, the lowest first: those of a counter differ the most. Whatever ids clients
+/// choose, the tree has at most 16 levels.
+#[derive(Clone)]
+enum Node {
+    Leaf(Vec<(LeaseId, Grant)>),
+    Branch(Vec<Arc<Node>>),
+}
+
+impl Default for Node {
     fn default() -> Self {
-        Self { shards: Arc::new(std::array::from_fn(|_| Arc::default())) }
+        Self::Leaf(Vec::new())
+    }
+}
+
+fn child_of(id: LeaseId, level: u32) -> usize {
+    (id.0.cast_unsigned() >> (level * LEVEL_BITS)) as usize % CHILDREN
+}
+
+impl Node {
+    /// Adds, replaces or removes a lease.
+    fn set(&mut self, id: LeaseId, grant: Option<Grant>, level: u32) {
+        match self {
+            Self::Leaf(leases) => {
+                leases.retain(|(other, _)| *other != id);
+                leases.extend(grant.map(|grant| (id, grant)));
+                if leases.len() > LEAF_LEASES_MAX {
+                    let leases = std::mem::take(leases);
+                    *self = Self::Branch((0..CHILDREN).map(|_| Arc::default()).collect());
+                    leases.into_iter().for_each(|(id, grant)| self.set(id, Some(grant), level));
+                }
+            }
+            Self::Branch(children) => {
+                Arc::make_mut(&mut children[child_of(id, level)]).set(id, grant, level + 1);
+                if children.iter().all(|child| matches!(&**child, Self::Leaf(leases) if leases.is_empty())) {
+                    *self = Self::default();
+                }
+            }
+        }
+    }
+
+    fn collect(&self, all: &mut Vec<(LeaseId, Grant)>) {
+        match self {
+            Self::Leaf(leases) => all.extend_from_slice(leases),
+            Self::Branch(children) => children.iter().for_each(|child| child.collect(all)),
+        }
     }
 }
 
 impl LeaseSnapshot {
-    fn shard(id: LeaseId) -> usize {
-        // An id consists of a member id, a time and a counter. The low bits of the counter differ the most.
-        (id.0 as u64 % SHARDS as u64) as usize
-    }
-
     /// The grant of a lease, if the lease exists.
     pub(crate) fn get(&self, id: LeaseId) -> Option<Grant> {
-        self.shards[Self::shard(id)].get(&id).copied()
+        let (mut node, mut level) = (&*self.root, 0);
+        loop {
+            match node {
+                Node::Leaf(leases) => return leases.iter().find(|(other, _)| *other == id).map(|(_, grant)| *grant),
+                Node::Branch(children) => (node, level) = (&*children[child_of(id, level)], level + 1),
+            }
+        }
     }
 
     /// All leases, ordered by id.
     pub(crate) fn all(&self) -> Vec<(LeaseId, Grant)> {
-        let mut all: Vec<_> =
-            self.shards.iter().flat_map(|shard| shard.iter().map(|(id, grant)| (*id, *grant))).collect();
+        let mut all = Vec::new();
+        self.root.collect(&mut all);
         all.sort_unstable_by_key(|(id, _)| *id);
         all
     }
 
-    fn shard_mut(&mut self, id: LeaseId) -> &mut BTreeMap<LeaseId, Grant> {
-        Arc::make_mut(&mut Arc::make_mut(&mut self.shards)[Self::shard(id)])
+    fn set(&mut self, id: LeaseId, grant: Option<Grant>) {
+        Arc::make_mut(&mut self.root).set(id, grant, 0);
     }
 }
 
@@ -95,7 +142,7 @@ pub(crate) struct LeaseTable {
 impl LeaseTable {
     /// Adds a lease that was read from the database.
     pub(crate) fn restore(&mut self, id: LeaseId, grant: Grant) {
-        self.grants.shard_mut(id).insert(id, grant);
+        self.grants.set(id, Some(grant));
     }
 
     /// A snapshot of all leases for readers.
@@ -120,17 +167,15 @@ impl LeaseTable {
             return Err(Error::LeaseExist);
         }
         let ttl_secs = ttl_secs.max(ttl_min_secs);
-        self.grants.shard_mut(id).insert(id, Grant { ttl_secs, remaining_ttl_secs: 0 });
+        self.grants.set(id, Some(Grant { ttl_secs, remaining_ttl_secs: 0 }));
         self.dirty.insert(id);
         Ok(ttl_secs)
     }
 
     /// Records the remaining time of a lease. Does nothing if the lease is gone.
     pub(crate) fn checkpoint(&mut self, id: LeaseId, remaining_ttl_secs: i64) {
-        if self.exists(id)
-            && let Some(grant) = self.grants.shard_mut(id).get_mut(&id)
-        {
-            grant.remaining_ttl_secs = remaining_ttl_secs;
+        if let Some(grant) = self.grants.get(id) {
+            self.grants.set(id, Some(Grant { remaining_ttl_secs, ..grant }));
             if !bug!("checkpoint-not-written") {
                 self.dirty.insert(id);
             }
@@ -155,7 +200,7 @@ impl LeaseTable {
     /// Removes a lease. Its keys must be deleted first.
     pub(crate) fn revoke(&mut self, id: LeaseId) {
         assert!(!self.attached.contains_key(&id), "lease {id} is revoked while keys are attached to it");
-        self.grants.shard_mut(id).remove(&id);
+        self.grants.set(id, None);
         self.dirty.insert(id);
     }
 
@@ -182,5 +227,49 @@ impl LeaseTable {
     /// Returns the leases that have changed since the last call, for a flush; `None` for a revoked one.
     pub(crate) fn take_dirty(&mut self) -> Vec<(LeaseId, Option<Grant>)> {
         std::mem::take(&mut self.dirty).into_iter().map(|id| (id, self.grants.get(id))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GRANT: Grant = Grant { ttl_secs: 60, remaining_ttl_secs: 0 };
+
+    /// The leases and pointers in the nodes of `new` that it does not share with `old`.
+    fn copied(old: Option<&Arc<Node>>, new: &Arc<Node>) -> usize {
+        let old_child = |index: usize| match old.map(|old| &**old) {
+            Some(Node::Branch(children)) => Some(&children[index]),
+            _ => None,
+        };
+        match &**new {
+            _ if old.is_some_and(|old| Arc::ptr_eq(old, new)) => 0,
+            Node::Leaf(leases) => leases.len(),
+            Node::Branch(children) => (0..CHILDREN).map(|index| 1 + copied(old_child(index), &children[index])).sum(),
+        }
+    }
+
+    #[test]
+    fn a_grant_copies_little_however_many_leases_there_are_and_whatever_their_ids() {
+        for (count, step) in [(1_000_000, 1), (20_000, 64), (20_000, -1 << 44)] {
+            let mut table = LeaseTable::default();
+            (1..count).for_each(|number| table.restore(LeaseId(number * step), GRANT));
+            let (before, last) = (table.snapshot(), LeaseId(count * step));
+            table.grant(last, 60, 0).unwrap();
+            let copied = copied(Some(&before.root), &table.grants.root);
+            assert!(copied <= 16 * CHILDREN + LEAF_LEASES_MAX, "{copied} with {count} leases");
+            assert_eq!((before.get(last), table.grants.get(last)), (None, Some(GRANT)));
+        }
+    }
+
+    #[test]
+    fn revoked_leases_leave_nothing_behind_and_stay_in_earlier_snapshots() {
+        let ids: Vec<LeaseId> = (-500..500).filter(|id| *id != 0).map(|id| LeaseId(id << 7)).collect();
+        let mut table = LeaseTable::default();
+        ids.iter().for_each(|id| table.restore(*id, GRANT));
+        let before = table.snapshot();
+        ids.iter().for_each(|id| table.revoke(*id));
+        assert_eq!(copied(None, &table.grants.root), 0);
+        assert_eq!(before.all(), ids.iter().map(|id| (*id, GRANT)).collect::<Vec<_>>());
     }
 }

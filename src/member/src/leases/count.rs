@@ -87,14 +87,19 @@ impl LeaseCount {
     pub fn begin(&mut self, term: Term, leases: Vec<(LeaseId, Grant)>, now: MonoTime, extension: Duration) {
         self.end();
         self.term = Some(term);
+        let mut counted = Vec::with_capacity(leases.len());
         for (id, grant) in leases {
             let mut left = if grant.remaining_ttl_secs > 0 { grant.remaining_ttl_secs } else { grant.ttl_secs };
             if bug!("new-leader-counts-what-may-be-left") {
                 left /= 2;
             }
             let checkpoint = if grant.remaining_ttl_secs > 0 { self.written() } else { Checkpoint::None };
-            self.insert(id, grant.ttl_secs, now + extension + secs(left), checkpoint, now);
+            counted.push((id, self.counted(grant.ttl_secs, now + extension + secs(left), checkpoint, now)));
         }
+        // This runs beside the raft loop of a new leader. Building the trees at once is much faster than inserting.
+        self.queue = counted.iter().map(|(id, lease)| (lease.look_at, *id)).collect();
+        self.checkpoints = counted.iter().filter_map(|(id, lease)| Some((lease.checkpoint_at?, *id))).collect();
+        self.leases = counted.into_iter().collect();
     }
 
     /// Stops counting, and forgets all leases.
@@ -222,11 +227,16 @@ impl LeaseCount {
     }
 
     fn insert(&mut self, id: LeaseId, ttl_secs: i64, ends_at: MonoTime, checkpoint: Checkpoint, now: MonoTime) {
+        let counted = self.counted(ttl_secs, ends_at, checkpoint, now);
+        self.leases.insert(id, counted);
+        self.queue.insert((ends_at, id));
+        self.checkpoints.extend(counted.checkpoint_at.map(|at| (at, id)));
+    }
+
+    fn counted(&self, ttl_secs: i64, ends_at: MonoTime, checkpoint: Checkpoint, now: MonoTime) -> CountedLease {
         // A checkpoint that is due after the lease's end is not needed.
         let checkpoint_at = self.checkpoint_interval.map(|interval| now + interval).filter(|at| *at < ends_at);
-        self.leases.insert(id, CountedLease { ttl_secs, ends_at, look_at: ends_at, checkpoint_at, checkpoint });
-        self.queue.insert((ends_at, id));
-        self.checkpoints.extend(checkpoint_at.map(|at| (at, id)));
+        CountedLease { ttl_secs, ends_at, look_at: ends_at, checkpoint_at, checkpoint }
     }
 }
 

@@ -55,6 +55,9 @@ pub use expiry::LeaseRevoker;
 pub use forward::{LeaderClient, LeasePeerAnswer};
 pub use lessor::{LeaseChange, Lessor, now};
 
+/// How many leases a listing looks up in the count at once.
+const LEASES_PER_LOCK: usize = 1024;
+
 /// The time that a lease has left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeToLive {
@@ -112,9 +115,13 @@ impl LeaseHandler {
     /// All leases that exist, as far as this member knows. If this member counts their time, they are sorted by their
     /// end, the earliest first; otherwise by their ids.
     pub fn ids(&self) -> Vec<LeaseId> {
-        let ids = self.reader.view().leases().into_iter().map(|(id, _)| id);
-        let count = self.lessor.lock();
-        let mut ordered: Vec<_> = ids.map(|id| (count.ends_at(id), id)).collect();
+        let leases = self.reader.view().leases();
+        let mut ordered = Vec::with_capacity(leases.len());
+        // The apply loop needs the lock after each batch, so it is held only briefly.
+        for some in leases.chunks(LEASES_PER_LOCK) {
+            let count = self.lessor.lock();
+            ordered.extend(some.iter().map(|(id, _)| (count.ends_at(*id), *id)));
+        }
         ordered.sort_unstable();
         ordered.into_iter().map(|(_, id)| id).collect()
     }
