@@ -10,9 +10,11 @@
 //! - [`PingLimit`] ends the connections of clients that ping too often.
 //! - [`HalfClose`] answers clients that close their sending side after the request.
 //!
-//! [`UpgradedStream`] is a connection that has switched from HTTP to another protocol.
+//! [`UpgradedStream`] is a connection that has switched from HTTP to another protocol. [`ConnectionLimit`] limits the
+//! connections of listeners.
 
 mod authority;
+mod connection_limit;
 mod executor;
 mod frames;
 mod half_close;
@@ -25,6 +27,7 @@ mod upgraded;
 mod write_through;
 
 pub use authority::{AuthorityFilter, SentAuthorities};
+pub use connection_limit::ConnectionLimit;
 pub use executor::Executor;
 pub use half_close::HalfClose;
 pub use ping_limit::PingLimit;

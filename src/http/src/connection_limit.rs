@@ -1,0 +1,107 @@
+//! Limits the connections of a group of listeners, so that they cannot take all file descriptors of the process.
+//!
+//! At the limit the listeners stop accepting, as in etcd. New connections wait in the kernel's queue until others end.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use quorate_runtime::BoxFuture;
+use quorate_runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
+use quorate_runtime::net::{Address, BoxStream, ClientCertificate, Incoming, Listener};
+use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::write_through::write_through;
+
+/// A number of connections that several listeners share.
+#[derive(Clone, Debug)]
+pub struct ConnectionLimit {
+    places: Arc<Semaphore>,
+    connections_max: usize,
+}
+
+impl ConnectionLimit {
+    /// A limit of `connections_max` open connections.
+    pub fn new(connections_max: usize) -> Self {
+        let connections_max = connections_max.min(Semaphore::MAX_PERMITS);
+        Self { places: Arc::new(Semaphore::new(connections_max)), connections_max }
+    }
+
+    /// Makes the connections of `listener` count for this limit.
+    pub fn apply(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        Box::new(LimitedListener { inner: listener, limit: self.clone(), has_warned: false })
+    }
+}
+
+struct LimitedListener {
+    inner: Box<dyn Listener>,
+    limit: ConnectionLimit,
+    /// True from a warning until a tenth of the places is free again.
+    has_warned: bool,
+}
+
+impl Listener for LimitedListener {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Incoming>>> {
+        Box::pin(async move {
+            let ConnectionLimit { places, connections_max } = &self.limit;
+            let free = places.available_permits();
+            if free == 0 && !self.has_warned {
+                tracing::warn!(
+                    address = %self.inner.local_address(),
+                    connections_max,
+                    "too many connections; new ones wait until others end. Raise the limit of open files (ulimit -n)"
+                );
+            }
+            self.has_warned = free == 0 || (self.has_warned && free <= connections_max / 10);
+            let place = Arc::clone(places).acquire_owned().await.map_err(io::Error::other)?;
+            Ok(Box::new(Placed { inner: self.inner.accept().await?, place }) as Box<dyn Incoming>)
+        })
+    }
+
+    fn local_address(&self) -> Address {
+        self.inner.local_address()
+    }
+}
+
+/// A connection with its place.
+struct Placed<T> {
+    inner: T,
+    place: OwnedSemaphorePermit,
+}
+
+impl Incoming for Placed<Box<dyn Incoming>> {
+    fn peer_address(&self) -> Address {
+        self.inner.peer_address()
+    }
+
+    fn client_certificate(&self) -> ClientCertificate {
+        self.inner.client_certificate()
+    }
+
+    fn into_stream(self: Box<Self>) -> io::Result<BoxStream> {
+        Ok(Box::new(Placed { inner: self.inner.into_stream()?, place: self.place }))
+    }
+}
+
+impl Placed<BoxStream> {
+    fn wrote(&mut self, _: &[io::IoSlice<'_>], _: usize) {}
+}
+
+impl AsyncRead for Placed<BoxStream> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Placed<BoxStream> {
+    write_through!();
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(context)
+    }
+}
