@@ -1,7 +1,6 @@
 //! The body of an HTTP response, for gRPC and for plain HTTP.
 //!
-//! `response` and `grpc::respond` put it into responses, and the HTTP server (`server`) polls it. The body of a gRPC
-//! call ends with a trailer that has the call's status.
+//! The body of a gRPC call ends with a trailer that has the call's status.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -15,6 +14,7 @@ use tonic::{Code, Status};
 
 use crate::grpc::compression::CompressedBody;
 use crate::grpc::frame::PREFIX_BYTES;
+use crate::large_answer::{self, LargeAnswer};
 use crate::messages::{Chunk, Messages};
 use crate::metrics::MeteredCall;
 
@@ -31,6 +31,10 @@ pub enum ApiBody {
     Plain(Bytes),
     /// The one message of a unary call, with its prefix. The trailer for success follows.
     Message(Bytes),
+    /// A large body of a plain HTTP response. If it is dropped, it ends before its announced length.
+    LargePlain(LargeAnswer),
+    /// A large message of a unary call, with its prefix. A trailer with the status follows.
+    LargeMessage(LargeAnswer),
     /// The message was sent, and the trailer for success remains.
     WentWell,
     /// The messages of a streaming call as they become ready. A trailer with the status follows.
@@ -87,6 +91,15 @@ impl Body for ApiBody {
             ApiBody::Empty => return Poll::Ready(None),
             ApiBody::Plain(text) => (Frame::data(text), ApiBody::Empty),
             ApiBody::Message(message) => (Frame::data(message), ApiBody::WentWell),
+            ApiBody::LargePlain(mut answer) => match answer.next() {
+                Some(piece) => (Frame::data(piece), ApiBody::LargePlain(answer)),
+                None => return Poll::Ready(None),
+            },
+            ApiBody::LargeMessage(mut answer) => match answer.next() {
+                Some(piece) if answer.left_bytes() == 0 => (Frame::data(piece), ApiBody::WentWell),
+                Some(piece) => (Frame::data(piece), ApiBody::LargeMessage(answer)),
+                None => (Frame::trailers(trailers_of(&large_answer::dropped())), ApiBody::Empty),
+            },
             ApiBody::WentWell => (Frame::trailers(went_well()), ApiBody::Empty),
             ApiBody::Stream(mut stream) => match stream.poll_next(context) {
                 Poll::Ready(Ok(message)) => (Frame::data(message), ApiBody::Stream(stream)),
@@ -121,9 +134,13 @@ impl Body for ApiBody {
         match self {
             ApiBody::Empty => true,
             ApiBody::Plain(text) => text.is_empty(),
-            ApiBody::Message(_) | ApiBody::WentWell | ApiBody::Stream(_) | ApiBody::Lines(_) | ApiBody::Packed(_) => {
-                false
-            }
+            ApiBody::LargePlain(answer) => answer.left_bytes() == 0,
+            ApiBody::Message(_)
+            | ApiBody::LargeMessage(_)
+            | ApiBody::WentWell
+            | ApiBody::Stream(_)
+            | ApiBody::Lines(_)
+            | ApiBody::Packed(_) => false,
         }
     }
 
@@ -131,10 +148,14 @@ impl Body for ApiBody {
         match self {
             // hyper turns an exact size into a `content-length` header.
             ApiBody::Plain(text) => SizeHint::with_exact(text.len() as u64),
+            ApiBody::LargePlain(answer) => SizeHint::with_exact(answer.left_bytes() as u64),
             ApiBody::Empty => SizeHint::with_exact(0),
-            ApiBody::Message(_) | ApiBody::WentWell | ApiBody::Stream(_) | ApiBody::Lines(_) | ApiBody::Packed(_) => {
-                SizeHint::default()
-            }
+            ApiBody::Message(_)
+            | ApiBody::LargeMessage(_)
+            | ApiBody::WentWell
+            | ApiBody::Stream(_)
+            | ApiBody::Lines(_)
+            | ApiBody::Packed(_) => SizeHint::default(),
         }
     }
 }

@@ -30,6 +30,7 @@ use crate::request_body::RequestBody;
 use crate::request_stats::LoggedCall;
 use crate::request_stream::RequestStream;
 use crate::state::{Api, ClientAddress};
+use crate::{elements, large_answer};
 
 /// A call of a gRPC method that has not been received yet.
 pub struct GrpcCall {
@@ -65,16 +66,18 @@ where
         let GrpcCall { api, method, remote, deadline, request } = call;
         let api = api.for_call(request.headers());
         let answered = deadline::in_time(deadline.as_ref(), async {
-            let AdmittedCall { request, encoded, metered, reservation: _reservation } =
+            let AdmittedCall { request, encoded, metered, reservation } =
                 receive_and_admit(&api, method, request, learner_may).await?;
+            // These calls may wait for days, and must not keep other requests waiting.
+            let _reservation = (!matches!(method, Method::Lock | Method::Campaign)).then_some(reservation);
             // If the deadline passes, `metered` and `logged` are dropped. Then they record that the call was given up.
             let mut metered = metered.with_deadline(deadline.clone());
             let logged = LoggedCall::begin(Arc::clone(&api), method, remote, encoded);
             let answered = handler(Arc::clone(&api), request).await;
             let answered = answered.and_then(|answer| api.answers.encode(answer.into()));
-            logged.end(answered.as_ref().ok().map(|message| &message[PREFIX_BYTES..]));
+            logged.end(answered.as_ref().ok().map(|(message, _)| &message[PREFIX_BYTES..]));
             match &answered {
-                Ok(message) => {
+                Ok((message, _)) => {
                     metered.sent(message.len() - PREFIX_BYTES);
                     metered.finish(Code::Ok);
                 }
@@ -83,7 +86,7 @@ where
             answered
         });
         Ok(match answered.await.unwrap_or_else(|| Err(deadline::time_is_over())) {
-            Ok(message) => respond::answer(ApiBody::Message(message)),
+            Ok((message, reservation)) => respond::answer(large_answer::message(&api.answers, message, reservation)),
             Err(status) => respond::refuse(status),
         })
     })
@@ -170,6 +173,7 @@ where
     let (parts, body) = request.into_parts();
     let encoding = Encoding::of(&parts.headers)?;
     let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests).await?;
+    elements::check(method, &message, api.elements_max)?;
     let request: Q = frame::decode(message.clone())?;
     let metered = api.metrics.begin(method, &parts.headers, message.len());
     let metered = admit(api, metered, &parts.headers, learner_may(&request))?;

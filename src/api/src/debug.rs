@@ -1,17 +1,19 @@
 //! Pages for an operator who looks for the cause of a problem: `/debug/vars`, and a way to change the log's level at
 //! run time.
 //!
-//! `router` calls these pages. The program supplies the variables and sets the level (`process`).
+//! The program supplies the variables and sets the level (`process`).
 
 use bytes::Bytes;
+use http::request::Parts;
 use http::{Method, Response, StatusCode};
+use quorate_runtime::net::ClientCertificate;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::body::ApiBody;
 use crate::request_body::RequestBody;
 use crate::state::Api;
-use crate::{response, whole_body};
+use crate::{arrival, response};
 
 /// The path at which an operator sets the log's level. etcd had it up to 3.4.
 pub const LOG_LEVEL: &str = "/config/local/log";
@@ -49,22 +51,27 @@ struct LogLevelRequest {
     level: String,
 }
 
-/// Sets the log's level.
-pub async fn set_log_level(api: &Api, method: &Method, body: RequestBody) -> Response<ApiBody> {
+/// Sets the log's level. Only root may, because a high level hides failed logins.
+pub async fn set_log_level(
+    api: &Api,
+    certificate: &ClientCertificate,
+    parts: &Parts,
+    body: RequestBody,
+) -> Response<ApiBody> {
     let Some(set) = &api.process.set_log_level else {
         return response::error(StatusCode::NOT_FOUND, "404 page not found");
     };
-    if method != Method::PUT {
+    if parts.method != Method::PUT {
         return response::refuse_method("PUT");
     }
-    let refuse = |message: String| {
-        response::respond(
-            StatusCode::BAD_REQUEST,
-            response::JSON,
-            Bytes::from(json!({ "message": message }).to_string()),
-        )
+    let answer = |status, message: &str| {
+        response::respond(status, response::JSON, Bytes::from(json!({ "message": message }).to_string()))
     };
-    let body = whole_body::read(body, LEVEL_BYTES_MAX).await.unwrap_or_default();
+    if api.root_of_page(&parts.headers, api.name_in(certificate)).await.is_none() {
+        return answer(StatusCode::UNAUTHORIZED, "Insufficient credentials: the level of the log needs the role root");
+    }
+    let refuse = |message: String| answer(StatusCode::BAD_REQUEST, &message);
+    let (body, _) = arrival::whole(&api.requests, body, LEVEL_BYTES_MAX).await.unwrap_or_default();
     let Ok(LogLevelRequest { level }) = serde_json::from_slice(&body) else {
         return refuse("Invalid json body".to_owned());
     };

@@ -41,6 +41,9 @@ use crate::timed_read::TimedRead;
 /// How many keys the first piece of a streamed range has.
 const FIRST_CHUNK_KEYS: i64 = 10;
 
+/// The most bytes of rows in a piece with several keys. Most clients take messages of up to 4 MiB.
+const PIECE_BYTES_MAX: usize = 3 << 20;
+
 /// How long a streamed range uses the same view. After this time the range takes a newer view and reads it at the same
 /// revision, because the database cannot reuse the pages of a view that still exists.
 const VIEW_HELD_MAX: Duration = Duration::from_secs(1);
@@ -74,7 +77,7 @@ impl Api {
     pub fn range_stream(self: Arc<Self>, request: RangeRequest) -> Result<Messages, Status> {
         check::range_stream(&request)?;
         let keys_left = if request.limit > 0 { request.limit } else { i64::MAX };
-        let pieces = StreamedRange { api: self, request, keys_left, keys_sent: 0, held: None };
+        let pieces = StreamedRange { api: self, request, keys_left, keys_sent: 0, held: None, username: String::new() };
         Ok(Box::pin(stream::try_unfold(Some(pieces), |pieces| async move {
             let Some(pieces) = pieces else { return Ok(None) };
             let (response, rest) = pieces.next().await?;
@@ -175,6 +178,8 @@ struct StreamedRange {
     keys_left: i64,
     keys_sent: i64,
     held: Option<HeldView>,
+    /// The caller, whose rights are checked again for each piece.
+    username: String,
 }
 
 /// The view that pieces are read from.
@@ -190,6 +195,9 @@ impl StreamedRange {
     /// The next piece, and the rest of the range if there is one.
     async fn next(mut self) -> Result<(RangeResponse, Option<Self>), Status> {
         let now = self.api.rt.mono_now();
+        if self.held.is_some() {
+            self.api.require_still_reads(&self.username, &self.request.key, &self.request.range_end)?;
+        }
         let held = match self.held.take() {
             None => self.start(now).await?,
             Some(held) if now < held.give_back_at => held,
@@ -204,9 +212,8 @@ impl StreamedRange {
                 }
             }
         };
+        let mut piece = self.read_piece(&held.view)?;
         let read = |request: &RangeRequest| held.view.range(request).map_err(|failure| self.api.read_failed(failure));
-        let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, ..self.request.clone() };
-        let mut piece = read(&in_key_order)?;
         self.api.member.metrics().keys.ranges_read(1);
         if self.request.count_only {
             return Ok((self.last(&held, Vec::new(), false, piece.count), None));
@@ -234,6 +241,18 @@ impl StreamedRange {
         Ok((RangeResponse { kvs: piece.kvs, ..Default::default() }, Some(self)))
     }
 
+    /// Reads the next keys in their order. Lowers the limit until they fit into a message that clients take.
+    fn read_piece(&mut self, view: &View) -> Result<RangeResponse, Status> {
+        loop {
+            let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, ..self.request.clone() };
+            let bytes_max = if self.request.limit > 1 { PIECE_BYTES_MAX } else { usize::MAX };
+            match view.range_within(&in_key_order, bytes_max).map_err(|failure| self.api.read_failed(failure))? {
+                Some(piece) => return Ok(piece),
+                None => self.request.limit /= 2,
+            }
+        }
+    }
+
     async fn start(&mut self, now: MonoTime) -> Result<HeldView, Status> {
         if !self.request.serializable {
             self.api.member.linearize().await.map_err(status)?;
@@ -241,6 +260,7 @@ impl StreamedRange {
         let caller = self.api.caller().await?;
         let auth = self.api.member.auth();
         auth.check_range(&caller, &self.request.key, &self.request.range_end).map_err(status)?;
+        self.username = caller.username;
         if !self.request.count_only {
             self.request.limit = tunable!("range-stream-keys", FIRST_CHUNK_KEYS).min(self.keys_left);
         }

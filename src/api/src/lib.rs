@@ -25,7 +25,9 @@
 //! - `method` lists the gRPC methods, and `descriptors` describes their messages.
 //! - `deadline` ends calls whose clients stop waiting. If there is no leader, `leader_watch` ends the streams whose
 //!   clients require one.
-//! - `memory_budget` limits the memory for large messages. `request_body` and `whole_body` read requests to their end.
+//! - `memory_budget` limits the memory for large messages. `arrival` receives requests within it, `large_answer` sends
+//!   responses, and `pace` finds clients that are too slow for either. `elements` limits the lists in a request.
+//! - `request_body` and `whole_body` read requests to their end.
 //! - `metrics` and `call_counters` count calls. `timed_read` and `request_stats` log slow ones.
 //!
 //! This crate keeps no data. A write goes to [`Member::propose`](quorate_member::Member::propose), and a read uses a
@@ -34,6 +36,7 @@
 mod access;
 mod admission;
 mod after_http;
+mod arrival;
 mod auth;
 mod body;
 mod call;
@@ -46,12 +49,14 @@ mod deadline;
 mod debug;
 mod descriptors;
 mod dispatch;
+mod elements;
 mod errors;
 mod gateway;
 pub mod grpc;
 mod grpc_health;
 mod health;
 mod kv;
+mod large_answer;
 mod leader_watch;
 mod lease;
 mod login;
@@ -61,6 +66,7 @@ mod message_text;
 mod messages;
 mod method;
 mod metrics;
+mod pace;
 mod peer;
 mod pprof;
 mod probes;
@@ -93,7 +99,9 @@ pub use method::{Method, knows_service};
 pub use peer::{PeerBody, PeerPort};
 pub use pprof::{PREFIX as PROFILES_PATH, answer as answer_profiles};
 pub use process::{CpuSamples, Process, Profiler, SetLogLevel, TellVariables};
+pub use quorate_http::ConnectionLimit;
 pub use quorate_member::Credentials;
-pub use server::{AUTHORITIES, BoxError, ServerOptions, serve, serve_clients, serve_each, serve_peers};
+pub use scrape::metrics_response;
+pub use server::{AUTHORITIES, BoxError, ServerOptions, serve, serve_clients, serve_each, serve_member, serve_peers};
 pub use service::{ApiService, Traffic, service};
 pub use state::{Api, ApiOptions};

@@ -2,12 +2,11 @@
 //!
 //! Rights on keys are checked elsewhere: those of writes when the entry is applied, and those of reads on the view that
 //! is read.
-//!
-//! `service` and `call` attach the client's certificate and token to a call. Each handler then asks for the check that
-//! it needs.
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::header::{AUTHORIZATION, HeaderName};
 use http::{HeaderMap, Response, StatusCode};
 use quorate_member::Credentials;
@@ -35,6 +34,18 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
     Some(text.strip_prefix(BEARER).unwrap_or(&text).to_owned())
 }
 
+/// The name and the password in the headers (HTTP Basic).
+pub(crate) fn basic(headers: &HeaderMap) -> Option<(String, String)> {
+    let given = headers.get(AUTHORIZATION)?.as_bytes();
+    let (scheme, encoded) = given.split_at_checked("Basic ".len())?;
+    if !scheme.eq_ignore_ascii_case(b"Basic ") {
+        return None;
+    }
+    let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+    let (name, password) = decoded.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
 impl Api {
     /// The handlers for a call with these headers. They act with the call's token, if it has one.
     pub(crate) fn for_call(self: Arc<Self>, headers: &HeaderMap) -> Arc<Self> {
@@ -44,10 +55,14 @@ impl Api {
         }
     }
 
+    /// The name in a client's certificate, if certificates count as logins.
+    pub(crate) fn name_in(&self, certificate: &ClientCertificate) -> Option<String> {
+        if self.has_certificate_users { certificate.common_name() } else { None }
+    }
+
     /// The handlers for gRPC calls of the client with this certificate.
     pub(crate) fn for_certificate(self: Arc<Self>, certificate: &ClientCertificate) -> Arc<Self> {
-        let name = if self.has_certificate_users { certificate.common_name() } else { None };
-        match name {
+        match self.name_in(certificate) {
             Some(name) => self.with_credentials(Credentials { common_name: Some(name), token: None }),
             None => self,
         }
@@ -93,6 +108,34 @@ impl Api {
         self.member.auth().check_admin(&caller).map_err(status)
     }
 
+    /// The name of the client of a plain HTTP request, if that client has the role `root`. The name is empty if clients
+    /// need not log in. The client identifies itself by a token, by name and password, or by the `common_name` of its
+    /// certificate.
+    pub(crate) async fn root_of_page(&self, headers: &HeaderMap, common_name: Option<String>) -> Option<String> {
+        if !self.member.auth().is_enabled() {
+            return Some(String::new());
+        }
+        let caller = match basic(headers).filter(|_| !headers.contains_key(TOKEN)) {
+            Some((name, password)) => self.member.check_password(&name, password).await.ok()?,
+            None => self.member.auth_info(&Credentials { token: token(headers), common_name }).await.ok()??,
+        };
+        self.member.auth().check_admin(&caller).ok().map(|()| caller.username)
+    }
+
+    /// Ends a stream unless its user may still read a range. A stream outlives its token, so only the name counts.
+    pub(crate) fn require_still_reads(&self, username: &str, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        let auth = self.member.auth();
+        let user = AuthInfo { username: username.to_owned(), revision: auth.revision() };
+        auth.check_range(&user, key, range_end).map_err(status)
+    }
+
+    /// Ends a stream unless its user still has the role `root`.
+    pub(crate) fn require_still_admin(&self, username: &str) -> Result<(), Status> {
+        let auth = self.member.auth();
+        let user = AuthInfo { username: username.to_owned(), revision: auth.revision() };
+        auth.check_admin(&user).map_err(|_| status(Error::PermissionDenied))
+    }
+
     /// Writes the caller into a proposal. Members check the caller's rights when they apply it.
     pub(crate) async fn sign(&self, request: &mut InternalRaftRequest) -> Result<(), Status> {
         if self.member.auth().is_enabled() {
@@ -108,6 +151,18 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
+
+    #[test]
+    fn name_and_password_are_read_from_the_header() {
+        let basic =
+            |value: &'static str| basic(&HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(value))]));
+        let pair = |name: &str, password: &str| Some((name.to_owned(), password.to_owned()));
+        assert_eq!(basic("Basic cm9vdDphOmI="), pair("root", "a:b"));
+        assert_eq!(basic("basic Og=="), pair("", ""));
+        for wrong in ["", "Basic", "Basic !!", "Basic cm9vdA==", "Bearer cm9vdDphOmI="] {
+            assert_eq!(basic(wrong), None, "{wrong}");
+        }
+    }
 
     #[test]
     fn etcds_own_header_comes_first() {

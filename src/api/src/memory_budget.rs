@@ -5,27 +5,29 @@
 //! one for responses. A call that finds too little free memory waits. Waiting calls are served first come, first
 //! served, and get an error after the request timeout. Small messages are not counted.
 //!
-//! - *A request* reserves its size once its prefix tells the length, before the rest is received. While it waits,
-//!   HTTP/2's flow control stops the client. The request keeps its reservation until the call is answered.
+//! - *A request* reserves memory as its bytes come (`arrival`), and keeps it until the call is answered. While it waits,
+//!   flow control stops the client. Requests that hold a part of their memory could wait for each other for ever, so
+//!   one of them at a time may exceed the budget.
 //! - *A read* does not know the size of its response in advance. It reads as much as its reservation allows. If that is
-//!   too little, it drops the result and its reservation, reserves more, and reads again. A call never waits while it
-//!   holds a reservation, because two such calls could wait for each other for ever. A response larger than the budget
+//!   too little, it drops the result and its reservation, reserves more, and reads again. So a read never waits while
+//!   it holds a reservation. A response larger than the budget
 //!   reserves all of it.
 //! - *A write* that was applied must be answered. Its response reserves its size if that much is free. Otherwise it is
 //!   sent without a reservation.
-//! - *A response* keeps its reservation until its last byte is handed to the connection, or the connection ends. So a
-//!   client that does not read only blocks the memory of its own response.
+//! - *A response* keeps its reservation until its last byte is handed to the connection, or the connection ends
+//!   (`large_answer`).
 //!
-//! `state` owns both budgets. `grpc::receive` reserves for requests, `timed_read` for reads, `call` for other
-//! responses, and `v2::keys` for the v2 API.
+//! A client that sends or reads too slowly loses its message, but only while another call waits for memory
+//! ([`MemoryBudget::wanted_after`]).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore};
-use quorate_runtime::{Rt, clock, mark};
+use quorate_runtime::clock::MonoTime;
+use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use quorate_runtime::{Rt, mark, select};
 use quorate_types::Error;
 use tonic::Status;
 
@@ -40,6 +42,9 @@ const SMALL_PART: usize = 16;
 /// take little time compared with the last one.
 const GROWTH: usize = 8;
 
+/// A call that has waited this long for memory takes it from slow clients.
+const PATIENCE: Duration = Duration::from_millis(250);
+
 /// The unit in which the budget counts, because semaphores count in 32 bits.
 const UNIT_BYTES: usize = 1 << 10;
 
@@ -47,13 +52,37 @@ fn units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX)
 }
 
-/// The memory for messages in one direction.
+/// Not enough memory became free in time.
+#[derive(Debug)]
+pub struct NoRoom;
+
+impl From<NoRoom> for Status {
+    fn from(_: NoRoom) -> Self {
+        status(Error::TooManyRequests)
+    }
+}
+
+/// The memory for messages in one direction. Clones share it.
+#[derive(Clone)]
 pub struct MemoryBudget {
     rt: Rt,
     free: Arc<Semaphore>,
+    /// The right of one request to exceed the budget.
+    overdraft: Arc<Semaphore>,
+    /// The number of calls that have waited for longer than [`PATIENCE`].
+    impatient: watch::Sender<usize>,
     all: u32,
     small_bytes: usize,
     wait_max: Duration,
+}
+
+/// Counts a call in [`MemoryBudget::impatient`] until it is dropped.
+struct Impatient<'a>(&'a watch::Sender<usize>);
+
+impl Drop for Impatient<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
+    }
 }
 
 impl MemoryBudget {
@@ -61,26 +90,59 @@ impl MemoryBudget {
     pub fn new(rt: Rt, bytes: usize, wait_max: Duration) -> Self {
         let all = units(bytes).max(1);
         let small_bytes = SMALL_BYTES.min(bytes / SMALL_PART);
-        Self { rt, free: Arc::new(Semaphore::new(all as usize)), all, small_bytes, wait_max }
+        let (free, overdraft) = (Arc::new(Semaphore::new(all as usize)), Arc::new(Semaphore::new(1)));
+        Self { rt, free, overdraft, impatient: watch::Sender::new(0), all, small_bytes, wait_max }
+    }
+
+    /// The runtime whose clock the budget uses.
+    pub fn rt(&self) -> &Rt {
+        &self.rt
     }
 
     /// Reserves memory for a message of `bytes`, or the whole budget if the message is larger. Small messages need no
     /// reservation.
-    ///
-    /// # Errors
-    /// `TooManyRequests` if not enough memory became free in time.
-    pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Status> {
-        let reservation = self.reserve_at_once(bytes);
-        if bytes <= self.small_bytes || reservation.0.is_some() {
-            return Ok(reservation);
+    pub async fn reserve(&self, bytes: usize) -> Result<Reservation, NoRoom> {
+        let mut reservation = Reservation::default();
+        if !self.try_grow(&mut reservation, bytes) {
+            Box::pin(self.grow(&mut reservation, bytes)).await?;
         }
+        Ok(reservation)
+    }
+
+    /// Enlarges `reservation` for a message of `bytes` without waiting. False if too little is free.
+    pub fn try_grow(&self, reservation: &mut Reservation, bytes: usize) -> bool {
+        match self.missing_units(reservation, bytes) {
+            0 => true,
+            missing => Arc::clone(&self.free).try_acquire_many_owned(missing).map(|more| reservation.add(more)).is_ok(),
+        }
+    }
+
+    /// Waits until `reservation` is large enough for a message of `bytes`.
+    pub async fn grow(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), NoRoom> {
         mark!("waited_for_room");
-        let waiting = Arc::clone(&self.free).acquire_many_owned(self.units(bytes));
-        match clock::timeout(&*self.rt, self.wait_max, waiting).await {
-            Ok(Ok(permit)) => Ok(Reservation(Some(permit))),
-            // The semaphore is never closed.
-            Ok(Err(_)) | Err(clock::Elapsed) => Err(status(Error::TooManyRequests)),
+        let (missing, holds_some) = (self.missing_units(reservation, bytes), !reservation.is_empty());
+        let waiting = async {
+            self.rt.sleep(PATIENCE.min(self.wait_max)).await;
+            self.impatient.send_modify(|count| *count += 1);
+            let _counted = Impatient(&self.impatient);
+            self.rt.sleep(self.wait_max.saturating_sub(PATIENCE)).await;
+        };
+        select! {
+            biased;
+            Ok(more) = Arc::clone(&self.free).acquire_many_owned(missing) => reservation.add(more),
+            Ok(right) = Arc::clone(&self.overdraft).acquire_owned(), if holds_some => {
+                reservation.overdraft = Some(right);
+            }
+            () = waiting => return Err(NoRoom),
         }
+        Ok(())
+    }
+
+    /// Completes when the time `due` has passed and a call has waited too long for memory.
+    pub async fn wanted_after(&self, due: MonoTime) {
+        self.rt.sleep_until(due).await;
+        // `self` holds the sender, so this cannot fail.
+        let _ = self.impatient.subscribe().wait_for(|count| *count > 0).await;
     }
 
     /// True if a message of `bytes` is not counted.
@@ -93,17 +155,24 @@ impl MemoryBudget {
         self.small_bytes
     }
 
-    /// Reserves memory for a message of `bytes` without waiting. The reservation is empty if too little is free.
-    fn reserve_at_once(&self, bytes: usize) -> Reservation {
-        if bytes <= self.small_bytes {
-            return Reservation(None);
+    /// The units that `reservation` lacks for a message of `bytes`. A message needs at most the whole budget.
+    fn missing_units(&self, reservation: &Reservation, bytes: usize) -> u32 {
+        if self.is_small(bytes) || reservation.overdraft.is_some() {
+            return 0;
         }
-        Reservation(Arc::clone(&self.free).try_acquire_many_owned(self.units(bytes)).ok())
+        let held = reservation.units.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        units(bytes).min(self.all).saturating_sub(u32::try_from(held).unwrap_or(u32::MAX))
     }
 
-    /// The units that a message of `bytes` reserves: at most the whole budget.
-    fn units(&self, bytes: usize) -> u32 {
-        units(bytes).min(self.all)
+    /// The size for the next attempt of a read that did not fit into `bytes`. It tries the memory that is free before
+    /// it waits, and above an eighth of the budget it waits for less: otherwise a read of that size would need the
+    /// whole budget for itself.
+    fn next_attempt(&self, bytes: usize) -> usize {
+        let bytes = bytes.max(UNIT_BYTES);
+        let free = self.free.available_permits().saturating_mul(UNIT_BYTES);
+        let worth_a_wait = bytes.saturating_mul(2).max((self.all as usize).saturating_mul(UNIT_BYTES) / GROWTH);
+        let next = if free / 5 > bytes / 4 { free } else { worth_a_wait };
+        next.min(bytes.saturating_mul(GROWTH))
     }
 
     /// Reads with as much memory as the response needs. `read` gets the largest size that it may return, and returns
@@ -115,65 +184,73 @@ impl MemoryBudget {
         &self,
         mut read: impl FnMut(usize) -> Result<Option<A>, Status>,
     ) -> Result<Reserved<A>, Status> {
-        let (mut bytes, mut reservation) = (self.small_bytes, Reservation(None));
+        let (mut bytes, mut reservation) = (self.small_bytes, Reservation::default());
         loop {
             let is_all = units(bytes) >= self.all;
-            if let Some(answer) = read(if is_all && reservation.0.is_some() { usize::MAX } else { bytes })? {
+            if let Some(answer) = read(if is_all && !reservation.is_empty() { usize::MAX } else { bytes })? {
                 reservation.shrink_to(answer.encoded_len());
                 return Ok(Reserved { answer, reservation });
             }
             drop(reservation);
-            bytes = bytes.max(UNIT_BYTES).saturating_mul(GROWTH);
+            bytes = self.next_attempt(bytes);
             reservation = self.reserve(bytes).await?;
         }
     }
 
     /// Calls `make` for the body of a response, and reserves memory for it. If too little is free, it drops the body,
-    /// waits for the memory, and calls `make` again. The returned bytes hold the reservation.
+    /// waits for the memory, and calls `make` again.
     ///
     /// # Errors
     /// The errors of `make`, and `TooManyRequests` if not enough memory became free in time.
-    pub async fn make_text<E: From<Error>>(&self, mut make: impl FnMut() -> Result<Bytes, E>) -> Result<Bytes, E> {
-        let text = make()?;
-        let reservation = self.reserve_at_once(text.len());
-        if self.is_small(text.len()) || reservation.0.is_some() {
-            return Ok(reservation.hold(text));
+    pub async fn make_text<E: From<Error>>(
+        &self,
+        mut make: impl FnMut() -> Result<Bytes, E>,
+    ) -> Result<(Bytes, Reservation), E> {
+        let (text, mut reservation) = (make()?, Reservation::default());
+        if self.try_grow(&mut reservation, text.len()) {
+            return Ok((text, reservation));
         }
         let size_bytes = text.len();
         drop(text);
         let reservation = self.reserve(size_bytes).await.map_err(|_| Error::TooManyRequests)?;
-        Ok(reservation.hold(make()?))
+        Ok((make()?, reservation))
     }
 
-    /// Encodes a response with its prefix. The bytes hold the reservation.
+    /// Encodes a response with its prefix.
     ///
     /// If the response has no reservation yet, it gets one only if enough memory is free. This function does not wait,
     /// because the response may belong to a write that was applied.
-    pub fn encode(&self, reserved: Reserved<impl Message>) -> Result<Bytes, Status> {
+    pub fn encode(&self, reserved: Reserved<impl Message>) -> Result<(Bytes, Reservation), Status> {
         let Reserved { answer, mut reservation } = reserved;
-        if reservation.0.is_none() {
-            reservation = self.reserve_at_once(answer.encoded_len());
-        }
-        Ok(reservation.hold(frame::encode(&answer)?))
+        let message = frame::encode(&answer)?;
+        self.try_grow(&mut reservation, message.len());
+        Ok((message, reservation))
     }
 }
 
 /// Reserved memory. It is free again when this is dropped.
-#[derive(Debug)]
-pub struct Reservation(Option<OwnedSemaphorePermit>);
+#[derive(Debug, Default)]
+pub struct Reservation {
+    units: Option<OwnedSemaphorePermit>,
+    overdraft: Option<OwnedSemaphorePermit>,
+}
 
 impl Reservation {
-    /// Makes `message` hold this reservation.
-    fn hold(self, message: Bytes) -> Bytes {
-        match self.0 {
-            None => message,
-            Some(permit) => Bytes::from_owner(ReservedBytes { message, _permit: permit }),
+    /// True if no memory is reserved.
+    pub fn is_empty(&self) -> bool {
+        self.units.is_none()
+    }
+
+    fn add(&mut self, more: OwnedSemaphorePermit) {
+        match &mut self.units {
+            Some(units) => units.merge(more),
+            None => self.units = Some(more),
         }
     }
 
     /// Gives back the memory that a message of `bytes` does not need.
     pub fn shrink_to(&mut self, bytes: usize) {
-        if let Some(permit) = &mut self.0 {
+        if let Some(permit) = &mut self.units {
             let spare = permit.num_permits().saturating_sub(units(bytes) as usize);
             drop(permit.split(spare));
         }
@@ -196,7 +273,7 @@ impl<A> Reserved<A> {
 
 impl<A> From<A> for Reserved<A> {
     fn from(answer: A) -> Self {
-        Self { answer, reservation: Reservation(None) }
+        Self { answer, reservation: Reservation::default() }
     }
 }
 
@@ -211,17 +288,5 @@ impl<A> std::ops::Deref for Reserved<A> {
 impl<A> std::ops::DerefMut for Reserved<A> {
     fn deref_mut(&mut self) -> &mut A {
         &mut self.answer
-    }
-}
-
-/// An encoded message that holds its reservation.
-struct ReservedBytes {
-    message: Bytes,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for ReservedBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.message
     }
 }

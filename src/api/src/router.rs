@@ -5,14 +5,15 @@
 //! 1. the v2 API,
 //! 2. the JSON gateway,
 //! 3. pages that read a request body, or that exist only if they are configured ([`answer`]),
-//! 4. pages that need only the path and the query ([`answer_page`]),
+//! 4. pages that read no request body ([`answer_page`]),
 //! 5. pages that a listener for metrics has, too ([`answer_monitoring`]).
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::request::Parts;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use quorate_runtime::net::ClientCertificate;
 
 use crate::body::ApiBody;
@@ -68,7 +69,7 @@ pub async fn answer(
             Box::pin(gateway::answer(api.clone(), remote, parts, body)).await
         }
     } else if parts.uri.path() == debug::LOG_LEVEL {
-        Box::pin(debug::set_log_level(&api, &parts.method, body)).await
+        Box::pin(debug::set_log_level(&api, &certificate, &parts, body)).await
     } else if api.process.profiler.is_some() && parts.uri.path().starts_with(pprof::PREFIX) {
         Box::pin(pprof::answer(&api.rt, &api.process, api.draining(), &parts, body)).await
     } else if let Some(calls) = &api.recent_calls
@@ -76,7 +77,7 @@ pub async fn answer(
     {
         calls.answer(&parts.uri)
     } else {
-        Box::pin(answer_page(&api, &parts.method, &parts.uri)).await
+        Box::pin(answer_page(&api, &parts.method, &parts.uri, &parts.headers)).await
     };
     // A response that switches to a WebSocket gets no CORS headers.
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -91,8 +92,8 @@ fn folders(api: &Api) -> Vec<&'static str> {
     gateway.into_iter().chain(api.process.profiler.as_ref().map(|_| pprof::PREFIX)).collect()
 }
 
-/// Answers a request that needs only its path and query.
-pub async fn answer_page(api: &Api, method: &Method, uri: &Uri) -> Response<ApiBody> {
+/// Answers a request that has no body.
+pub async fn answer_page(api: &Api, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<ApiBody> {
     match uri.path() {
         "/version" | OPENAPI | VARIABLES if method != Method::GET => refuse_method("GET"),
         "/version" => {
@@ -101,24 +102,24 @@ pub async fn answer_page(api: &Api, method: &Method, uri: &Uri) -> Response<ApiB
         }
         VARIABLES => debug::variables(api),
         OPENAPI if api.has_gateway => respond(StatusCode::OK, JSON, Bytes::from_static(openapi::DOCUMENT.as_bytes())),
-        _ => answer_monitoring(api, method, uri).await,
+        _ => answer_monitoring(api, method, uri, headers).await,
     }
 }
 
 /// Answers a request to a listener for metrics.
-pub async fn answer_metrics_listener(api: &Api, method: &Method, uri: &Uri) -> Response<ApiBody> {
-    match clean_path::redirect(method, uri, &[]) {
+pub async fn answer_metrics_listener(api: &Api, parts: &Parts) -> Response<ApiBody> {
+    match clean_path::redirect(&parts.method, &parts.uri, &[]) {
         Some(elsewhere) => elsewhere,
-        None => answer_monitoring(api, method, uri).await,
+        None => answer_monitoring(api, &parts.method, &parts.uri, &parts.headers).await,
     }
 }
 
 /// Answers requests for health and metrics, and refuses unknown paths.
-async fn answer_monitoring(api: &Api, method: &Method, uri: &Uri) -> Response<ApiBody> {
+async fn answer_monitoring(api: &Api, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<ApiBody> {
     match uri.path() {
         "/health" if method != Method::GET => refuse_method("GET"),
         "/health" => health::answer(api, uri).await,
-        "/metrics" => scrape::answer(api),
+        "/metrics" => scrape::answer(api, headers),
         _ => match probes::answer(api, method, uri).await {
             Some(answer) => answer,
             None => error(StatusCode::NOT_FOUND, "404 page not found"),

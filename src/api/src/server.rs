@@ -17,9 +17,6 @@
 //! A mistake of a client ends its stream or its connection, and affects no others. If the server cannot accept a
 //! connection, for example because it has no file descriptors left, it tries again after a pause. The pause doubles
 //! each time, so that the loop does not spin.
-//!
-//! The program (`quorate`) runs it for each listener of a member, of the gRPC proxy and of the proxy for plain HTTP.
-//! The simulator runs it, too.
 
 use std::error::Error as StdError;
 use std::future::Future;
@@ -41,6 +38,7 @@ use quorate_runtime::{BoxFuture, Rt, bug, clock, net, select, tunable};
 use tower_service::Service;
 
 use crate::after_http::AfterHttp;
+use crate::service::ApiService;
 
 /// An error of a service or a body, as hyper accepts it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
@@ -128,6 +126,20 @@ pub async fn serve_each<S, B>(
     serve_clients(rt, listener, move |address, _| make(address), shutdown, options).await;
 }
 
+/// Serves the clients of a member. See [`serve_clients`]. If the member has peers, no client runs on the reactor of the
+/// raft loop, so that no request can delay a heartbeat.
+pub async fn serve_member(
+    rt: Rt,
+    listener: Box<dyn net::Listener>,
+    service: ApiService,
+    shutdown: watch::Receiver<bool>,
+    options: ServerOptions,
+) {
+    let own = service.clone();
+    let make = move |remote: &net::Address, certificate| service.for_client(remote, certificate);
+    serve_placed(rt, listener, make, shutdown, options, &move |is_alone| is_alone && own.has_no_peers()).await;
+}
+
 /// Serves the connections that `listener` accepts until `shutdown` is true. `make` gets the client's address and its
 /// certificate, which is known from the first request on, and returns the service for the connection. Returns once all
 /// connections have ended or were cut off.
@@ -140,6 +152,24 @@ pub async fn serve_clients<S, B>(
     make: impl Fn(&net::Address, net::ClientCertificate) -> S + Clone + Send + 'static,
     shutdown: watch::Receiver<bool>,
     options: ServerOptions,
+) where
+    S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+    B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
+{
+    serve_placed(rt, listener, make, shutdown, options, &|is_alone| is_alone).await;
+}
+
+/// Decides whether a new connection runs on reactor 0. It is told whether no other connection is open.
+type OnReactor0<'a> = &'a (dyn Fn(bool) -> bool + Sync);
+
+async fn serve_placed<S, B>(
+    rt: Rt,
+    listener: Box<dyn net::Listener>,
+    make: impl Fn(&net::Address, net::ClientCertificate) -> S + Clone + Send + 'static,
+    shutdown: watch::Receiver<bool>,
+    options: ServerOptions,
+    on_reactor_0: OnReactor0<'_>,
 ) where
     S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>> + Clone + Send + 'static,
     S::Future: Send + 'static,
@@ -168,7 +198,7 @@ pub async fn serve_clients<S, B>(
                 }
             })
         };
-    accept(rt, listener, shutdown, grace, serve_one).await;
+    accept(rt, listener, shutdown, grace, on_reactor_0, serve_one).await;
 }
 
 /// Serves other members with HTTP/1.1 only, as etcd's peer port does.
@@ -202,7 +232,8 @@ pub async fn serve_peers<S, B>(
             turn.give_to(drive(pin!(connection), http1::Connection::graceful_shutdown, phase, &peer)).await;
         })
     };
-    accept(rt, listener, shutdown, grace, serve_one).await;
+    // Heartbeats leave through these connections, so they must not share a reactor with clients.
+    accept(rt, listener, shutdown, grace, &|_| true, serve_one).await;
 }
 
 /// Runs `serve_one` on a reactor for each connection that `listener` accepts. Returns when `shutdown` is true and all
@@ -212,6 +243,7 @@ async fn accept<F>(
     mut listener: Box<dyn net::Listener>,
     mut shutdown: watch::Receiver<bool>,
     grace: Duration,
+    on_reactor_0: OnReactor0<'_>,
     serve_one: F,
 ) where
     F: Fn(AcceptedConnection, watch::Receiver<ShutdownPhase>) -> BoxFuture<'static, ()> + Clone + Send + 'static,
@@ -233,7 +265,7 @@ async fn accept<F>(
             Ok(incoming) => {
                 pause = ACCEPT_PAUSE_MIN;
                 // This function holds one of the senders.
-                let place = places.next(alive.strong_count() == 1);
+                let place = places.next(on_reactor_0(alive.strong_count() == 1));
                 let start = connection_start(incoming, serve_one.clone(), phase.clone(), alive.clone());
                 rt.spawn_on(place, start);
             }
@@ -267,9 +299,9 @@ struct AcceptedConnection {
 
 /// Chooses the reactor for the next connection.
 ///
-/// Reactor 0 runs the raft loop and the apply loop. If no other connection is open, a new connection goes there, too.
-/// That saves each of its requests two wake-ups of another thread, which are a large part of the time for a put.
-/// Further connections go round-robin to the other reactors.
+/// Reactor 0 runs the raft loop and the apply loop. The only connection of a member without peers goes there, too. That
+/// saves each of its requests two wake-ups of another thread, which are a large part of the time for a put. Connections
+/// of other clients go round-robin to the other reactors.
 struct ReactorTurns {
     reactor_count: usize,
     turn: usize,
@@ -280,8 +312,8 @@ impl ReactorTurns {
         Self { reactor_count, turn: 0 }
     }
 
-    fn next(&mut self, is_alone: bool) -> usize {
-        if is_alone || self.reactor_count == 1 {
+    fn next(&mut self, is_on_reactor_0: bool) -> usize {
+        if is_on_reactor_0 || self.reactor_count == 1 {
             return 0;
         }
         self.turn += 1;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::{Request, Response, Uri};
+use http::{HeaderMap, Request, Response, Uri};
 use http_body::Body;
 use quorate_member::Member;
 use quorate_runtime::Rt;
@@ -17,10 +17,11 @@ use quorate_runtime::net::{Address, ClientCertificate};
 
 use crate::body::ApiBody;
 use crate::call::{ResponseFuture, now};
+use crate::concurrency::queued_key;
 use crate::grpc::respond;
 use crate::request_body::RequestBody;
 use crate::state::{Api, ApiOptions, ClientAddress};
-use crate::{dispatch, grpc, router};
+use crate::{dispatch, grpc, router, v2};
 
 /// Which requests a listener answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,16 +92,30 @@ impl ApiService {
             Traffic::Grpc => dispatch::answer(api.for_certificate(certificate), remote, request),
             Traffic::Http => Box::pin(router::answer(api, remote, certificate.clone(), request)),
             Traffic::Metrics => {
-                Box::pin(
-                    async move { Ok(router::answer_metrics_listener(&api, request.method(), request.uri()).await) },
-                )
+                let (parts, _) = request.into_parts();
+                Box::pin(async move { Ok(router::answer_metrics_listener(&api, &parts).await) })
             }
         }
     }
 
     /// The page at `uri`, without the checks of host and origin. For the peer port.
     pub(crate) async fn answer_page(&self, method: &http::Method, uri: &Uri) -> Response<ApiBody> {
-        router::answer_page(&self.api, method, uri).await
+        router::answer_page(&self.api, method, uri, &HeaderMap::new()).await
+    }
+
+    /// Deletes the key of a lock or an election for a removed member. For the peer port.
+    pub(crate) async fn answer_leave(&self, request: Request<RequestBody>) -> Response<ApiBody> {
+        queued_key::answer_leave(Arc::clone(&self.api), request).await
+    }
+
+    /// True if this member is the only one of its cluster.
+    pub(crate) fn has_no_peers(&self) -> bool {
+        self.api.member.view().members().len() == 1
+    }
+
+    /// Logs a warning if clients must log in, but can use v2 keys without a login. Call it once the member is ready.
+    pub fn warn_if_v2_is_open(&self) {
+        v2::guard::warn_if_open(&self.api);
     }
 
     /// Ends streams that would otherwise go on until their clients end them. Their clients then use another member.

@@ -1,6 +1,6 @@
 //! Maintenance.Snapshot. Sends the state as etcd's database file, in messages of 32 KiB, and then its SHA-256.
 //!
-//! `dispatch` calls the handler. If clients must log in, it needs the role `root`.
+//! If clients must log in, the user needs the role `root` until the last message.
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/maintenance.go`.
 
@@ -32,6 +32,7 @@ enum SnapshotStream {
 
 struct OpenSnapshot {
     api: Arc<Api>,
+    username: String,
     saved: SavedSnapshot,
     version: String,
     /// The bytes that were read from the file and not sent yet.
@@ -58,6 +59,7 @@ impl Api {
 impl OpenSnapshot {
     async fn begin(api: Arc<Api>) -> Result<Self, Status> {
         api.require_admin().await?;
+        let username = api.caller().await?.username;
         let begun_at = api.rt.mono_now();
         let saved = api.member.save().await.map_err(|failure| api.read_failed(failure))?;
         let version = storage_version(saved.cluster_version.as_deref()).unwrap_or_default().to_owned();
@@ -68,11 +70,12 @@ impl OpenSnapshot {
             storage_version = version,
             "sending database snapshot to client"
         );
-        Ok(Self { api, saved, version, data: Bytes::new(), remaining_bytes, begun_at })
+        Ok(Self { api, username, saved, version, data: Bytes::new(), remaining_bytes, begun_at })
     }
 
     async fn next(mut self) -> Result<(SnapshotResponse, SnapshotStream), Status> {
         if self.data.is_empty() {
+            self.api.require_still_admin(&self.username)?;
             match self.saved.next().await {
                 Some(Ok(SnapshotPiece::Data(data))) => self.data = data,
                 Some(Ok(SnapshotPiece::Digest(digest))) => return Ok((self.end(digest), SnapshotStream::Nothing)),

@@ -20,14 +20,15 @@ use quorate_types::Error;
 use tonic::Status;
 
 use crate::access::Access;
+use crate::concurrency::queued_key::LEAVES_AT_ONCE;
 use crate::deadline::Deadline;
-use crate::errors;
 use crate::leader_watch::{LeaderLost, LeaderWatch};
 use crate::memory_budget::MemoryBudget;
 use crate::method::Method;
 use crate::metrics::Metrics;
 use crate::process::Process;
 use crate::recent_calls::RecentCalls;
+use crate::{elements, errors};
 
 /// How much larger than `max_request_bytes` a gRPC message may be. As in etcd, this leaves room for gRPC's overhead.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
@@ -47,6 +48,8 @@ pub struct ApiOptions {
     pub gateway_streams_max: u32,
     /// Serves the v2 API (`--enable-v2`).
     pub has_v2: bool,
+    /// The operator has set `--enable-v2` by name. Then the users of v3 do not guard v2 keys.
+    pub is_v2_named: bool,
     /// The hosts and origins that plain HTTP allows.
     pub access: Access,
     /// The common name in a gRPC client's certificate counts as its user name, unless the client sends a token
@@ -73,6 +76,7 @@ impl Default for ApiOptions {
             has_gateway: true,
             gateway_streams_max: u32::MAX,
             has_v2: true,
+            is_v2_named: false,
             access: Access::default(),
             has_certificate_users: false,
             unwell_in_defragmentation: false,
@@ -111,10 +115,17 @@ pub struct ApiState {
     pub(crate) watch_progress_interval: Duration,
     /// The largest size of a gRPC request.
     pub(crate) message_bytes_max: usize,
+    /// The most elements in all lists of a request together.
+    pub(crate) elements_max: usize,
     pub(crate) has_gateway: bool,
     /// Limits the calls over JSON that are in flight.
     pub(crate) gateway_places: Arc<Semaphore>,
+    /// Limits the keys of locks and elections that other members are being asked to delete.
+    pub(crate) leave_places: Semaphore,
     pub(crate) has_v2: bool,
+    pub(crate) is_v2_named: bool,
+    /// True once v2 keys from before an upgrade were found open (`v2::guard`).
+    pub(crate) v2_was_open: AtomicBool,
     /// The id of the cluster, as the header value for responses of the v2 API.
     pub(crate) cluster_id_header: http::HeaderValue,
     /// True once the directories for users and roles of the v2 API exist.
@@ -157,6 +168,7 @@ impl Api {
         let server = ApiState {
             started: rt.wall_now(),
             cluster_id_header: member.cluster_id().to_string().try_into().expect("hex digits are valid"),
+            elements_max: elements::most(member.config().max_txn_ops),
             rt,
             member,
             metrics: Arc::new(metrics),
@@ -165,7 +177,10 @@ impl Api {
             message_bytes_max,
             has_gateway: options.has_gateway,
             gateway_places: Arc::new(Semaphore::new(options.gateway_streams_max as usize)),
+            leave_places: Semaphore::new(LEAVES_AT_ONCE),
             has_v2: options.has_v2,
+            is_v2_named: options.is_v2_named,
+            v2_was_open: AtomicBool::default(),
             v2_directories_made: AtomicBool::default(),
             unwell: Arc::new(watch::Sender::new(0)),
             unwell_in_defragmentation: options.unwell_in_defragmentation,

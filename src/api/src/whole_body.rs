@@ -1,6 +1,6 @@
 //! Reads the whole body of a plain HTTP request, up to a limit.
 //!
-//! The JSON gateway, the v2 API, the peer port and the debug pages read their requests with it.
+//! It reserves no memory and has no time limit. `arrival` does both, for the requests of a member's clients.
 
 use std::fmt::Display;
 

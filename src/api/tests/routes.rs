@@ -13,6 +13,7 @@ use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage};
 use quorate_api::{ApiOptions, CpuSamples, Method, PeerPort, Profiler};
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::v3electionpb::LeaderKey;
 use serde_json::{Value, json};
 use tonic::Status;
 use tower_service::Service as _;
@@ -74,7 +75,7 @@ async fn is_refusal(response: http::Response<impl Body<Data = Bytes, Error = std
     // Observe refuses by ending without a message.
     let is_silent = parts.status == 200 && text.is_empty() && !parts.headers.contains_key("x-etcd-cluster-id");
     // The peer port refuses a promotion with the status 500.
-    let is_refused = parts.status == 401 || text.contains("Internal Server Error");
+    let is_refused = [401, 403].contains(&parts.status.as_u16()) || text.contains("Internal Server Error");
     is_silent || is_refused || text.contains("user name is empty") || text.contains("permission denied")
 }
 
@@ -90,7 +91,7 @@ async fn gateway_paths(served: &ServedMember) -> Vec<(String, String)> {
     let Ok(page) = page.into_body().collect().await;
     let page: Value = serde_json::from_slice(&page.to_bytes()).unwrap();
     let paths = page["paths"].as_object().unwrap().iter();
-    let name = |id: &str| id.trim_end_matches(char::is_numeric).replace('_', ".");
+    let name = |id: &str| id.trim_end_matches("_2").replace('_', ".");
     paths.map(|(path, item)| (path.clone(), name(item["post"]["operationId"].as_str().unwrap()))).collect()
 }
 
@@ -98,7 +99,11 @@ async fn gateway_paths(served: &ServedMember) -> Vec<(String, String)> {
 fn calls(route: &Route, gateway: &[(String, String)], token: Option<&str>) -> Vec<Request<Full<Bytes>>> {
     if let Some((verb, path)) = route.name.split_once(' ') {
         let path = path.replace("ID", "1").replace("NAME", "x").replace("KEY", "x");
-        let mut request = post(&path, token, "application/json", br#"{"Level":"info"}"#.to_vec());
+        let body = match route.port {
+            "peers" => LeaderKey { key: "x".into(), ..Default::default() }.encode_to_vec(),
+            _ => br#"{"Level":"info"}"#.to_vec(),
+        };
+        let mut request = post(&path, token, "application/json", body);
         *request.method_mut() = verb.parse().unwrap();
         return vec![request];
     }

@@ -165,6 +165,7 @@ fn a_key_whose_new_directories_are_out_of_proportion_is_refused() {
 #[test]
 fn a_stream_of_a_client_without_a_login_ends_when_clients_must_log_in() {
     with_member(cheap, 1, async |served| {
+        served.write_unchecked("/1/a").await;
         let stream = "/v2/keys/a?wait=true&stream=true";
         let mut lines = served.ask(&ClientCertificate::default(), Method::GET, stream, "").await.into_body();
         enable(served).await;
@@ -214,5 +215,13 @@ fn keys_from_before_an_upgrade_stay_open_until_authentication_is_enabled_again()
         served.user("root").await.auth().auth_enable(pb::AuthEnableRequest {}).await.unwrap();
         let (status, refusal) = served.v2(Method::GET, "/v2/keys/a", "").await;
         assert!(status == 401 && refusal.contains("--enable-v2"), "{status} {refusal}");
+    });
+}
+
+#[test]
+fn a_form_has_at_most_ten_mebibytes() {
+    with_member(plain, 1, async |served| {
+        let (status, answer) = served.v2(Method::POST, "/v2/keys/a", &"b".repeat((10 << 20) + 1)).await;
+        assert!(status == 400 && answer.contains("http: POST too large"), "{status} {answer}");
     });
 }

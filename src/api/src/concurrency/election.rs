@@ -4,7 +4,7 @@
 //! then leads until it resigns or its lease ends. It can change its value with a proclamation. Observers get each new
 //! leader and each new value.
 //!
-//! `dispatch` calls these handlers. The parent module describes the queue.
+//! The parent module describes the queue.
 
 use std::sync::Arc;
 
@@ -19,9 +19,11 @@ use quorate_runtime::{BoxFuture, bug};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
+use super::queued_key::QueuedKey;
 use super::{
-    KeyEvent, KeyWatcher, QueuedKey, WatchedKeys, client_error, created_at, decode, delete_if_created_at, first_of,
-    get, prefix_end, put_op, queue_key, queue_prefix, range_op, read_in, revision_of, unexpected_part,
+    KeyEvent, KeyWatcher, WatchedKeys, client_error, created_at, decode, delete_if_created_at, first_of, get,
+    is_stopped, prefix_end, put_op, queue_key, queue_prefix, range_op, read_in, revision_of, unexpected_part,
+    waiter_error,
 };
 use crate::messages::{Chunk, Messages};
 use crate::state::Api;
@@ -34,7 +36,7 @@ impl Api {
     /// Election.Campaign. Returns once the caller leads. For the lease 0, the caller gets a new lease of 60 seconds.
     ///
     /// # Errors
-    /// The errors of its transactions and reads, with the code `Unknown`.
+    /// The errors of its transactions and reads, with the code `Unknown` or `Unavailable`.
     pub async fn campaign(self: Arc<Self>, request: CampaignRequest) -> Result<CampaignResponse, Status> {
         let lease = self.session(request.lease).await?;
         let prefix = queue_prefix(&request.name);
@@ -53,18 +55,25 @@ impl Api {
                 (mine.create_revision, mine.value == request.value)
             }
         };
-        let queued_key = QueuedKey::new(&self, key.clone(), create_revision);
+        let mut queued_key = QueuedKey::new(&self, key.clone(), create_revision);
         // As in etcd, the response has the revision at which this call entered the queue, or found its key there.
         let header = queued.header;
         if !has_value {
             self.put_as_leader(put, create_revision).await?;
         }
         if !bug!("campaign-won-at-once")
-            && let Err(status) = self.wait_for_turn(&prefix, create_revision).await
+            && let Err(status) = queued_key.wait_for_turn(&prefix).await
         {
-            // The key stays, so that the caller can continue the campaign from the same place.
-            queued_key.keep();
-            return Err(client_error(status));
+            // A key from an earlier call may lead, and then its owner relies on it.
+            let may_lead = !queued.succeeded && !queued_key.has_waited();
+            // Without a quorum, a deletion could be applied after the client has begun its next campaign.
+            let lacks_quorum = status.code() == Code::Unavailable && !is_stopped(&status);
+            if may_lead || lacks_quorum {
+                queued_key.keep();
+            } else {
+                queued_key.leave().await;
+            }
+            return Err(waiter_error(status));
         }
         queued_key.keep();
         let leader = LeaderKey { name: request.name, key, rev: create_revision, lease };
@@ -122,12 +131,19 @@ impl Api {
     }
 
     /// Election.Observe. Sends the current leader's key and value, and then each change. If the caller may not read the
-    /// election, the call ends without an error, as in etcd.
+    /// election, the call ends without an error, as in etcd. If the user loses that right later, the call fails before
+    /// its next response.
     pub fn observe(self: Arc<Self>, request: LeaderRequest) -> Result<Messages, Status> {
-        let observer =
-            Observer { end: self.end_of_waiting(), prefix: queue_prefix(&request.name), leader: None, api: self };
+        let observer = Observer {
+            end: self.end_of_waiting(),
+            prefix: queue_prefix(&request.name),
+            leader: None,
+            username: String::new(),
+            api: self,
+        };
         Ok(Box::pin(stream::try_unfold(observer, |mut observer| async move {
             let Some(answer) = observer.next().await? else { return Ok(None) };
+            observer.api.require_still_reads(&observer.username, &observer.prefix, &prefix_end(&observer.prefix))?;
             Ok(Some((Chunk::encode(&answer)?, observer)))
         })))
     }
@@ -140,6 +156,8 @@ const FORBIDDEN: [Code; 3] = [Code::PermissionDenied, Code::Unauthenticated, Cod
 struct Observer {
     api: Arc<Api>,
     prefix: Bytes,
+    /// The caller. Empty as long as authentication was off.
+    username: String,
     /// Watches the leader's key. `None` while the next leader has to be found.
     leader: Option<KeyWatcher>,
     /// Completes when the server ends the call.
@@ -174,6 +192,10 @@ impl Observer {
                 Err(refused) if FORBIDDEN.contains(&refused.code()) => return Ok(None),
                 Err(error) => return Err(client_error(error)),
             };
+            let Ok(caller) = self.api.caller().await else { return Ok(None) };
+            if !caller.username.is_empty() {
+                self.username = caller.username;
+            }
             let revision = revision_of(first.header.as_ref());
             if let Some(kv) = first.kvs.pop() {
                 return Ok(Some((revision, kv)));

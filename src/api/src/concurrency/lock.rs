@@ -13,9 +13,10 @@ use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockRe
 use quorate_runtime::bug;
 use tonic::Status;
 
+use super::queued_key::{QueuedKey, read_queue};
 use super::{
-    QueuedKey, client_error, created_at, first_of, get, key_values, put_op, queue_key, queue_prefix, range_op, read_in,
-    revision_of, unexpected_part,
+    client_error, created_at, first_of, get, key_values, put_op, queue_key, queue_prefix, range_op, read_in,
+    revision_of, unexpected_part, waiter_error,
 };
 use crate::state::Api;
 
@@ -28,8 +29,8 @@ impl Api {
     /// lease of 60 seconds.
     ///
     /// # Errors
-    /// The errors of its transactions and reads, with the code `Unknown`. It also fails if the lease has ended
-    /// meanwhile.
+    /// The errors of its transactions and reads, with the code `Unknown` or `Unavailable`. It also fails if the lease
+    /// has ended meanwhile.
     pub async fn lock(self: Arc<Self>, request: LockRequest) -> Result<LockResponse, Status> {
         let lease = self.session(request.lease).await?;
         let prefix = queue_prefix(&request.name);
@@ -51,11 +52,20 @@ impl Api {
         if owner.is_none_or(|owner| owner.create_revision == create_revision) {
             return Ok(LockResponse { header: queued.header, key });
         }
-        let queued_key = QueuedKey::new(&self, key.clone(), create_revision);
-        if !bug!("lock-given-at-once") {
-            self.wait_for_turn(&prefix, create_revision).await.map_err(client_error)?;
-        }
-        let mine = Arc::clone(&self).range(get(&key)).await.map_err(client_error)?;
+        let mut queued_key = QueuedKey::new(&self, key.clone(), create_revision);
+        let turn = async {
+            if !bug!("lock-given-at-once") {
+                queued_key.wait_for_turn(&prefix).await?;
+            }
+            read_queue(&self, get(&key)).await
+        };
+        let mine = match turn.await {
+            Ok(mine) => mine,
+            Err(status) => {
+                queued_key.leave().await;
+                return Err(waiter_error(status));
+            }
+        };
         let is_there = !key_values(&mine)?.is_empty();
         if !is_there && !bug!("lock-given-to-who-lost-its-lease") {
             return Err(Status::unknown(SESSION_EXPIRED));
@@ -67,7 +77,7 @@ impl Api {
     /// Lock.Unlock. Deletes the key that Lock has returned. It also succeeds if the key does not exist.
     ///
     /// # Errors
-    /// The errors of the deletion, with the code `Unknown`.
+    /// The errors of the deletion, with the code `Unknown` or `Unavailable`.
     pub async fn unlock(self: Arc<Self>, request: UnlockRequest) -> Result<UnlockResponse, Status> {
         let delete = DeleteRangeRequest { key: request.key, ..Default::default() };
         let deleted = self.delete_range(delete).await.map_err(client_error)?;

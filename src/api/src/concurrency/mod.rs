@@ -3,15 +3,17 @@
 //! A caller that wants a lock, or wants to lead, puts the key `<name>/<lease in hex>`, which is attached to its lease.
 //! The owner is the caller whose key has the lowest create revision. Each other caller waits until the key right before
 //! its own is deleted, so one deletion wakes one caller. The store's transactions alone guarantee that there is only
-//! one owner. This module only remembers the calls that wait. If such a call is cancelled, its key is deleted.
+//! one owner. This module only remembers the calls that wait. If such a call is cancelled or fails, its key is
+//! deleted ([`queued_key`]).
 //!
-//! `dispatch` calls the handlers in [`lock`] and [`election`]. They use KV, Lease and Watch of this member. Errors of
-//! those services keep their texts and get the code [`Code::Unknown`], because in etcd they pass through a client.
+//! The handlers in [`lock`] and [`election`] use KV, Lease and Watch of this member. Errors of those services keep
+//! their texts, and most get the code [`Code::Unknown`], because in etcd they pass through a client.
 //!
 //! Source: etcd `client/v3/concurrency`, `server/etcdserver/api/v3lock`, `server/etcdserver/api/v3election`.
 
 mod election;
 mod lock;
+pub mod queued_key;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use quorate_proto::etcdserverpb::{
     ResponseOp, TxnRequest,
 };
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::{BoxFuture, bug, select, tunable};
+use quorate_runtime::{BoxFuture, select, tunable};
 use quorate_store::watch::{NewWatch, WatchAnswer};
 use quorate_types::Error;
 use tonic::{Code, Status};
@@ -44,12 +46,23 @@ const SESSION_TTL_SECS: i64 = 60;
 const ANSWERS_PER_TURN: usize = 64;
 const BYTES_PER_TURN: usize = 64 << 10;
 
-/// Changes the code of an error as etcd's client does. Only an exceeded deadline keeps its code.
+/// Changes the code of an error as etcd's client does. An exceeded deadline keeps its code. So does the error of a
+/// member that stops, which tells clients to try another member.
 fn client_error(status: Status) -> Status {
-    match status.code() {
-        Code::DeadlineExceeded => status,
-        _ => Status::unknown(status.message()),
+    match status.code() == Code::DeadlineExceeded || is_stopped(&status) {
+        true => status,
+        false => Status::unknown(status.message()),
     }
+}
+
+/// Changes the code of an error of a call that has a key in the queue. After `Unavailable`, clients repeat the call.
+fn waiter_error(status: Status) -> Status {
+    if status.code() == Code::Unavailable { status } else { client_error(status) }
+}
+
+/// True if a call has failed because this member stops.
+fn is_stopped(status: &Status) -> bool {
+    status.message() == Error::Stopped.message()
 }
 
 /// The prefix of all keys in the queue `name`.
@@ -154,21 +167,6 @@ impl Api {
             Error::Stopped
         })
     }
-
-    /// Waits until no key of the queue has a create revision below `revision`.
-    async fn wait_for_turn(self: &Arc<Self>, prefix: &Bytes, revision: i64) -> Result<(), Status> {
-        let mut end = self.end_of_waiting();
-        loop {
-            let before = Arc::clone(self).range(last_before(prefix, revision)).await?;
-            let Some(ahead) = key_values(&before)?.pop() else { return Ok(()) };
-            let mut watcher = KeyWatcher::begin(self, ahead.key.into(), revision_of(before.header.as_ref()))?;
-            // After a deletion, or after a compaction that may hide one, the loop reads the queue again.
-            while let KeyEvent::Put { .. } = watcher.next(&mut end).await? {}
-            if bug!("turn-after-one-deletion") {
-                return Ok(());
-            }
-        }
-    }
 }
 
 /// An event of a watched key.
@@ -253,41 +251,6 @@ impl KeyWatcher {
             }
         }
         Ok(())
-    }
-}
-
-/// A key in a queue. It is deleted if the call is cancelled before [`keep`](Self::keep).
-struct QueuedKey {
-    api: Arc<Api>,
-    key: Bytes,
-    create_revision: i64,
-    is_kept: bool,
-}
-
-impl QueuedKey {
-    fn new(api: &Arc<Api>, key: Bytes, create_revision: i64) -> Self {
-        Self { api: Arc::clone(api), key, create_revision, is_kept: false }
-    }
-
-    /// Keeps the key in the queue.
-    fn keep(mut self) {
-        self.is_kept = true;
-    }
-}
-
-impl Drop for QueuedKey {
-    fn drop(&mut self) {
-        if self.is_kept {
-            return;
-        }
-        let api = Arc::clone(&self.api);
-        let leave = delete_if_created_at(&self.key, self.create_revision);
-        self.api.rt.spawn(Box::pin(async move {
-            if let Err(status) = api.txn(leave).await {
-                // The key is still deleted when its lease ends.
-                tracing::warn!(error = %status, "failed to delete the key of a cancelled call");
-            }
-        }));
     }
 }
 

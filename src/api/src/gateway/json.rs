@@ -3,95 +3,103 @@
 //! JSON uses the names of the `.proto` files, and lower camel case is accepted, too. Fields that are zero or empty are
 //! left out, and unknown fields are ignored. Bytes are base64, and numbers of 64 bits are strings.
 //!
-//! The gateway converts single messages with it, and `streams` converts those of streaming calls.
+//! A whole message in `prost_reflect`'s form takes many times its size. So large messages are converted part by part:
+//! requests by `json_request`, and responses here.
 
-use bytes::{Bytes, BytesMut};
-use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
-use serde::Deserialize as _;
+use bytes::Bytes;
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::Status;
 
+use super::json_request;
 use crate::descriptors;
-use crate::grpc::frame;
+use crate::elements::wire_fields;
 use crate::method::Method;
+
+/// A response of up to this size is converted in one step.
+const WHOLE_BYTES_MAX: usize = 16 << 10;
 
 /// The types of a method's messages.
 #[derive(Clone, Debug)]
 pub struct MessageTypes {
+    method: Method,
     request: MessageDescriptor,
     response: MessageDescriptor,
+    elements_max: usize,
 }
 
 impl MessageTypes {
-    /// The types of `method`, which must have a path in the gateway.
-    pub fn of(method: Method) -> Self {
-        let method = descriptors::of(method).expect("the gateway's methods are described");
-        Self { request: method.input(), response: method.output() }
+    /// The types of `method`, which must have a path in the gateway. The lists of a request may have `elements_max`
+    /// elements together.
+    pub fn of(method: Method, elements_max: usize) -> Self {
+        let described = descriptors::of(method).expect("the gateway's methods are described");
+        Self { method, request: described.input(), response: described.output(), elements_max }
     }
 
     /// Converts a JSON request to a gRPC message with its prefix.
     ///
     /// As in grpc-gateway, an empty text is an empty message, and text after the first JSON value is ignored.
     pub fn frame(&self, text: &[u8]) -> Result<Bytes, Status> {
-        let message = if text.iter().all(u8::is_ascii_whitespace) {
-            DynamicMessage::new(self.request.clone())
-        } else {
-            let wrong = |error: serde_json::Error| Status::invalid_argument(error.to_string());
-            let options = DeserializeOptions::new().deny_unknown_fields(false);
-            let mut value = Value::deserialize(&mut serde_json::Deserializer::from_slice(text)).map_err(wrong)?;
-            read_base64(&mut value, &self.request)?;
-            DynamicMessage::deserialize_with_options(self.request.clone(), value, &options).map_err(wrong)?
+        let message = match text.iter().all(u8::is_ascii_whitespace) {
+            true => Vec::new(),
+            false => json_request::encode(text, self.method, &self.request, self.elements_max)?,
         };
-        let mut framed = BytesMut::new();
-        frame::append(&mut framed, &message)?;
-        Ok(framed.freeze())
+        // The limit on the size of messages refuses this length, too.
+        let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
+        Ok([&[0][..], &length.to_be_bytes(), &message].concat().into())
     }
 
     /// Converts a response, without its prefix, to JSON.
     pub fn show(&self, message: Bytes) -> Result<Vec<u8>, Status> {
-        let wrong =
-            |error: &dyn std::fmt::Display| Status::internal(format!("cannot convert the response to JSON: {error}"));
-        let message = DynamicMessage::decode(self.response.clone(), message).map_err(|error| wrong(&error))?;
-        let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(true);
         let mut text = Vec::new();
-        message
-            .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
-            .map_err(|error| wrong(&error))?;
+        write(&self.response, &message, &mut text)
+            .map_err(|error| Status::internal(format!("cannot convert the response to JSON: {error}")))?;
         Ok(text)
     }
 }
 
-/// Prepares the base64 fields of a request, so that `prost_reflect` reads them by Go's rules.
-///
-/// Go ignores line breaks, which many tools write, so this function removes them. Go also refuses a text that ends with
-/// `=` if its length is not a multiple of 4, so that is an error here. `prost_reflect` itself reads the standard
-/// alphabet and the one for URLs.
-fn read_base64(value: &mut Value, kind: &MessageDescriptor) -> Result<(), Status> {
-    let Value::Object(members) = value else { return Ok(()) };
-    for (name, value) in members {
-        let Some(field) = kind.get_field_by_json_name(name).or_else(|| kind.get_field_by_name(name)) else { continue };
-        let values = match value {
-            Value::Array(values) => values.as_mut_slice(),
-            value => std::slice::from_mut(value),
-        };
-        for value in values {
-            match (field.kind(), value) {
-                (Kind::Message(kind), value) => read_base64(value, &kind)?,
-                (Kind::Bytes, Value::String(text)) => {
-                    if text.contains(['\r', '\n']) {
-                        text.retain(|letter| !matches!(letter, '\r' | '\n'));
-                    }
-                    if !text.len().is_multiple_of(4) && text.ends_with('=') {
-                        return Err(Status::invalid_argument(format!(
-                            "invalid value for bytes field {name}: bad padding"
-                        )));
-                    }
-                }
-                _ => {}
+/// Appends a message as JSON. The elements of a list must follow each other, as this server encodes them.
+fn write(kind: &MessageDescriptor, message: &Bytes, text: &mut Vec<u8>) -> Result<(), String> {
+    if message.len() <= WHOLE_BYTES_MAX {
+        return write_whole(kind, message.clone(), text);
+    }
+    let (mut fields, mut at) = (wire_fields(message).peekable(), 0);
+    let mut separator = b'{';
+    while let Some(number) = fields.peek().map(|wire| wire.number) {
+        let start = at;
+        let same = std::iter::from_fn(|| fields.next_if(|wire| wire.number == number));
+        let same = same.inspect(|wire| at += wire.len_bytes);
+        if let Some(field) = kind.get_field(number)
+            && let Kind::Message(nested) = field.kind()
+        {
+            let (open, close) = if field.is_list() { ("[", "]") } else { ("", "") };
+            text.push(std::mem::replace(&mut separator, b','));
+            text.extend_from_slice(format!("\"{}\":{open}", field.name()).as_bytes());
+            for (index, wire) in same.enumerate() {
+                text.extend((index > 0).then_some(b','));
+                write(&nested, &message.slice_ref(wire.content), text)?;
+            }
+            text.extend_from_slice(close.as_bytes());
+        } else {
+            same.for_each(drop);
+            let mut object = Vec::new();
+            write_whole(kind, message.slice(start..at), &mut object)?;
+            if let [b'{', member @ .., b'}'] = &object[..]
+                && !member.is_empty()
+            {
+                text.push(std::mem::replace(&mut separator, b','));
+                text.extend_from_slice(member);
             }
         }
     }
-    Ok(())
+    text.extend_from_slice(if separator == b'{' { b"{}" } else { b"}" });
+    if at == message.len() { Ok(()) } else { Err(format!("an invalid field at byte {at}")) }
+}
+
+fn write_whole(kind: &MessageDescriptor, message: Bytes, text: &mut Vec<u8>) -> Result<(), String> {
+    let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| error.to_string())?;
+    let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(true);
+    message.serialize_with_options(&mut serde_json::Serializer::new(text), &options).map_err(|error| error.to_string())
 }
 
 /// A gRPC status as JSON. As in proto3, an empty message is left out.
@@ -107,12 +115,15 @@ mod tests {
     use prost::Message as _;
     use quorate_proto::etcdserverpb::request_op::Request;
     use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, ResponseHeader, StatusResponse, TxnRequest};
+    use quorate_proto::etcdserverpb::{RangeResponse, ResponseOp, TxnResponse, response_op};
+    use quorate_proto::mvccpb::KeyValue;
     use tonic::Code;
 
     use super::*;
+    use crate::grpc::frame;
 
     fn read<M: prost::Message + Default>(method: Method, text: &str) -> Result<M, Status> {
-        let framed = MessageTypes::of(method).frame(text.as_bytes())?;
+        let framed = MessageTypes::of(method, 10).frame(text.as_bytes())?;
         Ok(M::decode(&framed[frame::PREFIX_BYTES..]).unwrap())
     }
 
@@ -171,10 +182,35 @@ mod tests {
     }
 
     #[test]
+    fn lists_are_limited_and_an_operation_has_one_kind() {
+        let txn = |ops: &str| read::<TxnRequest>(Method::Txn, &format!(r#"{{"success":[{ops}],"failure":null}}"#));
+        assert_eq!(txn(&["{}"; 10].join(",")).unwrap().success.len(), 10);
+        assert_eq!(txn(&["{}"; 11].join(",")).unwrap_err().message(), quorate_types::Error::TooManyOps.message());
+        let empty = txn(r#"{"request_put":{},"request_range":null}"#).unwrap();
+        assert_eq!(empty.success[0].request, Some(Request::RequestPut(PutRequest::default())));
+        for wrong in [r#"{"request_put":{},"request_range":{}}"#, "null", "[]", r#"{"request_put":{"key":[]}}"#] {
+            assert_eq!(txn(wrong).unwrap_err().code(), Code::InvalidArgument, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_large_response_has_the_same_text_as_if_it_were_converted_in_one_step() {
+        let kv = |bytes| KeyValue { key: "k".into(), value: vec![7; bytes].into(), version: 3, ..Default::default() };
+        let kvs = [0, 1, 2 * WHOLE_BYTES_MAX, 5].map(|bytes| kv(bytes).encode_to_vec().into()).into();
+        let range = RangeResponse { header: Some(ResponseHeader::default()), kvs, more: true, count: 9 };
+        let op = ResponseOp { response: Some(response_op::Response::ResponseRange(range)) };
+        let txn = TxnResponse { header: None, succeeded: true, responses: vec![op.clone(), ResponseOp::default(), op] };
+        let (types, message) = (MessageTypes::of(Method::Txn, 0), Bytes::from(txn.encode_to_vec()));
+        let mut whole = Vec::new();
+        write_whole(&types.response, message.clone(), &mut whole).unwrap();
+        assert!(types.show(message).unwrap() == whole);
+    }
+
+    #[test]
     fn zero_and_empty_fields_are_left_out_of_responses() {
         let header = ResponseHeader { cluster_id: u64::MAX, member_id: 1, revision: 0, raft_term: 2 };
         let answer = StatusResponse { header: Some(header), version: "3.7.1".into(), ..Default::default() };
-        let text = MessageTypes::of(Method::Status).show(answer.encode_to_vec().into()).unwrap();
+        let text = MessageTypes::of(Method::Status, 0).show(answer.encode_to_vec().into()).unwrap();
         let told: Value = serde_json::from_slice(&text).unwrap();
         let header = json!({"cluster_id": "18446744073709551615", "member_id": "1", "raft_term": "2"});
         assert_eq!(told, json!({"header": header, "version": "3.7.1"}));

@@ -12,6 +12,7 @@
 //! uses since 3.6.
 
 mod json;
+mod json_request;
 pub mod openapi;
 mod routes;
 mod streams;
@@ -25,22 +26,24 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderVal
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri};
-use http_body_util::{Full, LengthLimitError};
+use http_body_util::Full;
 use quorate_member::Credentials;
 use quorate_runtime::bug;
 use tonic::{Code, Status};
 
 use self::json::MessageTypes;
+use crate::arrival::{self, ArrivalError};
 use crate::body::ApiBody;
 use crate::call::GrpcCall;
 use crate::dispatch::dispatch;
 use crate::grpc::CONTENT_TYPE_GRPC;
 use crate::grpc::frame::PREFIX_BYTES;
+use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::method::CallKind;
 use crate::request_body::RequestBody;
 use crate::response::{self, JSON};
 use crate::state::{Api, ClientAddress};
-use crate::{deadline, whole_body};
+use crate::{deadline, large_answer};
 
 /// The beginning of the gateway's paths.
 pub const PREFIX: &str = "/v3/";
@@ -98,7 +101,7 @@ pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
         return refuse(&deadline::time_is_over());
     };
     let place = place.expect("the semaphore is never closed");
-    let types = MessageTypes::of(method);
+    let types = MessageTypes::of(method, api.elements_max);
     let limit_bytes = api.message_bytes_max.saturating_mul(JSON_LENGTH_FACTOR);
     let mut request = Request::new(());
     *request.method_mut() = http::Method::POST;
@@ -109,14 +112,14 @@ pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
         let response = dispatch(GrpcCall { api, method, remote, deadline, request }).await;
         return streams::answer(response, types, failure, place).await;
     }
-    let framed = match receive(body, limit_bytes).await.and_then(|text| types.frame(&text)) {
+    let framed = match receive(&api, body, limit_bytes).await.and_then(|(text, _reservation)| types.frame(&text)) {
         Ok(framed) => framed,
         Err(status) => return refuse(&status),
     };
     let request = request.map(|()| RequestBody::new(Full::new(framed)));
-    let response = dispatch(GrpcCall { api, method, remote, deadline, request }).await;
+    let response = dispatch(GrpcCall { api: Arc::clone(&api), method, remote, deadline, request }).await;
     match method.kind() {
-        CallKind::Unary => unary_response(response, &types),
+        CallKind::Unary => unary_response(&api.answers, response, &types),
         _ => streams::answer(response, types, streams::RequestFailure::default(), place).await,
     }
 }
@@ -133,10 +136,11 @@ pub fn rename_old_path(parts: &mut Parts) {
 }
 
 /// Reads the body of a request.
-async fn receive(body: RequestBody, limit_bytes: usize) -> Result<Bytes, Status> {
-    whole_body::read(body, limit_bytes).await.map_err(|error| match error.is::<LengthLimitError>() {
-        true => Status::resource_exhausted(format!("the request is larger than {limit_bytes} bytes")),
-        false => Status::invalid_argument(format!("the request broke off: {error}")),
+async fn receive(api: &Api, body: RequestBody, limit_bytes: usize) -> Result<(Bytes, Reservation), Status> {
+    arrival::whole(&api.requests, body, limit_bytes).await.map_err(|error| match error {
+        ArrivalError::TooLarge => Status::resource_exhausted(format!("the request is larger than {limit_bytes} bytes")),
+        ArrivalError::BrokeOff(_) => Status::invalid_argument(error.to_string()),
+        ArrivalError::TooSlow | ArrivalError::NoRoom => error.into(),
     })
 }
 
@@ -172,15 +176,23 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// The HTTP response of a unary call.
-fn unary_response(response: Response<ApiBody>, types: &MessageTypes) -> Response<ApiBody> {
+fn unary_response(budget: &MemoryBudget, response: Response<ApiBody>, types: &MessageTypes) -> Response<ApiBody> {
     if let Some(status) = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok) {
         return refuse(&status);
     }
-    let ApiBody::Message(framed) = response.into_body() else {
-        return refuse(&Status::internal("a unary call has the response of a stream"));
+    let message = match response.into_body() {
+        ApiBody::Message(framed) => Some((framed, Reservation::default())),
+        ApiBody::LargeMessage(answer) => answer.into_rest(),
+        _ => return refuse(&Status::internal("a unary call has the response of a stream")),
     };
+    let Some((framed, mut reservation)) = message else { return refuse(&large_answer::dropped()) };
     match types.show(framed.slice(PREFIX_BYTES..)) {
-        Ok(text) => came_over_grpc(response::respond(StatusCode::OK, JSON, text.into())),
+        Ok(text) => {
+            // The text takes the place of the message. It is sent even if no further memory is free.
+            budget.try_grow(&mut reservation, text.len());
+            let body = large_answer::plain(budget, text.into(), reservation);
+            came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_| body))
+        }
         Err(status) => refuse(&status),
     }
 }

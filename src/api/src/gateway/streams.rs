@@ -244,7 +244,7 @@ mod tests {
         let pieces: Vec<_> = text.as_bytes().chunks(piece_bytes).map(Bytes::copy_from_slice).collect();
         let body =
             StreamBody::new(stream::iter(pieces.into_iter().map(|piece| Ok::<_, Infallible>(Frame::data(piece)))));
-        let (mut frames, failure) = frames(body, MessageTypes::of(Method::LeaseKeepAlive), 1000);
+        let (mut frames, failure) = frames(body, MessageTypes::of(Method::LeaseKeepAlive, 1000), 1000);
         let mut ids = Vec::new();
         while let Some(Ok(frame)) = frames.frame().now_or_never().expect("all is there") {
             let framed = frame.into_data().unwrap();

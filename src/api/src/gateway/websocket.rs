@@ -262,8 +262,13 @@ async fn receive(incoming: &mut SplitStream<Socket>, mut sender: Option<mpsc::Se
     }
 }
 
-/// Sends each line of `body` as a text message. Every frame of the body consists of whole lines.
-async fn send(mut body: ApiBody, sink: &mut SplitSink<Socket, Message>) -> Result<(), SocketError> {
+/// Sends each line of `body` as a text message.
+async fn send(body: ApiBody, sink: &mut SplitSink<Socket, Message>) -> Result<(), SocketError> {
+    // The frames of all other bodies consist of whole lines.
+    let mut body = match body {
+        ApiBody::LargePlain(answer) => answer.into_rest().map_or(ApiBody::Empty, |(text, _)| ApiBody::Plain(text)),
+        body => body,
+    };
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
         for line in data.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {

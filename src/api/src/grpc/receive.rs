@@ -3,19 +3,17 @@
 //! The prefix of a message tells its length. If that exceeds the limit, the message is refused before it takes memory.
 //! Most messages arrive in one HTTP/2 frame and are decoded in place. If a message spans several frames, they are
 //! joined in one buffer.
-//!
-//! `call` and the gRPC proxy (`quorate_proxy`) read requests with it.
 
 use std::fmt::Display;
 use std::pin::{Pin, pin};
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::Body;
-use http_body_util::BodyExt;
 use tonic::Status;
 
 use super::compression::{Decompression, Encoding};
 use super::frame::{PREFIX_BYTES, total_bytes};
+use crate::arrival::{Arrival, next_data};
 use crate::memory_budget::{MemoryBudget, Reservation};
 
 /// The most memory that is allocated when a prefix announces a message. More follows as the message arrives.
@@ -71,8 +69,8 @@ where
     }
 }
 
-/// Receives the only request of a call, without its prefix. Waits until memory for it is reserved. Data after the
-/// message is ignored.
+/// Receives the only request of a call, without its prefix. Reserves memory for it. Data after the message is
+/// ignored.
 pub async fn receive<B>(
     body: B,
     encoding: Encoding,
@@ -103,51 +101,31 @@ where
         false => total,
         true => Encoding::reserved_bytes(budget, total, limit_bytes),
     };
-    let mut body = pin!(body);
+    let (mut body, mut arrival) = (pin!(body), Arrival::new(budget));
     let missing =
         || Status::internal("cardinality violation: received no request message from non-client-streaming RPC");
-    let first = next_data(&mut body).await?.ok_or_else(missing)?;
-    if let Some((is_packed, total)) = total_bytes(&first, limit_bytes)?
-        && first.len() >= total
-    {
-        let reservation = budget.reserve(reserved_bytes(is_packed, total)).await?;
-        return Ok((is_packed, first.slice(PREFIX_BYTES..total), reservation));
-    }
-    let mut joined = BytesMut::from(first);
-    let mut reservation = None;
-    loop {
-        if let Some((is_packed, total)) = total_bytes(&joined, limit_bytes)? {
-            let whole = match reservation.take() {
-                Some(reservation) => reservation,
-                None => budget.reserve(reserved_bytes(is_packed, total)).await?,
-            };
-            if joined.len() >= total {
-                joined.truncate(total);
-                joined.advance(PREFIX_BYTES);
-                return Ok((is_packed, joined.freeze(), whole));
+    let first = arrival.next(&mut body).await?.ok_or_else(missing)?;
+    let (is_packed, mut message) = match total_bytes(&first, limit_bytes)? {
+        Some((is_packed, total)) if first.len() >= total => (is_packed, first.slice(..total)),
+        _ => {
+            let mut joined = BytesMut::from(first);
+            loop {
+                if let Some((is_packed, total)) = total_bytes(&joined, limit_bytes)? {
+                    if joined.len() >= total {
+                        joined.truncate(total);
+                        break (is_packed, joined.freeze());
+                    }
+                    arrival.reserve(joined.len(), reserved_bytes(is_packed, total)).await?;
+                }
+                let more = arrival.next(&mut body).await?.ok_or_else(|| Status::internal("unexpected EOF"))?;
+                joined.extend_from_slice(&more);
             }
-            reservation = Some(whole);
-            joined.reserve((total - joined.len()).min(RESERVE_BYTES_MAX));
         }
-        let more = next_data(&mut body).await?.ok_or_else(|| Status::internal("unexpected EOF"))?;
-        joined.extend_from_slice(&more);
-    }
-}
-
-/// The next data of the body. `None` at its end.
-async fn next_data<B>(body: &mut Pin<&mut B>) -> Result<Option<Bytes>, Status>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Status::cancelled(format!("the request broke off: {error}")))?;
-        if let Ok(data) = frame.into_data()
-            && !data.is_empty()
-        {
-            return Ok(Some(data));
-        }
-    }
-    Ok(None)
+    };
+    let needed_bytes = reserved_bytes(is_packed, message.len());
+    arrival.reserve(needed_bytes, needed_bytes).await?;
+    message.advance(PREFIX_BYTES);
+    Ok((is_packed, message, arrival.into_reservation()))
 }
 
 #[cfg(test)]

@@ -2,76 +2,84 @@
 //!
 //! The rules and the texts of errors are those of Go's `Request.ParseForm`. If a parameter is in both the query and the
 //! body, the body's value comes first.
-//!
-//! `keys` reads the parameters with it, and `key_request` checks them.
 
-use std::fmt::Display;
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, Method};
-use http_body::Body;
-use http_body_util::LengthLimitError;
 use quorate_types::Quoted;
 
 use super::path::decode;
-use crate::whole_body;
 
 /// The largest body of a form, as in Go.
 pub const BODY_BYTES_MAX: usize = 10 << 20;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// The parameters of a request, in their order.
+/// The parameters that the API has. Others are only checked, because a form can have millions of them.
+const NAMES: [&str; 14] = [
+    "value",
+    "prevValue",
+    "prevIndex",
+    "prevExist",
+    "waitIndex",
+    "recursive",
+    "sorted",
+    "wait",
+    "dir",
+    "quorum",
+    "stream",
+    "noValueOnSuccess",
+    "ttl",
+    "refresh",
+];
+
+/// The first value of each parameter in [`NAMES`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RequestParameters(Vec<(String, String)>);
+
+/// True if the body of a request is a form.
+///
+/// # Errors
+/// If the content type is invalid. The text is Go's.
+pub fn has_form(parts: &Parts) -> Result<bool, String> {
+    Ok((parts.method == Method::POST || parts.method == Method::PUT) && is_form(&parts.headers)?)
+}
 
 impl RequestParameters {
     /// The first value of a parameter.
     pub fn get(&self, name: &str) -> Option<&str> {
+        assert!(NAMES.contains(&name), "the parameter {name} is not kept");
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Reads the parameters of a request.
+    /// Reads the parameters of a request. `body` is empty unless the request [has a form](has_form).
     ///
     /// # Errors
-    /// If the query, the body or its content type is invalid. The text is Go's.
-    pub async fn read<B>(parts: &Parts, body: B) -> Result<RequestParameters, String>
-    where
-        B: Body<Data = Bytes, Error: Display>,
-    {
+    /// If the query or the body is invalid. The text is Go's.
+    pub fn read(parts: &Parts, body: &[u8]) -> Result<RequestParameters, String> {
         let mut form = RequestParameters::default();
-        let has_body = parts.method == Method::POST || parts.method == Method::PUT;
-        if has_body && is_form(&parts.headers)? {
-            let body = whole_body::read(body, BODY_BYTES_MAX).await.map_err(|error| {
-                if error.is::<LengthLimitError>() { "http: POST too large".to_owned() } else { error.to_string() }
-            })?;
-            form.add(&body)?;
-        }
+        form.add(body)?;
         form.add(parts.uri.query().unwrap_or_default().as_bytes())?;
         Ok(form)
     }
 
     /// Adds the parameters of a query or a body.
     fn add(&mut self, text: &[u8]) -> Result<(), String> {
-        let mut first_error = None;
-        for pair in text.split(|byte| *byte == b'&') {
-            if pair.contains(&b';') {
-                first_error = Some("invalid semicolon separator in query".to_owned());
-                continue;
-            }
-            if pair.is_empty() {
-                continue;
-            }
+        // As in Go, this error comes before all others.
+        if text.contains(&b';') {
+            return Err("invalid semicolon separator in query".to_owned());
+        }
+        for pair in text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
             let end = pair.iter().position(|byte| *byte == b'=');
             let (name, value) = end.map_or((pair, &b""[..]), |end| (&pair[..end], &pair[end + 1..]));
-            match decoded(name).and_then(|name| Ok((name, decoded(value)?))) {
-                Ok(pair) => self.0.push(pair),
-                Err(error) => first_error = first_error.or(Some(error)),
+            let (name, value) = (decoded(name)?, decoded(value)?);
+            if NAMES.contains(&name.as_str()) && self.get(&name).is_none() {
+                self.0.push((name, value));
             }
         }
-        first_error.map_or(Ok(()), Err)
+        Ok(())
     }
 }
 
@@ -131,17 +139,16 @@ fn check_media_type(media_type: &str) -> Result<(), String> {
 
 /// Checks the parameters after the media type, which begin with a semicolon each.
 fn check_parameters(parameters: &str) -> Result<(), String> {
-    let mut known = Vec::new();
+    let mut known = BTreeSet::new();
     let mut rest = parameters.trim_start();
     while !rest.is_empty() {
         let Some((name, after)) = parameter(rest) else {
             // One semicolon at the end is ignored.
             return if rest.trim() == ";" { Ok(()) } else { Err("mime: invalid media parameter".to_owned()) };
         };
-        if known.contains(&name) {
+        if !known.insert(name) {
             return Err("mime: duplicate parameter name".to_owned());
         }
-        known.push(name);
         rest = after.trim_start();
     }
     Ok(())
@@ -161,7 +168,7 @@ fn parameter(text: &str) -> Option<(String, &str)> {
             (value.to_owned(), after)
         }
     };
-    let is_missing = value.is_empty() && after == rest;
+    let is_missing = value.is_empty() && after.len() == rest.len();
     (!is_missing).then(|| (name.to_lowercase(), after))
 }
 
@@ -188,9 +195,7 @@ fn token(text: &str) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
     use http::{HeaderValue, Request};
-    use http_body_util::Full;
 
     use super::*;
 
@@ -198,15 +203,14 @@ mod tests {
         let mut request = Request::builder().method(method).uri(format!("/v2/keys/a?{query}")).body(()).unwrap();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_str(content_type).unwrap());
         let (parts, ()) = request.into_parts();
-        // A whole body is always ready.
-        RequestParameters::read(&parts, Full::new(Bytes::from_static(body.as_bytes()))).now_or_never().unwrap()
+        RequestParameters::read(&parts, if has_form(&parts)? { body.as_bytes() } else { b"" })
     }
 
     #[test]
     fn the_body_comes_before_the_query() {
-        let form = read(Method::PUT, "value=query&a=b+c%21&&x", FORM, "value=body&value=again").unwrap();
+        let form = read(Method::PUT, "value=query&ttl=b+c%21&&dir&x=y", FORM, "value=body&value=again").unwrap();
         assert_eq!(form.get("value"), Some("body"));
-        assert_eq!((form.get("a"), form.get("x"), form.get("y")), (Some("b c!"), Some(""), None));
+        assert_eq!((form.get("ttl"), form.get("dir"), form.get("wait")), (Some("b c!"), Some(""), None));
         for (method, content_type) in
             [(Method::GET, FORM), (Method::DELETE, FORM), (Method::PUT, "text/plain"), (Method::PUT, "")]
         {
@@ -230,12 +234,5 @@ mod tests {
         assert_eq!(kind("a/b; c=\"d"), "mime: invalid media parameter");
         assert_eq!(kind("a/b; c=d; c=e"), "mime: duplicate parameter name");
         assert!(read(Method::PUT, "", "Application/X-WWW-Form-urlencoded; charset=\"utf-8\";", "a=b").is_ok());
-    }
-
-    #[test]
-    fn a_form_has_at_most_ten_mebibytes() {
-        let body = "a=".to_owned() + &"b".repeat(BODY_BYTES_MAX);
-        let error = read(Method::POST, "", FORM, body.leak()).unwrap_err();
-        assert_eq!(error, "http: POST too large");
     }
 }

@@ -1,26 +1,27 @@
 //! Answers requests for keys: `/v2/keys`.
 //!
 //! Writes go through the log, and so do reads with `quorum`. Other reads and watches use this member's state, which may
-//! be outdated. The v2 API's router (the parent module) calls it.
+//! be outdated.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
-use http_body::Body as _;
 use quorate_proto::etcdserverpb::Request;
-use quorate_store::v2::{Action, ErrorCode, Event};
+use quorate_store::v2::{Action, ErrorCode, Event, LEVELS_MAX};
 use quorate_types::Error;
 
-use super::auth::access;
+use super::auth::access::{self, Viewer};
 use super::error::{INDEX, KeyError, invalid};
-use super::form::{BODY_BYTES_MAX, RequestParameters};
+use super::form::{self, BODY_BYTES_MAX, RequestParameters};
 use super::key_request::{self, KeyRequest};
 use super::path::KEYS;
 use super::request_head::RequestHead;
-use super::{json, watch};
+use super::{guard, json, watch};
+use crate::arrival::{self, ArrivalError};
 use crate::body::ApiBody;
+use crate::large_answer;
 use crate::request_body::RequestBody;
 use crate::response::{JSON, respond};
 use crate::state::Api;
@@ -31,6 +32,10 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 /// How old the answer to a read without `quorum` can be, in seconds. Missing if this member has not heard from a leader
 /// since it started.
 const READ_AGE: HeaderName = HeaderName::from_static("x-quorate-read-age");
+
+/// The store keeps the whole path of each directory, so a long and deep key would take hundreds of times its size. This
+/// limits the paths of the directories that one write creates.
+const NEW_DIRECTORIES_BYTES_MAX: usize = 256 << 10;
 
 /// The methods that [`answer`] accepts.
 pub const METHODS: &[Method] = &[Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE];
@@ -46,30 +51,40 @@ async fn try_answer(
     path: &str,
     body: RequestBody,
 ) -> Result<Response<ApiBody>, KeyError> {
-    let size_bytes =
-        body.size_hint().upper().map_or(BODY_BYTES_MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+    let wrong = |why: String| invalid(ErrorCode::InvalidForm, why);
     // The memory is reserved until the request is answered.
-    let reservation = api.requests.reserve(size_bytes.min(BODY_BYTES_MAX)).await;
-    let _reservation = reservation.map_err(|_| Error::TooManyRequests)?;
-    let form =
-        RequestParameters::read(&head.parts, body).await.map_err(|error| invalid(ErrorCode::InvalidForm, error))?;
+    let (text, _reservation) = match form::has_form(&head.parts).map_err(wrong)? {
+        true => arrival::whole(&api.requests, body, BODY_BYTES_MAX).await.map_err(|error| match error {
+            ArrivalError::TooLarge => wrong("http: POST too large".to_owned()),
+            ArrivalError::NoRoom => Error::TooManyRequests.into(),
+            ArrivalError::BrokeOff(_) | ArrivalError::TooSlow => wrong(error.to_string()),
+        })?,
+        false => Default::default(),
+    };
+    let form = RequestParameters::read(&head.parts, &text).map_err(wrong)?;
     let method = &head.parts.method;
     let KeyRequest { request, no_value_on_success } = key_request::parse(method, path, &form, api.rt.wall_now())?;
-    drop(form);
-    if !access::may_use_key(api, head, path, request.recursive).await {
+    drop((form, text));
+    let Some(v2_user) = access::user_for_key(api, head, path, request.recursive).await else {
         return Err(invalid(ErrorCode::Unauthorized, "Insufficient credentials"));
-    }
+    };
     let is_local = *method == Method::HEAD || (*method == Method::GET && !request.quorum);
     if is_local && request.wait {
         let watcher = api.member.v2_watch(&request.path, request.recursive, request.stream, request.since)?;
         let index = watcher.index();
-        let mut response = Response::new(ApiBody::Lines(watch::lines(api, watcher, request.stream)));
+        let (v3_root, key) = (head.v3_root.clone(), path.to_owned());
+        let viewer = Viewer { v3_root, v2_user, key, is_recursive: request.recursive };
+        let mut response = Response::new(ApiBody::Lines(watch::lines(api, viewer, watcher, request.stream)));
         response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static(JSON));
         describe(api, index, &mut response);
         return Ok(response);
     }
     if !is_local {
-        let event = Box::pin(api.member.v2_do(through_the_log(request))).await?;
+        let applied = async {
+            refuse_costly_directories(api, &request).await?;
+            Ok::<_, KeyError>(guard::apply(api, through_the_log(request)).await?)
+        };
+        let event = Box::pin(applied).await?;
         return Ok(show(api, &event, no_value_on_success));
     }
     // The age is taken before the read. The state can only become newer meanwhile, so the age is an upper bound.
@@ -80,12 +95,43 @@ async fn try_answer(
         index = event.index;
         Ok(Bytes::from(json::event(&event, KEYS)))
     };
-    let mut response = respond(StatusCode::OK, JSON, api.answers.make_text(read).await?);
+    let (text, reservation) = api.answers.make_text(read).await?;
+    let body = large_answer::plain(&api.answers, text, reservation);
+    let mut response = respond(StatusCode::OK, JSON, Bytes::new()).map(|_| body);
     describe(api, index, &mut response);
     if let Some(age) = age {
         response.headers_mut().insert(READ_AGE, in_seconds(age));
     }
     Ok(response)
+}
+
+/// Refuses a write whose new directories exceed [`NEW_DIRECTORIES_BYTES_MAX`].
+async fn refuse_costly_directories(api: &Api, request: &Request) -> Result<(), KeyError> {
+    let path = &request.path;
+    // The store itself refuses a key with too many levels.
+    if !guard::may_create(request) || path.matches('/').count() > LEVELS_MAX {
+        return Ok(());
+    }
+    // A POST creates its key inside the path.
+    let own = (request.method == Method::POST.as_str()).then_some(path.len());
+    let mut bytes = 0;
+    let mut directories = own.into_iter().chain(path.rmatch_indices('/').map(|(end, _)| end));
+    let beyond_limit = directories.find(|end| {
+        bytes += end;
+        bytes > NEW_DIRECTORIES_BYTES_MAX
+    });
+    let Some(must_exist) = beyond_limit else { return Ok(()) };
+    api.member.linearize().await?;
+    match api.member.v2_get(&path[..must_exist], false, false) {
+        Err(error) if error.code == ErrorCode::KeyNotFound => {
+            let cause = format!(
+                "the paths of the new directories of this key have more than {NEW_DIRECTORIES_BYTES_MAX} bytes together"
+            );
+            Err(invalid(ErrorCode::InvalidField, cause))
+        }
+        // The store reports other mistakes when it applies the write.
+        _ => Ok(()),
+    }
 }
 
 fn in_seconds(age: Duration) -> HeaderValue {

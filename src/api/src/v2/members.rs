@@ -7,18 +7,18 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, Response, StatusCode};
 use quorate_store::Member;
 use quorate_types::{Error, MemberId, Url};
-use serde_json::Value;
 
 use super::auth::access;
 use super::error::ApiError;
 use super::json::Json;
 use super::json_syntax;
+use super::loose_json::Loose;
 use super::request_head::{RequestHead, refuse_method, with_cluster_id};
+use crate::arrival;
 use crate::body::ApiBody;
 use crate::request_body::RequestBody;
 use crate::response::{self, JSON, respond};
 use crate::state::Api;
-use crate::whole_body;
 
 /// The largest request with a member's URLs.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -70,7 +70,7 @@ fn write(json: &mut Json, member: &Member) {
 }
 
 async fn add(api: &Api, headers: &HeaderMap, body: RequestBody) -> Result<Response<ApiBody>, ApiError> {
-    let urls = read_urls(headers, body).await?;
+    let urls = read_urls(api, headers, body).await?;
     let (member, _) = api.member.add_member(urls, false).await.map_err(|error| match error {
         Error::PeerUrlExist => refuse(StatusCode::CONFLICT, "membership: peerURL exists"),
         Error::MemberExist => refuse(StatusCode::CONFLICT, "membership: ID exists"),
@@ -89,7 +89,7 @@ async fn change(api: &Api, head: &RequestHead, name: &str, body: RequestBody) ->
     let id = u64::from_str_radix(name, 16).ok().filter(|_| !name.starts_with('+')).map(MemberId).ok_or_else(unknown)?;
     let unknown = || refuse(StatusCode::NOT_FOUND, format!("No such member: {id}"));
     let changed = if head.parts.method == Method::PUT {
-        let urls = read_urls(&head.parts.headers, body).await?;
+        let urls = read_urls(api, &head.parts.headers, body).await?;
         api.member.update_member(id, urls).await
     } else {
         api.member.remove_member(id).await
@@ -112,7 +112,7 @@ async fn change(api: &Api, head: &RequestHead, name: &str, body: RequestBody) ->
 }
 
 /// Reads the peer URLs of a member from a request. They are sorted.
-async fn read_urls(headers: &HeaderMap, body: RequestBody) -> Result<Vec<String>, ApiError> {
+async fn read_urls(api: &Api, headers: &HeaderMap, body: RequestBody) -> Result<Vec<String>, ApiError> {
     let given = headers.get(CONTENT_TYPE).map(|kind| String::from_utf8_lossy(kind.as_bytes())).unwrap_or_default();
     let kind = given.split_once(';').map_or_else(|| given.clone().into_owned(), |(kind, _)| kind.trim().to_lowercase());
     if kind != JSON {
@@ -120,7 +120,8 @@ async fn read_urls(headers: &HeaderMap, body: RequestBody) -> Result<Vec<String>
         return Err(refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
     let bad_request = |error: String| refuse(StatusCode::BAD_REQUEST, error);
-    let body = whole_body::read(body, BODY_BYTES_MAX).await.map_err(|error| bad_request(error.to_string()))?;
+    let body = arrival::whole(&api.requests, body, BODY_BYTES_MAX).await;
+    let (body, _reservation) = body.map_err(|error| bad_request(error.to_string()))?;
     let urls = Url::parse_all(&peer_urls(&body).map_err(bad_request)?).map_err(bad_request)?;
     Ok(urls.iter().map(Url::to_string).collect())
 }
@@ -129,38 +130,18 @@ async fn read_urls(headers: &HeaderMap, body: RequestBody) -> Result<Vec<String>
 fn peer_urls(text: &[u8]) -> Result<Vec<String>, String> {
     const FIELD: &str = "peerURLs";
     json_syntax::check(text)?;
-    let wrong = |value: &Value, place: &str| format!("json: cannot unmarshal {} into Go {place}", kind(value));
-    let fields = match serde_json::from_slice(text).map_err(|error| error.to_string())? {
-        Value::Object(fields) => fields,
-        Value::Null => return Ok(Vec::new()),
+    let wrong = |kind: &str, place: &str| format!("json: cannot unmarshal {kind} into Go {place}");
+    let mut fields = match Loose::read(text, &[FIELD]).map_err(|error| error.to_string())? {
+        Loose::Object(fields) => fields,
+        Loose::Null => return Ok(Vec::new()),
         other => {
-            return Err(wrong(&other, "value of type struct { PeerURLs []string \"json:\\\"peerURLs\\\"\" }"));
+            return Err(wrong(other.kind(), "value of type struct { PeerURLs []string \"json:\\\"peerURLs\\\"\" }"));
         }
     };
-    let other_case = || fields.iter().find(|(name, _)| name.eq_ignore_ascii_case(FIELD)).map(|(_, value)| value);
-    match fields.get(FIELD).or_else(other_case) {
-        None | Some(Value::Null) => Ok(Vec::new()),
-        Some(Value::Array(urls)) => urls
-            .iter()
-            .map(|url| match url {
-                Value::String(url) => Ok(url.clone()),
-                Value::Null => Ok(String::new()),
-                other => Err(wrong(other, "struct field .peerURLs of type string")),
-            })
-            .collect(),
-        Some(other) => Err(wrong(other, "struct field .peerURLs of type []string")),
-    }
-}
-
-/// Go's name for the type of a value.
-fn kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
+    match fields.remove(FIELD) {
+        None | Some(Loose::Null) => Ok(Vec::new()),
+        Some(Loose::List(urls)) => urls.map_err(|kind| wrong(kind, "struct field .peerURLs of type string")),
+        Some(other) => Err(wrong(other.kind(), "struct field .peerURLs of type []string")),
     }
 }
 

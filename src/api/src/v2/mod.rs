@@ -1,6 +1,7 @@
-//! etcd's v2 API over HTTP, as etcd 3.4 serves it with `--enable-v2`. `router` passes requests below `/v2` here.
+//! etcd's v2 API over HTTP, as etcd 3.4 serves it with `--enable-v2`.
 //!
-//! 1. `path` finds out whether a request is for this API, and redirects paths such as `/v2//keys`.
+//! 1. `path` finds out whether a request is for this API, and redirects paths such as `/v2//keys`. `guard`
+//!    keeps clients out that the v3 API would not let in.
 //! 2. `keys` answers `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` checks the client's
 //!    rights, and the member executes the request. `watch` sends changes to clients that wait for them.
 //! 3. `members`, `machines`, `stats` and `auth` answer the other pages.
@@ -11,10 +12,12 @@
 mod auth;
 mod error;
 mod form;
+pub mod guard;
 mod json;
 mod json_syntax;
 mod key_request;
 mod keys;
+mod loose_json;
 mod machines;
 mod members;
 mod path;
@@ -29,7 +32,7 @@ use http::{Response, StatusCode};
 use quorate_runtime::net::ClientCertificate;
 use quorate_store::v2::ErrorCode;
 
-use self::error::invalid;
+use self::error::{ApiError, invalid};
 pub use self::path::V2Path;
 use self::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
@@ -55,9 +58,17 @@ pub async fn answer(
         }
         V2Path::NoText => return invalid(ErrorCode::InvalidForm, "the path is no UTF-8").response(),
     };
-    let common_name = if api.has_certificate_users { certificate.common_name() } else { None };
-    let head = RequestHead { parts, common_name };
+    let mut head = RequestHead { parts, common_name: api.name_in(certificate), v3_root: None };
     let below = |folder| path.strip_prefix(folder).filter(|rest| rest.is_empty() || rest.starts_with('/'));
+    if guard::is_closed(api) {
+        head.v3_root = Box::pin(api.root_of_page(&head.parts.headers, head.common_name.clone())).await;
+        if head.v3_root.is_none() {
+            return match below("/v2/keys") {
+                Some(_) => with_cluster_id(api, invalid(ErrorCode::Unauthorized, guard::REFUSAL).response()),
+                None => ApiError::Refused(StatusCode::UNAUTHORIZED, guard::REFUSAL.to_owned()).response(),
+            };
+        }
+    }
     if let Some(rest) = below("/v2/keys") {
         let refused = refuse_method(&head.parts.method, keys::METHODS);
         return match refused {

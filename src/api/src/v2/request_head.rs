@@ -19,6 +19,8 @@ pub struct RequestHead {
     pub parts: Parts,
     /// The name in the client's certificate, if certificates count as logins.
     pub common_name: Option<String>,
+    /// The name of the client, if `guard` has found it to be a v3 user with the role `root`.
+    pub v3_root: Option<String>,
 }
 
 /// The refusal of a method that is not in `allowed`.

@@ -1,6 +1,6 @@
 //! Statistics of this member, of the leader's connections, and of the store: `/v2/stats`.
 //!
-//! The v2 API's router (the parent module) calls it. The pages need no login.
+//! The users of the v2 API do not guard these pages.
 
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};

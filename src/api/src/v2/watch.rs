@@ -1,6 +1,4 @@
 //! The response to a request that waits for changes: one event per line.
-//!
-//! `keys` uses it as the body for a GET with `wait=true`.
 
 use std::sync::Arc;
 
@@ -9,17 +7,19 @@ use futures_util::stream;
 use quorate_member::V2Watcher;
 use quorate_runtime::select;
 
+use super::auth::access::Viewer;
 use super::json;
 use super::path::KEYS;
 use crate::body::Lines;
 use crate::state::Api;
 
-/// The events of `watcher`: only the first one, or all if `is_stream`. Ends early if this server stops, or if the
-/// client reads too slowly and the store drops the watcher.
-pub fn lines(api: &Api, watcher: V2Watcher, is_stream: bool) -> Lines {
+/// The events of `watcher`: only the first one, or all if `is_stream`. Ends early if this server stops, if the
+/// viewer has lost the right to the key, or if the client reads too slowly and the store drops the watcher.
+pub fn lines(api: &Api, viewer: Viewer, watcher: V2Watcher, is_stream: bool) -> Lines {
     let api = api.with_credentials(api.credentials.clone());
+    let viewer = Arc::new(viewer);
     let next = move |watcher: Option<V2Watcher>| {
-        let api = Arc::clone(&api);
+        let (api, viewer) = (Arc::clone(&api), Arc::clone(&viewer));
         async move {
             let mut watcher = watcher?;
             let event = select! {
@@ -27,6 +27,9 @@ pub fn lines(api: &Api, watcher: V2Watcher, is_stream: bool) -> Lines {
                 event = watcher.next() => event?,
                 () = api.stopped() => return None,
             };
+            if !viewer.may_still_read(&api).await {
+                return None;
+            }
             let line = Bytes::from(json::event(&event, KEYS));
             Some((line, is_stream.then_some(watcher)))
         }

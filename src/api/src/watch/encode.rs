@@ -6,9 +6,7 @@
 //! frame.
 //!
 //! If a client accepts fragments, a large message is divided as in etcd: each fragment is smaller than the size limit
-//! for requests, or has a single event.
-//!
-//! Each Watch call (the parent module) has one encoder.
+//! for requests, or has a single event. For other clients it is divided between revisions.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -27,6 +25,10 @@ use crate::messages::Chunk;
 
 /// Small messages are combined into chunks of up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
+
+/// A message is at most about this large, unless it cannot be divided. Most clients take messages of up to 4 MiB, and
+/// would get the same larger message again after each reconnect.
+const MESSAGE_BYTES_MAX: usize = 2560 << 10;
 
 /// Key-values from this size on are sent without a copy.
 const SHARED_BYTES_MIN: usize = 4 << 10;
@@ -61,6 +63,7 @@ pub struct WatchEncoder {
 impl WatchEncoder {
     /// An empty encoder. A fragment with more than one event is smaller than `fragment_bytes_max`.
     pub fn new(fragment_bytes_max: usize) -> Self {
+        let fragment_bytes_max = fragment_bytes_max.min(MESSAGE_BYTES_MAX);
         Self { fragment_bytes_max, ready: VecDeque::new(), open: BytesMut::new(), open_messages: 0 }
     }
 
@@ -83,7 +86,7 @@ impl WatchEncoder {
         let WatchAnswer::Events { events, fragment, .. } = answer else { return self.message(&head, &[], false) };
         let events: Vec<&Event> = events.iter().collect();
         if !*fragment {
-            return self.message(&head, &events, with_previous);
+            return self.whole_revisions(&head, &events, with_previous);
         }
         let sizes: Vec<usize> = events.iter().map(|event| field_bytes(event_bytes(event, with_previous))).collect();
         let pieces = pieces(&head, &sizes, self.fragment_bytes_max);
@@ -95,6 +98,21 @@ impl WatchEncoder {
             let head = WatchResponse { fragment: number < last, ..head.clone() };
             self.message(&head, &events[piece], with_previous);
         }
+    }
+
+    /// Encodes `events` in messages that each have all events of their revisions.
+    fn whole_revisions(&mut self, head: &WatchResponse, events: &[&Event], with_previous: bool) {
+        let (mut start, mut end, mut bytes) = (0, 0, 0);
+        for revision in events.chunk_by(|left, right| left.revision() == right.revision()) {
+            let more: usize = revision.iter().map(|event| field_bytes(event_bytes(event, with_previous))).sum();
+            if end > start && bytes + more > MESSAGE_BYTES_MAX {
+                self.message(head, &events[start..end], with_previous);
+                (start, bytes) = (end, 0);
+            }
+            end += revision.len();
+            bytes += more;
+        }
+        self.message(head, &events[start..], with_previous);
     }
 
     /// Encodes the end of a watch whose user has lost the right to its keys.

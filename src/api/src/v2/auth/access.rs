@@ -1,5 +1,4 @@
-//! Decides whether a client may make a request to the v2 API. The handlers for keys, members and `/v2/auth` ask it
-//! before they act.
+//! Decides whether a client may make a request to the v2 API.
 //!
 //! The v2 API has users of its own, and the rules for them are etcd's: a client logs in with each request, by name and
 //! password (HTTP Basic) or by its certificate. A client without a login has the role `guest`.
@@ -7,36 +6,69 @@
 //! The cluster's members are managed through both APIs. So while v3 authentication is on, some v2 requests also need a
 //! v3 user with the role `root`: all requests for members, and all writes other than those of keys.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
-use quorate_member::Credentials;
 
 use super::directory::{Directory, Freshness};
 use super::role::{GUEST, KeyUse, ROOT};
 use super::user::User;
-use crate::login::TOKEN;
+use crate::login::basic;
 use crate::state::Api;
+use crate::v2::guard;
 use crate::v2::request_head::RequestHead;
 
-/// True if the client may read or write a key, as the request's method demands. `key` is the path after `/v2/keys`.
-pub async fn may_use_key(api: &Api, head: &RequestHead, key: &str, is_recursive: bool) -> bool {
-    // The box keeps this future small, which helps when authentication is off.
-    !Directory(api).is_enabled() || Box::pin(has_role_for_key(api, head, key, is_recursive)).await
+/// The client of a watch, whose rights are checked again before each event.
+pub struct Viewer {
+    /// The client's name, if it has logged in as a v3 user with the role `root`.
+    pub v3_root: Option<String>,
+    /// The client's name as a v2 user. Empty for a guest.
+    pub v2_user: String,
+    /// The path after `/v2/keys`.
+    pub key: String,
+    pub is_recursive: bool,
 }
 
-async fn has_role_for_key(api: &Api, head: &RequestHead, key: &str, is_recursive: bool) -> bool {
-    let directory = Directory(api);
-    let wanted = KeyUse { key, is_write: !is_read(&head.parts.method), is_recursive };
-    let user = if head.parts.headers.contains_key(AUTHORIZATION) {
-        match user_of_password(api, &head.parts.headers).await {
-            Some(user) => Some(user),
-            None => return false,
+impl Viewer {
+    /// True if the client could begin the same watch now.
+    pub async fn may_still_read(&self, api: &Api) -> bool {
+        if guard::is_closed(api) {
+            return self.v3_root.as_ref().is_some_and(|name| api.require_still_admin(name).is_ok());
         }
-    } else {
-        user_of_certificate(api, head).await
+        if !api.member.v2_has_logins() {
+            return true;
+        }
+        let user = match self.v2_user.as_str() {
+            "" => None,
+            name => match Directory(api).user(name, Freshness::Local).await {
+                Ok(user) => Some(user),
+                Err(_) => return false,
+            },
+        };
+        allows(api, user.as_ref(), KeyUse { key: &self.key, is_write: false, is_recursive: self.is_recursive }).await
+    }
+}
+
+/// The client's name as a v2 user, if the client may read or write a key, as the request's method demands. The name is
+/// empty for a guest. `key` is the path after `/v2/keys`.
+pub async fn user_for_key(api: &Api, head: &RequestHead, key: &str, is_recursive: bool) -> Option<String> {
+    if !Directory(api).is_enabled() {
+        return Some(String::new());
+    }
+    let wanted = KeyUse { key, is_write: !is_read(&head.parts.method), is_recursive };
+    let checked = async {
+        let user = match head.parts.headers.contains_key(AUTHORIZATION) {
+            true => Some(user_of_password(api, &head.parts.headers).await?),
+            false => user_of_certificate(api, head).await,
+        };
+        allows(api, user.as_ref(), wanted).await.then(|| user.map(|user| user.name).unwrap_or_default())
     };
+    // The box keeps this future small, which helps when authentication is off.
+    Box::pin(checked).await
+}
+
+/// True if a role of `user` allows a use of a key. `None` is a guest.
+async fn allows(api: &Api, user: Option<&User>, wanted: KeyUse<'_>) -> bool {
+    let directory = Directory(api);
     let Some(user) = user else {
         // As in etcd, a guest's right to a key also covers recursive requests, and so the keys below it.
         let wanted = KeyUse { is_recursive: false, ..wanted };
@@ -47,7 +79,7 @@ async fn has_role_for_key(api: &Api, head: &RequestHead, key: &str, is_recursive
             return true;
         }
     }
-    tracing::warn!(user_name = user.name, key, "invalid access for user on key");
+    tracing::warn!(user_name = user.name, key = wanted.key, "invalid access for user on key");
     false
 }
 
@@ -93,23 +125,9 @@ async fn is_root(api: &Api, head: &RequestHead) -> bool {
     is_root
 }
 
-/// True if the client is a v3 user with the role `root`, or if v3 authentication is off. The client identifies itself
-/// by a token (in the header `token`), by name and password, or by a certificate.
+/// True if the client is a v3 user with the role `root`, or if v3 authentication is off.
 async fn is_v3_root(api: &Api, head: &RequestHead) -> bool {
-    let auth = api.member.auth();
-    if !auth.is_enabled() {
-        return true;
-    }
-    let headers = &head.parts.headers;
-    let token = headers.get(TOKEN).map(|token| String::from_utf8_lossy(token.as_bytes()).into_owned());
-    let caller = match basic(headers) {
-        Some((name, password)) if token.is_none() => api.member.check_password(&name, password).await.ok(),
-        _ => {
-            let credentials = Credentials { token, common_name: head.common_name.clone() };
-            api.member.auth_info(&credentials).await.ok().flatten()
-        }
-    };
-    caller.is_some_and(|caller| auth.check_admin(&caller).is_ok())
+    head.v3_root.is_some() || api.root_of_page(&head.parts.headers, head.common_name.clone()).await.is_some()
 }
 
 /// The v2 user whose name and password are in the headers.
@@ -118,46 +136,18 @@ async fn user_of_password(api: &Api, headers: &HeaderMap) -> Option<User> {
         tracing::warn!("malformed basic auth encoding");
         return None;
     };
-    let user = Directory(api).user(&name, Freshness::Local).await.ok()?;
-    let fits = api.member.fits_password(password, &user.password).await;
-    if !fits {
-        tracing::warn!(user_name = name, "incorrect password");
-    }
-    fits.then_some(user)
+    let error = match Directory(api).user(&name, Freshness::Local).await {
+        Ok(user) => match api.member.fits_password(password, &user.password).await {
+            true => return Some(user),
+            false => "incorrect password",
+        },
+        Err(_) => "no such user",
+    };
+    tracing::warn!(user_name = name, error, "invalid authentication was requested");
+    None
 }
 
 /// The v2 user whom the client's certificate names.
 async fn user_of_certificate(api: &Api, head: &RequestHead) -> Option<User> {
     Directory(api).user(head.common_name.as_ref()?, Freshness::Local).await.ok()
-}
-
-/// The name and the password in the headers.
-fn basic(headers: &HeaderMap) -> Option<(String, String)> {
-    let given = headers.get(AUTHORIZATION)?.as_bytes();
-    let (scheme, encoded) = given.split_at_checked("Basic ".len())?;
-    if !scheme.eq_ignore_ascii_case(b"Basic ") {
-        return None;
-    }
-    let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
-    let (name, password) = decoded.split_once(':')?;
-    Some((name.to_owned(), password.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use http::HeaderValue;
-
-    use super::*;
-
-    #[test]
-    fn name_and_password_are_read_from_the_header() {
-        let basic =
-            |value: &'static str| basic(&HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(value))]));
-        let pair = |name: &str, password: &str| Some((name.to_owned(), password.to_owned()));
-        assert_eq!(basic("Basic cm9vdDphOmI="), pair("root", "a:b"));
-        assert_eq!(basic("basic Og=="), pair("", ""));
-        for wrong in ["", "Basic", "Basic !!", "Basic cm9vdA==", "Bearer cm9vdDphOmI="] {
-            assert_eq!(basic(wrong), None, "{wrong}");
-        }
-    }
 }

@@ -22,11 +22,11 @@ use self::user::User;
 use super::error::ApiError;
 use super::json::Json;
 use super::request_head::{RequestHead, refuse_method, with_cluster_id};
+use crate::arrival;
 use crate::body::ApiBody;
 use crate::request_body::RequestBody;
 use crate::response::{JSON, respond};
 use crate::state::Api;
-use crate::whole_body;
 
 /// The largest request body with a user or a role.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -160,7 +160,7 @@ async fn one_user(directory: &Directory<'_>, name: &str) -> Result<String, ApiEr
 
 /// Creates or changes a user. Returns true if the user is new.
 async fn put_user(directory: &Directory<'_>, name: &str, body: RequestBody) -> Result<(User, bool), ApiError> {
-    let user = User::read(&read(body).await?).map_err(|_| invalid_json())?;
+    let user = User::read(&read(directory.0, body).await?).map_err(|_| invalid_json())?;
     if user.name != name {
         return Err(bad_request("User JSON name does not match the name in the URL"));
     }
@@ -205,7 +205,7 @@ async fn role(api: &Api, head: &RequestHead, name: &str, body: RequestBody) -> R
 
 /// Creates or changes a role. Returns true if the role is new.
 async fn put_role(directory: &Directory<'_>, name: &str, body: RequestBody) -> Result<(Role, bool), ApiError> {
-    let role = Role::read(&read(body).await?).map_err(|_| invalid_json())?;
+    let role = Role::read(&read(directory.0, body).await?).map_err(|_| invalid_json())?;
     if role.name != name {
         return Err(bad_request("Role JSON name does not match the name in the URL"));
     }
@@ -219,8 +219,8 @@ async fn put_role(directory: &Directory<'_>, name: &str, body: RequestBody) -> R
     Ok((directory.update_role(&role).await?, false))
 }
 
-async fn read(body: RequestBody) -> Result<Bytes, ApiError> {
-    whole_body::read(body, BODY_BYTES_MAX).await.map_err(|_| invalid_json())
+async fn read(api: &Api, body: RequestBody) -> Result<Bytes, ApiError> {
+    arrival::whole(&api.requests, body, BODY_BYTES_MAX).await.map(|(text, _)| text).map_err(|_| invalid_json())
 }
 
 fn invalid_json() -> ApiError {

@@ -2,6 +2,8 @@
 //!
 //! `directory` stores roles, and `access` asks them whether they allow a request.
 
+use std::collections::BTreeSet;
+
 use http::StatusCode;
 
 use super::fields::{Fields, WrongForm};
@@ -118,29 +120,24 @@ impl Permissions {
 }
 
 fn granted(old: Option<Vec<String>>, new: Option<&[String]>, what: &str) -> Result<Vec<String>, ApiError> {
-    let mut all = old.unwrap_or_default();
+    let mut all = BTreeSet::from_iter(old.unwrap_or_default());
     for pattern in new.unwrap_or_default() {
-        if all.contains(pattern) {
+        if !all.insert(pattern.clone()) {
             return Err(ApiError::about_users(
                 StatusCode::CONFLICT,
                 format!("Granting duplicate {what} permission {pattern}"),
             ));
         }
-        all.push(pattern.clone());
     }
-    Ok(sorted(all))
+    Ok(all.into_iter().collect())
 }
 
 fn revoked(old: Option<Vec<String>>, gone: Option<&[String]>) -> Vec<String> {
-    let gone = gone.unwrap_or_default();
-    sorted(old.unwrap_or_default().into_iter().filter(|pattern| !gone.contains(pattern)).collect())
-}
-
-/// A sorted list without duplicates, as etcd makes it from a set.
-pub fn sorted(mut texts: Vec<String>) -> Vec<String> {
-    texts.sort_unstable();
-    texts.dedup();
-    texts
+    let mut all = BTreeSet::from_iter(old.unwrap_or_default());
+    for pattern in gone.unwrap_or_default() {
+        all.remove(pattern);
+    }
+    all.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -2,12 +2,13 @@
 //!
 //! `directory` stores users, and `access` checks logins against them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use http::StatusCode;
 
 use super::fields::{Fields, WrongForm};
-use super::role::{ROOT, sorted};
+use super::role::ROOT;
 use crate::v2::error::ApiError;
 use crate::v2::json::Json;
 
@@ -72,24 +73,28 @@ impl User {
     /// # Errors
     /// If the user already has a role that `change` grants, or lacks a role that it revokes.
     pub fn changed(&self, change: &User, hash: Option<String>) -> Result<User, ApiError> {
-        let mut roles = self.roles.clone().unwrap_or_default();
+        let mut roles: BTreeSet<&String> = self.roles.iter().flatten().collect();
         let conflict = |what: &str, role: &str, to: &str| {
             ApiError::about_users(StatusCode::CONFLICT, format!("{what} role {role} for user {to}"))
         };
         for role in change.grant.iter().flatten() {
-            if roles.contains(role) {
+            if !roles.insert(role) {
                 return Err(conflict("Granting duplicate", role, &change.name));
             }
-            roles.push(role.clone());
         }
         for role in change.revoke.iter().flatten() {
-            if !roles.contains(role) {
+            if !roles.remove(role) {
                 return Err(conflict("Revoking ungranted", role, &change.name));
             }
-            roles.retain(|other| other != role);
         }
         let password = hash.unwrap_or_else(|| self.password.clone());
-        Ok(User { name: self.name.clone(), password, roles: Some(sorted(roles)), grant: None, revoke: None })
+        Ok(User {
+            name: self.name.clone(),
+            password,
+            roles: Some(roles.into_iter().cloned().collect()),
+            grant: None,
+            revoke: None,
+        })
     }
 }
 
