@@ -5,6 +5,7 @@
 //! | `/raft` and below | the member's transport |
 //! | `/members`, `/members/promote/<id>` | `members` |
 //! | `/leases`, `/leases/internal` | `leases` |
+//! | `/queues/leave` | `concurrency::queued_key` |
 //! | `/members/hashkv`, `/downgrade/enabled` | this file |
 //! | `/version`, `/health` | the pages of the client port; `quorate_member::READS_V2` may be added |
 //!
@@ -29,7 +30,9 @@ use quorate_types::Revision;
 use serde::{Deserialize, Serialize};
 use tower_service::Service;
 
+use crate::concurrency::queued_key::LEAVE_PATH;
 use crate::login;
+use crate::request_body::RequestBody;
 use crate::response::{self, error, refuse_method};
 use crate::{ApiBody, ApiService, BoxError, clean_path, whole_body};
 
@@ -229,6 +232,10 @@ where
             (path @ (leases::RENEW | leases::WHAT_IS_LEFT), _) => {
                 let (member, path) = (self.member.clone(), path.to_owned());
                 return Box::pin(async move { Ok(leases::answer(&member, &path, request).await.map(PeerBody::Api)) });
+            }
+            (LEAVE_PATH, &Method::POST) => {
+                let (api, request) = (self.api.clone(), request.map(RequestBody::new));
+                return Box::pin(async move { Ok(api.answer_leave(request).await.map(PeerBody::Api)) });
             }
             ("/downgrade/enabled", &Method::GET) => {
                 let port = self.clone();
