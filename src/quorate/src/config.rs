@@ -241,6 +241,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
             watch_progress_interval: watch_progress_interval(settings),
             has_gateway: settings.bool("enable-grpc-gateway"),
             has_v2: settings.bool("enable-v2"),
+            is_v2_named: settings.is_given("enable-v2"),
             gateway_streams_max: server.max_concurrent_streams,
             access: Access {
                 origins: settings.words("cors").to_vec(),

@@ -1,9 +1,10 @@
-//! Raises the limit of open files. `main` calls it before a member starts, and ends the program if the limit stays too
-//! low.
+//! Raises the limit of open files, and shares it out, so that connections cannot take the descriptors that the log and
+//! the database need.
 //!
 //! Each connection needs a file descriptor. Most systems start processes with a low limit, which a process may raise
 //! itself. Go programs do that when they start, so operators of etcd are used to it.
 
+use quorate_api::ConnectionLimit;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// A member cannot run with this limit or a lower one (etcd `server/embed/etcd.go`).
@@ -20,5 +21,44 @@ pub fn raise_limit() -> Result<(), u64> {
     match getrlimit(Resource::Nofile).current {
         Some(files) if files <= NEEDED => Err(files),
         _ => Ok(()),
+    }
+}
+
+/// How many connections each kind of listener may have.
+pub struct ConnectionLimits {
+    pub clients: ConnectionLimit,
+    pub peers: ConnectionLimit,
+    pub metrics: ConnectionLimit,
+}
+
+impl ConnectionLimits {
+    /// Shares out the descriptors that are not in use yet.
+    pub fn of_this_process() -> Self {
+        let limit = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+        let open = std::fs::read_dir("/dev/fd").map_or(0, Iterator::count);
+        let [clients, peers, metrics] =
+            shares(limit.unwrap_or(usize::MAX).saturating_sub(open)).map(ConnectionLimit::new);
+        Self { clients, peers, metrics }
+    }
+}
+
+/// The connections of clients, peers and metrics. The rest of `free` is for files and for outgoing connections.
+fn shares(free: usize) -> [usize; 3] {
+    // A follower opens about ten connections to its leader, and up to 64 more to renew leases.
+    let peers = (free / 4).min(160).max(free / 32);
+    let own = (free / 3).min(150).max(free / 128);
+    let metrics = (free / 32).min(256);
+    [free - peers - own - metrics, peers, metrics].map(|connections| connections.max(4))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_most_descriptors_of_a_usual_limit() {
+        assert_eq!(shares(120), [47, 30, 4]);
+        assert_eq!(shares(1000), [659, 160, 31]);
+        assert_eq!(shares(65_500), [62_687, 2046, 256]);
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 use quorate_api::{ApiOptions, ApiService, ServerOptions, Traffic};
 use quorate_discovery::JoinError;
 use quorate_member::{DataDirError, Member, StartError, StopReason};
-use quorate_runtime::net::{Address, ListenOptions};
+use quorate_runtime::net::ListenOptions;
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{Rt, select, spawn};
 use quorate_tls::Port;
@@ -27,6 +27,7 @@ use quorate_types::GoDuration;
 
 use crate::config::Config;
 use crate::data_dir::DataDirContent;
+use crate::descriptors::ConnectionLimits;
 use crate::discovery::{self, Discovery, DiscoveryFailure};
 use crate::lifecycle::{ExitReason, notify_ready};
 use crate::listeners::{BoundListener, bind};
@@ -124,6 +125,7 @@ struct RunningMember {
     member: Member,
     api: ApiService,
     client_listeners: Vec<(BoundListener, Traffic)>,
+    limits: ConnectionLimits,
     /// `true` stops the servers for clients.
     stop_clients: watch::Sender<bool>,
     /// `true` stops the servers for peers and for metrics.
@@ -190,7 +192,9 @@ impl RunningMember {
         let api = quorate_api::service(rt.clone(), member.clone(), api_options(&config)?);
         let peer_port = quorate_api::PeerPort::new(api.clone(), member.clone());
         let mut peer_servers = Vec::new();
+        let limits = ConnectionLimits::of_this_process();
         for BoundListener { listener, .. } in peer_listeners {
+            let listener = limits.peers.apply(listener);
             tracing::info!(address = %listener.local_address(), "serving peer traffic");
             let (service, stop) = (peer_port.clone(), stop_peers.subscribe());
             let serving = quorate_api::serve_peers(
@@ -208,8 +212,8 @@ impl RunningMember {
             tracing::info!(address = %listener.local_address(), "serving metrics");
             // Metrics are served even before the cluster works: operators need them to find out why it does not.
             let (service, stop) = (api.for_traffic(Traffic::Metrics), stop_peers.subscribe());
-            let make = move |_: &Address| service.clone();
-            let serving = quorate_api::serve_each(rt.clone(), listener, make, stop, config.server.clone());
+            let listener = limits.metrics.apply(listener);
+            let serving = quorate_api::serve_member(rt.clone(), listener, service, stop, config.server.clone());
             peer_servers.push(spawn::spawn_with_result(&*rt, serving));
         }
         tracing::info!(
@@ -221,7 +225,7 @@ impl RunningMember {
             listen_metrics_urls = ?urls::texts(&config.listen_metrics),
             "now serving peer/client/metrics"
         );
-        Ok(RunningMember { rt, config, member, api, client_listeners, stop_clients, stop_peers, peer_servers })
+        Ok(RunningMember { rt, config, member, api, client_listeners, limits, stop_clients, stop_peers, peer_servers })
     }
 
     async fn until_the_end(mut self, mut signal: oneshot::Receiver<Signal>) -> ExitReason {
@@ -262,6 +266,7 @@ impl RunningMember {
 
     /// Starts a server on each client listener.
     fn serve_clients(&mut self) -> Vec<oneshot::Receiver<()>> {
+        self.api.warn_if_v2_is_open();
         let mut servers = Vec::new();
         for (BoundListener { listener, has_tls, has_plain }, traffic) in self.client_listeners.drain(..) {
             tracing::info!("ready to serve client requests");
@@ -278,8 +283,8 @@ impl RunningMember {
             }
             let options: ServerOptions = self.config.server.clone();
             let (stop, service) = (self.stop_clients.subscribe(), self.api.for_traffic(traffic));
-            let make = move |remote: &Address, certificate| service.for_client(remote, certificate);
-            let serving = quorate_api::serve_clients(self.rt.clone(), listener, make, stop, options);
+            let listener = self.limits.clients.apply(listener);
+            let serving = quorate_api::serve_member(self.rt.clone(), listener, service, stop, options);
             servers.push(spawn::spawn_with_result(&*self.rt, serving));
         }
         servers
