@@ -6,6 +6,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -129,7 +131,8 @@ func (d *Daemon) waitForAnswer() error {
 		_, err := client.Get(ctx, "any")
 		cancel()
 		switch {
-		case err == nil:
+		// A server that asks for a login answers, too.
+		case err == nil || errors.Is(err, rpctypes.ErrUserEmpty):
 			return nil
 		case time.Now().After(deadline):
 			return err
