@@ -4,7 +4,7 @@ import gotests
 import install
 
 # Number of Go tests.
-TESTS_MIN = 5
+TESTS_MIN = 6
 
 
 def check(report, options, work):

@@ -5,7 +5,7 @@ import gotests
 import install
 
 # Number of Go tests.
-TESTS_MIN = 24
+TESTS_MIN = 33
 
 
 def check(report, options, work):

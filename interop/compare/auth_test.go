@@ -60,7 +60,7 @@ const (
 )
 
 // askedBy makes a request as a user. If authentication is on, the user logs in first. The caller `sleeper` uses a token
-// from before the last change.
+// from before the last change, which is one of roles.
 func askedBy(user string, r Request) Request {
 	r.Title = "as " + user + " "
 	r.Talk = func(t *Target, r *Request) Answer {
@@ -102,8 +102,11 @@ func tokenOf(ctx context.Context, auth etcdserverpb.AuthClient, user string) (st
 		return "", err
 	}
 	if user == sleeper {
-		change := &etcdserverpb.AuthUserChangePasswordRequest{Name: "root", Password: "root"}
-		if _, err := auth.UserChangePassword(metadata.AppendToOutgoingContext(ctx, "token", answer.Token), change); err != nil {
+		asRoot := metadata.AppendToOutgoingContext(ctx, "token", answer.Token)
+		if _, err := auth.RoleAdd(asRoot, &etcdserverpb.AuthRoleAddRequest{Name: sleeper}); err != nil {
+			return "", err
+		}
+		if _, err := auth.RoleDelete(asRoot, &etcdserverpb.AuthRoleDeleteRequest{Role: sleeper}); err != nil {
 			return "", err
 		}
 	}

@@ -491,10 +491,11 @@ func listSignedTokens() []Request {
 	// The next change makes all tokens outdated, also the one of `root`.
 	list = append(list, ask(addRole("later")).by("root"))
 	use("root", "ann", "eve")
-	// An outdated token stays valid for requests without keys, such as changes of roles, even after its user was
-	// deleted.
+	// An outdated token stays valid for requests without keys, such as changes of roles. In etcd it even does so after
+	// its user was deleted, but not here (interop/http, TestASignedTokenEndsWithItsPasswordAndItsUser).
 	list = append(list, asksBy("root", permit("later", readOnly, "a", ""), grantRole("ann", "later"))...)
 	list = append(list, login("ann", "ann", "ann"), ask(get("a", "")).by("ann"), ask(dropUser("ann")).by("root"))
+	everything = append(everything[:8:8], watch(on("b", ""), on("a", "")), rangeStream(get("b", "")))
 	use("ann")
 	list = append(list, asksBy("root", addUser("ann", "ann"), grantRole("ann", "some"))...)
 	use("ann")

@@ -70,6 +70,8 @@ func tokenContent(token string) string {
 		if end, ok := fields["exp"].(float64); ok {
 			fields["exp"] = fmt.Sprintf("later %t", int64(end) > time.Now().Unix())
 		}
+		// This claim ends a token with its password. etcd does not have it.
+		delete(fields, "quorate_login")
 		content = append(content, fmt.Sprint(fields))
 	}
 	return fmt.Sprintf("%s signed with %d characters", strings.Join(content, " "), len(parts[2]))

@@ -46,6 +46,9 @@ type ticket struct {
 	revision uint64
 	// withdrawn is true if the password of the user has changed, for example.
 	withdrawn bool
+	// superseded is true for a signed token in that case. etcd still takes it for requests without keys, and quorate does
+	// not, so it is not compared.
+	superseded bool
 }
 
 const (
@@ -381,13 +384,13 @@ func (m *rights) apply(message, answer proto.Message) {
 	case *etcdserverpb.AuthUserDeleteRequest:
 		delete(m.users, r.Name)
 		m.revision++
-		m.withdraw(func(t *ticket) bool { return t.user == r.Name })
+		m.endLogins(r.Name)
 	case *etcdserverpb.AuthUserChangePasswordRequest:
 		if m.users[r.Name].password != "" {
 			m.users[r.Name].password = r.Password
 		}
 		m.revision++
-		m.withdraw(func(t *ticket) bool { return t.user == r.Name })
+		m.endLogins(r.Name)
 	case *etcdserverpb.AuthUserGrantRoleRequest:
 		if !m.users[r.User].roles[r.Role] {
 			m.revision++
@@ -410,6 +413,14 @@ func (m *rights) apply(message, answer proto.Message) {
 	case *etcdserverpb.AuthRoleRevokePermissionRequest:
 		m.roles[r.Role] = slices.DeleteFunc(m.roles[r.Role], func(p permission) bool { return p.key == string(r.Key) && p.end == string(r.RangeEnd) })
 		m.revision++
+	}
+}
+
+// endLogins ends the tokens of a user who was deleted or has a new password.
+func (m *rights) endLogins(user string) {
+	m.withdraw(func(t *ticket) bool { return t.user == user })
+	if known := m.tickets[user]; known != nil {
+		known.superseded = m.signed
 	}
 }
 

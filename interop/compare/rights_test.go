@@ -122,6 +122,10 @@ func (g *petitioner) next() Request {
 		by = "root"
 	}
 	r := g.petition(&by)
+	if known := g.m.tickets[by]; known != nil && known.superseded {
+		g.queue = nil
+		return login(by, by, by)
+	}
 	r.As, r.OthersAs = by, "root"
 	for number := range g.queue {
 		g.queue[number].As = by

@@ -44,7 +44,8 @@ func TestTheV3UsersGuardTheMembers(t *testing.T) {
 	if _, err := client.AuthEnable(ctx); err != nil {
 		t.Fatal(err)
 	}
-	check("201", request{method: "PUT", path: "/v2/keys/a", body: "value=1"})
+	check("401", request{method: "PUT", path: "/v2/keys/a", body: "value=1"})
+	check("201", request{method: "PUT", path: "/v2/keys/a", body: "value=1", login: "root:root's"})
 	for _, login := range []string{"", "alice:alice's", "root:wrong", "none:x"} {
 		for _, r := range []request{
 			{method: "GET", path: "/v2/members"}, {method: "GET", path: "/v2/members/leader"}, {method: "GET", path: "/v2/machines"},
