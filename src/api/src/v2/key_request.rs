@@ -118,9 +118,7 @@ fn parse_flag(text: &str) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
     use http::Request as HttpRequest;
-    use http_body_util::Empty;
 
     use super::*;
 
@@ -129,8 +127,7 @@ mod tests {
     fn parse_query(method: Method, path: &str, query: &str) -> Result<KeyRequest, KeyError> {
         let request = HttpRequest::builder().method(method.clone()).uri(format!("/?{query}")).body(()).unwrap();
         let (parts, ()) = request.into_parts();
-        // An empty body is always ready.
-        let form = RequestParameters::read(&parts, Empty::new()).now_or_never().unwrap().unwrap();
+        let form = RequestParameters::read(&parts, b"").unwrap();
         parse(&method, path, &form, NOW)
     }
 
