@@ -495,7 +495,7 @@ func listSignedTokens() []Request {
 	// its user was deleted, but not here (interop/http, TestASignedTokenEndsWithItsPasswordAndItsUser).
 	list = append(list, asksBy("root", permit("later", readOnly, "a", ""), grantRole("ann", "later"))...)
 	list = append(list, login("ann", "ann", "ann"), ask(get("a", "")).by("ann"), ask(dropUser("ann")).by("root"))
-	everything = append(everything[:8:8], watch(on("b", ""), on("a", "")), rangeStream(get("b", "")))
+	everything = append(everything[:7:7], watch(on("b", ""), on("a", "")), rangeStream(get("b", "")))
 	use("ann")
 	list = append(list, asksBy("root", addUser("ann", "ann"), grantRole("ann", "some"))...)
 	use("ann")
