@@ -32,7 +32,7 @@ pub fn answer(api: &Api, headers: &HeaderMap) -> Response<ApiBody> {
 }
 
 /// The response with the `text` of metrics. It is compressed if the request's `headers` accept gzip.
-pub fn metrics_response(text: String, headers: &HeaderMap) -> Response<ApiBody> {
+fn metrics_response(text: String, headers: &HeaderMap) -> Response<ApiBody> {
     if !accepts_gzip(headers) {
         return respond(StatusCode::OK, PROMETHEUS, Bytes::from(text));
     }
