@@ -6,20 +6,17 @@
 //! - The operator has set `--enable-v2` by name.
 //! - The cluster had v2 keys and v3's authentication before it ran a version with this rule.
 //!
-//! The key [`MARKER`] tells the second case from others. This version writes it when v2 keys and v3's authentication
+//! The key [`GUARD_PATH`] tells the second case from others. This version writes it when v2 keys and v3's authentication
 //! come together. It is replicated, so it also holds after a restart, on a new member, and after a restore.
 
 use std::sync::atomic::Ordering;
 
 use quorate_member::V2Error;
 use quorate_proto::etcdserverpb::Request;
-use quorate_store::v2::{ErrorCode, Event};
+use quorate_store::v2::{ErrorCode, Event, GUARD_PATH};
 use tonic::Status;
 
 use crate::state::Api;
-
-/// Clients cannot reach this key, because theirs are below `/1`.
-const MARKER: &str = "/2/guarded";
 
 /// The text for a client that is not v3's root.
 pub const REFUSAL: &str = "Insufficient credentials: while v3 authentication is on, /v2 needs a v3 user with the role \
@@ -50,7 +47,7 @@ fn has_keys(api: &Api) -> bool {
 }
 
 fn is_marked(api: &Api) -> bool {
-    !api.member.v2_get(MARKER, false, false).is_err_and(|error| error.code == ErrorCode::KeyNotFound)
+    !api.member.v2_get(GUARD_PATH, false, false).is_err_and(|error| error.code == ErrorCode::KeyNotFound)
 }
 
 /// Logs a warning if clients must log in, but can use v2 keys without a login.
@@ -102,6 +99,6 @@ pub async fn follow_auth_enable(api: &Api) -> Result<(), Status> {
 }
 
 async fn mark(api: &Api) -> Result<(), V2Error> {
-    let put = Request { method: "PUT".to_owned(), path: MARKER.to_owned(), ..Request::default() };
+    let put = Request { method: "PUT".to_owned(), path: GUARD_PATH.to_owned(), ..Request::default() };
     api.member.v2_do(put).await.map(drop)
 }

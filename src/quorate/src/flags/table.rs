@@ -210,7 +210,12 @@ const MEMBER: &[Flag] = &[
     flag("raft-read-timeout", Duration, "5s", "Longest wait for bytes from a peer, at least 5s."),
     flag("raft-write-timeout", Duration, "5s", "Longest wait to send bytes to a peer, at least 5s."),
     flag("enable-grpc-gateway", Bool, "true", "Also serve the gRPC API as JSON over HTTP."),
-    flag("enable-v2", Bool, "true", "Also serve the v2 API, which has keys of its own."),
+    flag(
+        "enable-v2",
+        Bool,
+        "true",
+        "Also serve the v2 API, which has keys of its own. If it is set by name, v2 keys need no login of v3.",
+    ),
     flag("feature-gates", FeatureGates, "", "Switches for experimental features, as Name=true,Other=false."),
     flag("config-file", Text, "", "YAML file with all settings. All other flags and variables are then ignored."),
 ];

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, send, serving, start};
+use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, send, send_with, serving, start};
 
 /// Starts a member in `dir`, writes one key, and stops the member.
 fn write_a_key(dir: &Path) {
@@ -85,6 +85,29 @@ fn a_database_that_an_etcd_has_left_is_put_aside() {
     assert_has_the_key(start(dir.path()));
     assert_eq!(fs::read_link(&db).unwrap(), Path::new("quorate.redb"));
     assert!(fs::read(db.with_extension("left-by-etcd")).unwrap() == fs::read(etcds).unwrap());
+}
+
+#[test]
+fn the_way_back_is_open_when_the_last_v2_key_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let as_root = |address: &str, method| {
+        let (head, _) = send_with(address, method, "/v2/keys/x?value=1", "Authorization: Basic cm9vdDpwdw==\r\n", "");
+        assert!(head.starts_with("HTTP/1.1 20"), "{head}");
+    };
+    for (method, is_open) in [("PUT", false), ("DELETE", true)] {
+        let mut daemon = start(dir.path());
+        let address = serving(&mut daemon);
+        send(&address, "POST", "/v3/auth/user/add", r#"{"name":"root","password":"pw"}"#);
+        send(&address, "POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);
+        send(&address, "POST", "/v3/auth/enable", "{}");
+        assert!(send(&address, "GET", "/v2/keys/", "").0.starts_with("HTTP/1.1 401"));
+        as_root(&address, method);
+        daemon.signal("-TERM");
+        drop(daemon.wait());
+        let back = utl(quorate(dir.path()), "convert --data-dir data --to etcd");
+        assert_eq!(back.status.success(), is_open, "{}", back.stderr);
+        assert!(is_open || back.stderr.contains("has 1 files and directories") && back.stderr.contains("--drop-v2"));
+    }
 }
 
 /// With `fsGroup`, a volume belongs to root and to a group that all containers have. If the test does not run as root, all

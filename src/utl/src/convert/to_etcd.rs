@@ -14,6 +14,7 @@ use quorate_raft::transport::{EtcdVersion, PeerProgram};
 use quorate_raft::wal::WalOptions;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
+use quorate_store::v2::GUARD_PATH;
 use quorate_store::{Command, Member, View};
 use quorate_types::Revision;
 
@@ -59,7 +60,8 @@ impl QuorateMember {
         }
         member.store.publish();
         let newest = member.store.reader().view();
-        if let Some(count @ 1..) = newest.v2_key_count().filter(|_| !options.drops_v2) {
+        let count = v2_keys_of_clients(&newest);
+        if count > 0 && !options.drops_v2 {
             let what =
                 format!("this cluster has {count} files and directories of the v2 API, which etcd would not have");
             return Err(Failure::new(what).advise(
@@ -97,6 +99,12 @@ impl QuorateMember {
         PeerProgram::Etcd(EtcdVersion::new(major.into(), minor.into())).adapt(&mut entries);
         entries
     }
+}
+
+/// The number of files and directories of the v2 API, without the guard's key and its directory.
+fn v2_keys_of_clients(view: &View) -> u64 {
+    let own = [GUARD_PATH, "/2"].into_iter().filter(|path| view.v2_get(path, false, 0).is_ok());
+    view.v2_key_count().unwrap_or(0).saturating_sub(own.count() as u64)
 }
 
 const RUN_ONCE: &str = "Start the member once, so that it applies its log, and stop it again. Nothing was changed";
