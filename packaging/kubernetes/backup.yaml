@@ -1,4 +1,5 @@
-# Saves a snapshot of the cluster in cluster.yaml each hour, checks it, and removes those that are older than a week.
+# Saves a snapshot of the cluster in cluster.yaml each hour, checks it, and removes those that are older than a week. If the
+# volume is too small for a week, the oldest go earlier. A week needs 260 times the size of a snapshot.
 # docs/operating.md explains how to restore one.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -31,9 +32,34 @@ spec:
             fsGroup: 65532
             seccompProfile:
               type: RuntimeDefault
-          # These run one after the other. If one fails, the next ones do not run. So old snapshots are removed only if there
-          # is a new one.
+          # These run one after the other. If one fails, the next ones do not run. So snapshots are removed for their age only
+          # if there is a new one.
           initContainers:
+            - name: make-room
+              image: busybox:1.37
+              # The database may have grown. So this frees a quarter of the volume, and twice the size of the newest snapshot.
+              # The newest one always stays.
+              command:
+                - sh
+                - -euc
+                - |
+                  cd /backup
+                  rm -f ./*.db.part
+                  newest=$(ls -t | grep '\.db$' | head -n 1)
+                  for oldest in $(ls -tr | grep '\.db$' | grep -vxF "$newest"); do
+                    set -- $(stat -f -c '%a %b %S' .) $(stat -c %s "$newest")
+                    if [ $(($1 * 4)) -ge "$2" ] && [ $(($1 * $3)) -ge $(($4 * 2)) ]; then break; fi
+                    echo "The volume is nearly full: removing $oldest"
+                    rm "$oldest"
+                  done
+              securityContext: &restricted
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities:
+                  drop: [ALL]
+              volumeMounts: &backup
+                - name: backup
+                  mountPath: /backup
             - name: save
               image: quorate:0.1.0
               # The name of the pod contains the time.
@@ -43,14 +69,8 @@ spec:
                   valueFrom:
                     fieldRef:
                       fieldPath: metadata.name
-              securityContext: &restricted
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities:
-                  drop: [ALL]
-              volumeMounts: &backup
-                - name: backup
-                  mountPath: /backup
+              securityContext: *restricted
+              volumeMounts: *backup
             - name: check
               image: quorate:0.1.0
               command: [quorateutl, snapshot, status, /backup/$(NAME).db, --write-out=table]
@@ -60,7 +80,7 @@ spec:
           containers:
             - name: remove-old
               image: busybox:1.37
-              command: [find, /backup, -name, "*.db", -mtime, "+7", -delete]
+              command: [find, /backup, -maxdepth, "1", -name, "*.db", -mtime, "+7", -exec, rm, "{}", +]
               securityContext: *restricted
               volumeMounts: *backup
           volumes:
