@@ -149,6 +149,12 @@ def check_init_script(report: Report, host: Machine) -> None:
     report.check("init script: the member runs as its own user", owner == "quorate" and host.try_run(*script, "status").returncode == 0, owner)
     host.run(*script, "restart")
     report.check("init script: it restarts the member", value(host, "a") == "1")
+    for kind, text in (("CRLF", SETTINGS.replace("\n", "\r\n") + "ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381\r\n"),
+                       ("no last newline", SETTINGS + "user=root\nETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381")):
+        host.write(CONF, text)
+        host.run(*script, "restart")
+        owner = host.run("sh", "-c", "stat --format %U /proc/$(cat /var/run/quorate.pid)").strip()
+        report.check(f"init script: all settings count in a file with {kind}", "true" in host.get("http://127.0.0.1:2381/health") and owner == "quorate", owner)
     host.run(*script, "stop")
     refused = host.try_etcdctl("get", "a", "--command-timeout", "1s").returncode != 0
     report.check("init script: it stops the member", refused and host.try_run(*script, "status").returncode == stopped)

@@ -9,6 +9,7 @@ import hashlib
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import tarfile
@@ -21,6 +22,7 @@ from typing import Any
 import install
 import installed
 import operating
+import settings_files
 from machine import Container, Network
 from report import Problem, Report
 from tls import Authority
@@ -50,7 +52,7 @@ def check_tarball(report: Report, packages: Path, work: Path) -> None:
     environment = {**os.environ, "DESTDIR": str(system), "PREFIX": "/opt/quorate", "ETCD_NAMES": "yes"}
     install.run([str(folder / "install.sh")], "install.sh of the tarball", env=environment)
     programs = sorted(path.name for path in (system / "opt/quorate/bin").iterdir())
-    expected = ["etcd", "etcdctl", "etcdutl", "quorate", "quoratectl", "quorateutl"]
+    expected = ["etcd", "etcdctl", "etcdutl", "quorate", "quorate-take-over", "quoratectl", "quorateutl"]
     works, said = run(system / "opt/quorate/bin/etcd", "--version")
     report.check("packages: the tarball installs itself under all names", works and programs == expected, f"{programs}\n{said}")
     completion = (system / "opt/quorate/share/bash-completion/completions/quoratectl").read_text()
@@ -195,7 +197,7 @@ def repeated(member: Container, *words: str) -> None:
 
 def check_backup(report: Report, image: Image, member: Container, work: Path) -> None:
     job = next(each for each in manifests(MANIFESTS / "backup.yaml") if each["kind"] == "CronJob")
-    save, status = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["initContainers"]
+    _, save, status = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["initContainers"]
     folder = work / "backup"
     folder.mkdir()
 
@@ -210,6 +212,28 @@ def check_backup(report: Report, image: Image, member: Container, work: Path) ->
     table = run_job(status)
     saved = (folder / "quorate-backup-1.db").exists() and "TOTAL KEYS" in table
     report.check("kubernetes: the commands of the backup job save a snapshot and check it", saved, table)
+
+
+def check_full_backup_volume(report: Report, work: Path) -> None:
+    """The job runs on a volume of 32 MiB, where each KiB stands for a MiB. A program that writes zeros replaces quoratectl."""
+    job = next(each for each in manifests(MANIFESTS / "backup.yaml") if each["kind"] == "CronJob")
+    pod = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    busybox = install.debian_tool("busybox", "busybox")
+    volume, programs = work / "volume", work / "busybox"
+    volume.mkdir()
+    programs.mkdir()
+    install.run([busybox, "--install", "-s", str(programs)], "busybox --install")
+    steps = {
+        "save": "head -c $((kib * 1024)) /dev/zero >/backup/$hour.db; touch -d @$((now + hour)) /backup/$hour.db",
+        "check": "true",
+    }
+    hourly = "; ".join(steps.get(each["name"]) or shlex.join(each["command"]) for each in pod["initContainers"] + pod["containers"])
+    # The database grows in steps, and a killed job has left its file.
+    sizes = [2048] * 20 + [7000] * 6 + [10000] * 4
+    script = f"""PATH={programs}; mount -t tmpfs -o size=32m tmpfs /backup; now=$(date +%s); hour=0; head -c 9000000 /dev/zero >/backup/killed.db.part
+        for kib in {' '.join(map(str, sizes))}; do hour=$((hour + 1)); {hourly}; done; echo left: $(ls /backup)"""
+    passed, said = run("unshare", "--mount", busybox, "sh", "-euc", script.replace("/backup", str(volume)))
+    report.check("kubernetes: backups go on when the volume is too small for a week", passed and said.endswith(f"{len(sizes) - 1}.db {len(sizes)}.db\n"), said)
 
 
 METRIC = re.compile(r"\b(?:etcd|grpc|process|os|go)_\w+")
@@ -302,6 +326,8 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     validate = install.python_with("kubernetes").parent / "kubernetes-validate"
     report.check("kubernetes: the manifests are valid", *run(validate, "--strict", "--quiet", *files))
     check_rules(report, work)
+    check_full_backup_volume(report, work)
+    settings_files.check_parser(report, work)
 
     target = work / "target"
     make = ["make", "--directory", str(ROOT), "dist", "image", f"BINARY={options.server}"]

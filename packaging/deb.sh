@@ -44,15 +44,14 @@ Suggests: quorate-etcd
 Description: etcd-compatible distributed key-value store
  Quorate stores configuration, service discovery and locks. It has etcd's v3
  API, so etcd's clients and tools work with it unchanged. Its members can join
- a cluster of etcd 3.6 or 3.7, and replace etcd's members one by one.
+ a cluster of etcd 3.5 to 3.7, and replace etcd's members one by one.
 FIELDS
 
 root=$stage/quorate-etcd
 PREFIX=/usr DESTDIR=$root ETCD_NAMES=only "$here/install.sh" "$binary"
 install -d "$root/DEBIAN" "$root/usr/share/doc"
 ln -s quorate "$root/usr/share/doc/quorate-etcd"
-install -m 0755 "$here/deb/etcd.prerm" "$root/DEBIAN/prerm"
-for script in postinst postrm; do install -m 0755 "$here/deb/etcd.postinst" "$root/DEBIAN/$script"; done
+for script in postinst prerm postrm; do install -m 0755 "$here/deb/etcd.$script" "$root/DEBIAN/$script"; done
 pack quorate-etcd <<FIELDS
 Architecture: all
 Depends: quorate (>= $version)
@@ -61,6 +60,6 @@ Conflicts: etcd, etcd-server, etcd-client
 Replaces: etcd, etcd-server, etcd-client
 Description: Quorate under the names of etcd
  This package adds the commands etcd, etcdctl and etcdutl, and the service
- etcd, which also reads the settings of /etc/etcd/etcd.conf. It replaces
+ etcd, which also reads /etc/default/etcd and /etc/etcd/etcd.conf. It replaces
  Debian's packages of etcd, for scripts and guides that use these names.
 FIELDS

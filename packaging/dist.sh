@@ -24,6 +24,8 @@ ln -s quorate "$stage/$name/quoratectl"
 ln -s quorate "$stage/$name/quorateutl"
 install -m 0755 "$here"/{install.sh,quorate.init} "$stage/$name"
 install -m 0644 "$here"/{quorate.service,quorate.conf} "$here"/../{LICENSE,README.md} "$stage/$name"
+install -D -m 0755 -t "$stage/$name/service" "$here"/service/{prepare,quorate-take-over}
+install -m 0644 "$here"/service/{etcd.sh,settings.awk} "$stage/$name/service"
 "$here/licences.py" >"$stage/$name/LICENSES-OF-LIBRARIES"
 install -m 0644 "$here"/../docs/*.md "$stage/$name/docs"
 # Equal files make equal tarballs: the names are sorted, and the times and owners are fixed.

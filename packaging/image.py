@@ -88,7 +88,7 @@ def write_program(root: Path, binary: Path) -> None:
     with tempfile.TemporaryDirectory() as stage:
         environment = {**os.environ, "PREFIX": "/usr", "DESTDIR": stage, "ETCD_NAMES": "yes"}
         subprocess.run([HERE / "install.sh", binary], env=environment, check=True)
-        shutil.copytree(Path(stage) / "usr/bin", root / "usr/bin", symlinks=True)
+        shutil.copytree(Path(stage) / "usr/bin", root / "usr/bin", symlinks=True, ignore=shutil.ignore_patterns("quorate-take-over"))
     # The folder of the programs in etcd's own image.
     (root / "usr/local/bin").mkdir(parents=True)
     for name in ("etcd", "etcdctl", "etcdutl"):

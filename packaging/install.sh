@@ -4,7 +4,7 @@
 #
 #   install.sh [BINARY]        the default is the file quorate beside this script
 #
-#   PREFIX=/usr/local          the folder of bin/, lib/ and share/
+#   PREFIX=/usr/local          the folder of bin/, lib/, libexec/ and share/
 #   DESTDIR=                   a folder in which the root of the target system is built, for packages
 #   ETCD_NAMES=no              yes: also install the commands etcd, etcdctl and etcdutl, and the service etcd. only: install
 #                              nothing else
@@ -23,17 +23,23 @@ install -d "$bin" "$root$prefix/lib/systemd/system"
 
 # install_service NAME: copies quorate.service as standard input has it.
 install_service() {
-    sed "s|^ExecStart=/usr/bin/|ExecStart=$prefix/bin/|" >"$root$prefix/lib/systemd/system/$1.service"
+    sed "/^ExecStart/s|/usr/|$prefix/|" >"$root$prefix/lib/systemd/system/$1.service"
     chmod 0644 "$root$prefix/lib/systemd/system/$1.service"
 }
 
 # The program acts by the name it is called with.
 if [ "$etcd_names" != no ]; then
-    for name in etcd etcdctl etcdutl; do ln -sf quorate "$bin/$name"; done
-    # The same member under another name. It also reads the file that etcd's guides use. Because of the order, the service
-    # quorate has stopped before this one starts.
+    for name in etcd etcdctl etcdutl; do
+        # The way back needs the programs of etcd.
+        if [ -f "$bin/$name" ] && [ ! -L "$bin/$name" ]; then mv --verbose --backup=numbered "$bin/$name" "$bin/$name.before-quorate"; fi
+        ln -sf quorate "$bin/$name"
+    done
+    install -d "$root/etc/etcd"
+    # The same member under another name. It also reads the files of Debian's etcd and of RHEL's. Because of the order, the
+    # service quorate has stopped before this one starts.
     sed -e 's|^After=.*|& quorate.service\nConflicts=quorate.service|' -e 's|^EnvironmentFile=-/etc/default/.*|EnvironmentFile=-/etc/etcd/etcd.conf|' \
-        -e '/^# Earlier versions/d' -e 's|^ExecStart=.*|ExecStart=/usr/bin/etcd|' "$here/quorate.service" | install_service etcd
+        -e 's|^EnvironmentFile=-/etc/quorate/|EnvironmentFile=-/etc/default/etcd\n&|' -e '/^# Earlier versions/d' \
+        -e '/^ExecStartPre=/s|quorate$|etcd|' -e "s|^ExecStart=.*|ExecStart=/usr/bin/etcd \$DAEMON_ARGS|" "$here/quorate.service" | install_service etcd
 fi
 [ "$etcd_names" != only ] || exit 0
 
@@ -52,6 +58,9 @@ for program in quoratectl quorateutl; do
     "$bin/$program" completion fish >"$share/fish/vendor_completions.d/$program.fish"
 done
 
+install -D -m 0644 -t "$root$prefix/libexec/quorate" "$here"/service/{etcd.sh,settings.awk}
+install -m 0755 "$here/service/prepare" "$root$prefix/libexec/quorate"
+install -m 0755 "$here/service/quorate-take-over" "$bin"
 install_service quorate <"$here/quorate.service"
 if [ -e "$root/etc/quorate/quorate.conf" ]; then
     echo "/etc/quorate/quorate.conf exists and stays as it is"

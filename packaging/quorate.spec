@@ -11,12 +11,12 @@ Release: 1
 Summary: etcd-compatible distributed key-value store
 License: Apache-2.0
 Requires(pre): /usr/sbin/useradd
-Requires: systemd
+Requires: systemd, gawk, findutils, /usr/bin/setpriv
 
 %description
 Quorate stores configuration, service discovery and locks. It has etcd's v3
 API, so etcd's clients and tools work with it unchanged. Its members can join
-a cluster of etcd 3.6 or 3.7, and replace etcd's members one by one.
+a cluster of etcd 3.5 to 3.7, and replace etcd's members one by one.
 
 %package etcd
 Summary: Quorate under the names of etcd
@@ -61,6 +61,8 @@ if [ "$1" != 0 ] && [ -d /run/systemd/system ]; then timeout 60 systemctl try-re
 /usr/bin/quorate
 /usr/bin/quoratectl
 /usr/bin/quorateutl
+/usr/bin/quorate-take-over
+/usr/libexec/quorate
 /usr/share/bash-completion/completions/quorate*
 /usr/share/zsh/site-functions/_quorate*
 /usr/share/fish/vendor_completions.d/quorate*
@@ -74,3 +76,4 @@ if [ "$1" != 0 ] && [ -d /run/systemd/system ]; then timeout 60 systemctl try-re
 /usr/bin/etcdctl
 /usr/bin/etcdutl
 /usr/lib/systemd/system/etcd.service
+%dir /etc/etcd
