@@ -32,7 +32,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 # Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
 # that keep a core busy.
 SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
-CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration chaos flaws
+CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration moves take-over chaos flaws
 
 .PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak same-trace nightly clean
 
@@ -118,7 +118,7 @@ $(TOOLS)/installed: packaging/tools.txt
 
 lint: $(TOOLS)/installed ## linters for Python, Go and shell, and a search for import cycles in the crates
 	$(STEP) "ruff" $(TOOLS)/bin/ruff check --no-cache interop packaging
-	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run packaging/*.sh packaging/quorate.init packaging/deb/*inst packaging/deb/*rm interop/machine/*.sh
+	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run packaging/*.sh packaging/quorate.init packaging/service/*.sh packaging/service/prepare packaging/service/quorate-take-over packaging/deb/*inst packaging/deb/*rm interop/machine/*.sh
 	$(STEP) "gofmt and go vet" packaging/vet.sh
 	$(STEP) "import cycles" python3 packaging/circles.py src/*/src sim/src
 

@@ -39,11 +39,13 @@ import lease
 import logins
 import maintenance
 import mixed
+import moves
 import packages
 import postgres
 import procfile
 import proxies
 import syscalls
+import take_over
 import tls
 import tokens
 import utl
@@ -93,6 +95,8 @@ GROUPS = {
     "durability": ("kill -9 under load", durability.check),
     "mixed": ("quorate and etcd in one cluster", mixed.check),
     "migration": ("from etcd to quorate and back under load", mixed.check_migration),
+    "moves": ("each release of etcd, each way in and back", moves.check),
+    "take-over": ("the packages on a machine that has etcd", take_over.check),
     "packages": ("packages, container image, Kubernetes, monitoring", packages.check),
     "chaos": ("clusters under faults", chaos.check),
 }
@@ -119,6 +123,7 @@ def parse_options():
     parser.add_argument("--at-a-time", type=int, default=1, metavar="N", help="number of groups that run in parallel, in the order of --only (%(default)s)")
     parser.add_argument("--full", action="store_true", help="run the full form, with more kills, rounds and data")
     durability.add_options(parser)
+    moves.add_options(parser)
     return parser.parse_args()
 
 
@@ -128,7 +133,7 @@ def main():
     signal.signal(signal.SIGINT, signal.default_int_handler)
     options = parse_options()
     # Some programs are needed by one group only.
-    needed = {"sim": ["chaos"], "ctl": ["ctl", "ctl2"], "utl": ["utl"], "server_with_bugs": ["flaws"]}
+    needed = {"sim": ["chaos"], "ctl": ["ctl", "ctl2"], "utl": ["utl", "moves"], "server_with_bugs": ["flaws"]}
     needed = [name for name, groups in needed.items() if set(groups) & set(options.only)]
     for name in ["server", "wal_dump", "bolt_copy", "snapshot_copy", "many_calls", *needed]:
         # The tools are links to the server, which acts by their names. So links stay.

@@ -5,7 +5,8 @@ import re
 from contextlib import ExitStack
 from pathlib import Path
 
-from installed import CONF, build, journal, state, until
+import install
+from installed import CONF, ROOT, build, journal, state, until
 from machine import Machine, Network
 from report import Report
 
@@ -20,6 +21,12 @@ ETCD_AUTO_COMPACTION_RETENTION="1h"
 """
 DATA = "/var/lib/quorate/member.etcd"
 INITIAL = ",".join(f"infra{number}=http://10.0.0.{number}:2380" for number in (1, 2, 3))
+
+
+def block(page: str, text: str) -> str:
+    """The one block of code in a page of the manual that contains `text`, without prompts."""
+    [found] = [code for code in re.findall(r"^```\w+\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL) if text in code]
+    return re.sub(r"^\$ ", "", found, flags=re.MULTILINE)
 
 
 def serve(hosts: list[Machine]) -> None:
@@ -52,13 +59,13 @@ def member_id(host: Machine, name: str) -> str:
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     [package, _] = build("deb.sh", options, work, "0.1.0")
     check_cluster(report, package, work)
-    check_conversion(report, package, work)
+    check_certificates(report, package, work)
 
 
 def check_cluster(report: Report, package: Path, work: Path) -> None:
     with Network() as network, ExitStack() as running:
         hosts = [running.enter_context(Machine(work, f"m{number}")) for number in (1, 2, 3, 4)]
-        one, two, _, four = hosts
+        one, two, three, four = hosts
         for number, host in enumerate(hosts, 1):
             network.connect(host, f"10.0.0.{number}/24")
             host.run("apt-get", "install", "--yes", *host.copy(package))
@@ -99,17 +106,21 @@ def check_cluster(report: Report, package: Path, work: Path) -> None:
         one.run("quoratectl", "put", "a", "2")
         for host in hosts[:3]:
             host.run("systemctl", "stop", "quorate")
+        one.run("mkdir", "--parents", "/var/lib/quorate/old/earlier")
         for number, host in enumerate(hosts[:3], 1):
             if host is not one:
                 host.copy(one.root / "root/monday.db")
-            host.run("mv", DATA, "/var/lib/quorate/old")
-            host.run(
-                "quorateutl", "snapshot", "restore", "/root/monday.db", "--data-dir", DATA, "--name", f"infra{number}",
-                "--initial-advertise-peer-urls", f"http://10.0.0.{number}:2380", "--initial-cluster", INITIAL,
-                "--bump-revision", "1000000000", "--mark-compacted",
-            )
-            host.run("chown", "--recursive", "quorate:", DATA)
-        serve(hosts[:3])
+            if number < 3:
+                restore(host, number)
+        # The third member was down meanwhile. Its log is longer than those of the restored members, so it would win an election.
+        three.run("systemctl", "start", "--no-block", "quorate")
+        one.run("systemctl", "start", "--no-block", "quorate")
+        until("the old member is refused, or leads", lambda: "cluster ID mismatch" in whole_journal(three) or state(three) == "active", three)
+        serve([one, two])
+        restored = {host.run("quoratectl", "get", "a", "--print-value-only") for host in (one, two)}
+        report.check("operating: a member with old data does not undo a restore", restored == {"1\n"} and state(three) != "active", restored)
+        restore(three, 3)
+        serve([three])
         restored = {host.run("quoratectl", "get", "a", "--print-value-only") for host in hosts[:3]}
         report.check("operating: three members continue from the snapshot", restored == {"1\n"}, restored)
 
@@ -126,15 +137,29 @@ def check_cluster(report: Report, package: Path, work: Path) -> None:
         report.check("operating: after the alarm, writes succeed", one.run("quoratectl", "put", "a", "3") == "OK\n")
 
 
-def check_conversion(report: Report, package: Path, work: Path) -> None:
-    """Debian's etcd becomes quorate, with its data."""
-    with Machine(work, "etcd") as host:
-        host.run("apt-get", "install", "--yes", "etcd-server")
-        until("etcd serves", lambda: host.try_etcdctl("put", "a", "1").returncode == 0, host, "etcd")
+def whole_journal(host: Machine) -> str:
+    return host.run("journalctl", "--unit", "quorate", "--no-pager", "--output", "cat")
+
+
+def restore(host: Machine, number: int) -> None:
+    """Runs the manual's commands, but not the start at their end."""
+    commands = block("operating.md", "snapshot restore").replace("/backup/", "/root/").removesuffix("systemctl start quorate\n")
+    host.run("sh", "-ec", commands.replace("--name infra1", f"--name infra{number}").replace("-urls http://10.0.0.1", f"-urls http://10.0.0.{number}"))
+
+
+def check_certificates(report: Report, package: Path, work: Path) -> None:
+    """The certificates of docs/security.md, with the service of the package."""
+    made = work / "certificates"
+    made.mkdir()
+    install.run(["sh", "-ec", block("security.md", "openssl req -x509")], "making certificates", cwd=made)
+    with Network() as network, Machine(work, "secure") as host:
+        network.connect(host, "10.0.0.1/24")
         host.run("apt-get", "install", "--yes", *host.copy(package))
-        host.run("systemctl", "disable", "--now", "etcd")
-        said = host.run("quorateutl", "convert", "--data-dir", "/var/lib/etcd/default")
-        host.run("mv", "/var/lib/etcd/default", DATA)
-        host.run("chown", "--recursive", "quorate:", DATA)
-        host.run("systemctl", "enable", "--now", "quorate")
-        report.check("operating: a member of etcd 3.4 is converted", host.run("quoratectl", "get", "a", "--print-value-only") == "1\n", said)
+        host.copy(*made.iterdir())
+        host.run("sh", "-ec", "cd /root\n" + block("operating.md", "-g quorate m1.key"))
+        settings = SETTINGS.format(number=1, initial="infra1=http://10.0.0.1:2380").replace("http:", "https:")
+        host.write(CONF, settings + block("operating.md", "ETCD_PEER_KEY_FILE"))
+        host.try_run("systemctl", "start", "quorate")
+        files = ["--cacert=/root/ca.crt", "--cert=/root/client.crt", "--key=/root/client.key"]
+        done = host.try_run("quoratectl", "--endpoints=https://10.0.0.1:2379", *files, "put", "a", "1")
+        report.check("operating: the service reads its key", done.stdout == "OK\n", done.stderr + journal(host))

@@ -4,8 +4,8 @@ set -euo pipefail
 cd "$(dirname "$0")/../interop"
 unformatted=$(gofmt -l .)
 [ -z "$unformatted" ] || { printf 'run gofmt -w on these:\n%s\n' "$unformatted" >&2; exit 1; }
-# This is the program of etcd36 with other dependencies, which go vet would compile for nothing.
-diff <(sed 1d mixed/etcd35/main.go) <(sed 1d mixed/etcd36/main.go)
-find . -name go.mod -not -path './mixed/etcd35/*' -printf '%h\n' | sort | while read -r module; do
+# These are the program of etcd36 with other dependencies, which go vet would compile for nothing.
+for release in mixed/etcd35*; do diff <(sed 1d "$release/main.go") <(sed 1d mixed/etcd36/main.go); done
+find . -name go.mod -not -path './mixed/etcd35*' -printf '%h\n' | sort | while read -r module; do
     (cd "$module" && go vet ./...)
 done

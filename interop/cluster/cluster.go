@@ -1,8 +1,9 @@
-// Package cluster runs clusters whose members are real processes of quorate, etcd 3.7 or etcd 3.6.
+// Package cluster runs clusters whose members are real processes of quorate or etcd.
 //
 //	QUORATE_SERVER         path of quorate's binary
 //	QUORATE_ETCD37         path of etcd 3.7's (interop/mixed/etcd37)
-//	QUORATE_ETCD36         path of etcd 3.6's (interop/mixed/etcd36)
+//	QUORATE_ETCD36         path of etcd 3.6's (interop/mixed/etcd36); likewise QUORATE_ETCD35, QUORATE_ETCD3516 and QUORATE_ETCD34
+//	…_UTL                  each of these with this ending: path of the same release's tool for files
 //
 // If a test fails, the data and logs stay in a folder, and the output names it.
 package cluster

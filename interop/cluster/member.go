@@ -38,6 +38,10 @@ var (
 	Quorate = Kind{"quorate", "QUORATE_SERVER"}
 	Etcd37  = Kind{"etcd 3.7", "QUORATE_ETCD37"}
 	Etcd36  = Kind{"etcd 3.6", "QUORATE_ETCD36"}
+	Etcd35  = Kind{"etcd 3.5", "QUORATE_ETCD35"}
+	// Etcd3516 still has a promoted learner as a learner in its database.
+	Etcd3516 = Kind{"etcd 3.5.16", "QUORATE_ETCD3516"}
+	Etcd34   = Kind{"etcd 3.4", "QUORATE_ETCD34"}
 )
 
 // Program returns the path of a program from an environment variable.

@@ -1,0 +1,12 @@
+// Command etcd3516 runs etcd's own server, release 3.5.16.
+package main
+
+import (
+	"os"
+
+	"go.etcd.io/etcd/server/v3/etcdmain"
+)
+
+func main() {
+	etcdmain.Main(os.Args)
+}
