@@ -58,7 +58,7 @@ def check_tarball(report: Report, packages: Path, work: Path) -> None:
     completion = (system / "opt/quorate/share/bash-completion/completions/quoratectl").read_text()
     report.check("packages: the shell completes the commands", "complete -" in completion and "quoratectl" in completion, completion)
     units = [(system / f"opt/quorate/lib/systemd/system/{name}.service").read_text() for name in ("quorate", "etcd")]
-    right = "ExecStart=/opt/quorate/bin/quorate\n" in units[0] and "ExecStart=/opt/quorate/bin/etcd\n" in units[1]
+    right = "ExecStart=/opt/quorate/bin/quorate\n" in units[0] and "ExecStart=/opt/quorate/bin/etcd $DAEMON_ARGS\n" in units[1]
     report.check("packages: its services start the installed program", right, "\n".join(units))
 
 

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -245,6 +246,11 @@ func (m *Member) newClient(l *login, settings *tls.Config) *clientv3.Client {
 		panic(err) // the configuration is ours
 	}
 	return client
+}
+
+// HTTP returns a client for plain requests to this member.
+func (m *Member) HTTP() *http.Client {
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: m.settings(), DisableKeepAlives: true}}
 }
 
 // KV returns the generated client, which does not process the answers.

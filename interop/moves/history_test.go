@@ -21,6 +21,8 @@ type history struct {
 	steps []func(*trial)
 	// killed members end by SIGKILL under load.
 	killed bool
+	// secure members use TLS, and verify clients and each other.
+	secure bool
 	flags  []string
 }
 
@@ -38,12 +40,17 @@ func histories() []history {
 	one := func(name string, step func(*trial)) history { return history{name: name, steps: []func(*trial){step}} }
 	return append(all,
 		one("learners", (*trial).promoteLearners), one("urls", (*trial).updateURL), one("removed", (*trial).removeMember),
-		one("restored", (*trial).restoreElsewhere), one("users", (*trial).addUsers), history{name: "killed", killed: true})
+		one("restored", (*trial).restoreElsewhere), one("users", (*trial).addUsers), history{name: "killed", killed: true},
+		history{name: "tls", secure: true})
 }
 
 // make returns a stopped cluster of three members with this history.
 func (h history) make(t *testing.T, r release) *trial {
-	c := newTrial(t, r, h.flags, r.kind, r.kind, r.kind)
+	create := cluster.New
+	if h.secure {
+		create = cluster.NewSecure
+	}
+	c := newTrial(t, r, create(t, slices.Concat(flags, h.flags), r.kind, r.kind, r.kind))
 	c.fill()
 	for _, step := range h.steps {
 		step(c)
@@ -61,8 +68,8 @@ func (h history) make(t *testing.T, r release) *trial {
 	return c
 }
 
-func newTrial(t *testing.T, r release, more []string, kinds ...cluster.Kind) *trial {
-	c := &trial{Cluster: cluster.New(t, slices.Concat(flags, more), kinds...), t: t, release: r, ledger: &ledger{}}
+func newTrial(t *testing.T, r release, members *cluster.Cluster) *trial {
+	c := &trial{Cluster: members, t: t, release: r, ledger: &ledger{}}
 	c.excused = map[*cluster.Member]int{}
 	c.Start()
 	return c

@@ -17,7 +17,7 @@ import (
 var mixable = releases[1:]
 
 // withEach runs a test under load on a new cluster for each release. A zero kind stands for the release.
-func withEach(t *testing.T, some []release, more []string, kinds [3]cluster.Kind, test func(c *trial)) {
+func withEach(t *testing.T, some []release, kinds [3]cluster.Kind, test func(c *trial)) {
 	t.Parallel()
 	for _, r := range some {
 		t.Run(r.name, func(t *testing.T) {
@@ -27,7 +27,7 @@ func withEach(t *testing.T, some []release, more []string, kinds [3]cluster.Kind
 					kinds[number] = r.kind
 				}
 			}
-			c := newTrial(t, r, more, kinds[:]...)
+			c := newTrial(t, r, cluster.New(t, flags, kinds[:]...))
 			c.fill()
 			c.remember()
 			c.startLoad()
@@ -46,7 +46,7 @@ func (asIs) Unmarshal([]byte, any) error         { return nil }
 
 // etcd puts these requests into the log, also for a client without a login. All members must apply them alike.
 func TestOddRequestsToTheEtcdMember(t *testing.T) {
-	withEach(t, mixable, nil, [3]cluster.Kind{{}, cluster.Quorate, cluster.Quorate}, func(c *trial) {
+	withEach(t, mixable, [3]cluster.Kind{{}, cluster.Quorate, cluster.Quorate}, func(c *trial) {
 		anonymous := c.Members[0].As(c.t, "", "")
 		send := func() (put, txn error) {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -86,7 +86,7 @@ func TestEtcdAfterTheV2API(t *testing.T) {
 	}
 	for name, requests := range uses {
 		t.Run(name, func(t *testing.T) {
-			withEach(t, releases[3:], nil, [3]cluster.Kind{cluster.Quorate, cluster.Quorate, cluster.Quorate}, func(c *trial) {
+			withEach(t, releases[3:], [3]cluster.Kind{cluster.Quorate, cluster.Quorate, cluster.Quorate}, func(c *trial) {
 				c.awaitVersion("3.7")
 				for _, each := range requests {
 					c.v2(each[0], each[1], each[2])
@@ -119,7 +119,7 @@ func (c *trial) v2(method, path, expected string) {
 }
 
 func TestKeysOfTheV2APIAreDroppedOnlyOnRequest(t *testing.T) {
-	withEach(t, releases[4:], nil, [3]cluster.Kind{cluster.Quorate, cluster.Quorate, cluster.Quorate}, func(c *trial) {
+	withEach(t, releases[4:], [3]cluster.Kind{cluster.Quorate, cluster.Quorate, cluster.Quorate}, func(c *trial) {
 		c.awaitVersion("3.7")
 		c.v2(http.MethodPut, "/v2/keys/x?value=1", `"set"`)
 		c.AwaitReady()
@@ -134,7 +134,7 @@ func TestKeysOfTheV2APIAreDroppedOnlyOnRequest(t *testing.T) {
 
 // An image is rolled back, so etcd starts on a directory of quorate. Afterwards quorate starts again, with no other step.
 func TestEtcdStartsOnceOnOurDirectory(t *testing.T) {
-	withEach(t, releases, nil, [3]cluster.Kind{cluster.Quorate, cluster.Quorate, cluster.Quorate}, func(c *trial) {
+	withEach(t, releases, [3]cluster.Kind{cluster.Quorate, cluster.Quorate, cluster.Quorate}, func(c *trial) {
 		m := c.Members[0]
 		c.Must(m.Stop())
 		c.Become(m, c.release.kind)

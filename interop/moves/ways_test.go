@@ -204,8 +204,7 @@ func (c *trial) awaitVersion(version string) {
 func (c *trial) request(m *cluster.Member, method, path string) string {
 	request, err := http.NewRequestWithContext(c.t.Context(), method, m.ClientURL+path, nil)
 	c.Must(err)
-	request.Close = true
-	answer, err := http.DefaultClient.Do(request)
+	answer, err := m.HTTP().Do(request)
 	c.Must(err)
 	defer answer.Body.Close()
 	body, err := io.ReadAll(answer.Body)
