@@ -136,8 +136,15 @@ impl MemberParts {
                 rt: rt.clone(),
                 reader: reader.clone(),
                 proposer: Arc::clone(&proposer),
+                linearizer: Arc::clone(&linearizer),
                 clock: Arc::new(V2Clock::new(reader.v2_time(), rt.mono_now())),
-                readers: Arc::new(V2Readers::new(rt.clone(), own, reader.clone(), config.peer_dial_timeout())),
+                readers: Arc::new(V2Readers::new(
+                    rt.clone(),
+                    own,
+                    reader.clone(),
+                    Arc::clone(transport),
+                    config.peer_dial_timeout(),
+                )),
                 stopping: Arc::clone(stopping),
             },
             members: Reconfigurer {
@@ -169,6 +176,7 @@ impl MemberParts {
             },
             defragmenter: Defragmenter {
                 reader: reader.clone(),
+                linearizer: Arc::clone(&linearizer),
                 disk_room: DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: Arc::clone(&hasher.worker) },
                 apply_commands,
             },

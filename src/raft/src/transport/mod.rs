@@ -18,6 +18,7 @@
 //!
 //! - Snapshots have connections of their own (`snapshot_send`, `snapshot_receive`).
 //! - `probe` measures round trips and the difference of clocks.
+//! - `old_form` wraps the entries that a member of etcd cannot read.
 //! - `handler` answers everything that peers ask of this member.
 //! - Instead of streams, a [`Carrier`] can deliver the messages (`frames`).
 //!
@@ -38,6 +39,7 @@ mod handler;
 mod headers;
 mod inbox;
 mod local;
+mod old_form;
 mod outbox;
 mod peer;
 mod pipeline;
@@ -67,8 +69,9 @@ use quorate_types::MemberId;
 
 pub use connection::{CallError, Connection};
 pub use frames::{CarriedFrame, Carrier, Refusal};
-pub use headers::EtcdVersion;
+pub use headers::{EtcdVersion, OLDEST_PEER, READS_V2};
 pub use inbox::{Full, Inbox, ReceivedSnapshot, SavedIn, SnapshotWay};
+pub use old_form::{PeerProgram, unwrap_entries};
 pub use peer::PeerStatus;
 pub use probe_results::RoundTrips;
 pub use request_body::RequestBody;
@@ -200,7 +203,7 @@ impl Transport {
             // An unknown sender may have become a member. The URLs in the member list replace the URLs that it sent.
             handle.peer.urls.update(&urls);
             handle.become_member();
-            tracing::info!(peer = %id, ?urls, "added a peer");
+            tracing::info!(remote_peer_id = %id, remote_peer_urls = ?urls, "added remote peer");
         }
     }
 
@@ -225,7 +228,7 @@ impl Transport {
     pub fn update_peer(&self, id: MemberId, urls: Vec<String>) {
         if let Some(handle) = self.peers().by_id.get(&id) {
             handle.peer.urls.update(&urls);
-            tracing::info!(peer = %id, ?urls, "updated a peer");
+            tracing::info!(updated_remote_peer_id = %id, updated_remote_peer_urls = ?urls, "updated remote peer");
         }
     }
 
@@ -234,7 +237,7 @@ impl Transport {
     pub fn remove_peer(&self, id: MemberId) {
         let removed = self.peers().by_id.remove(&id);
         if removed.is_some() {
-            tracing::info!(peer = %id, "removed a peer");
+            tracing::info!(removed_remote_peer_id = %id, "removed remote peer");
         }
     }
 
@@ -316,6 +319,15 @@ impl Transport {
     /// member is unknown.
     pub fn active_since(&self, id: MemberId) -> Option<MonoTime> {
         self.member(id).and_then(|peer| peer.active_since())
+    }
+
+    /// A member that was an etcd when it last dialed a stream of this member, with its release.
+    pub fn etcd_member(&self) -> Option<(MemberId, EtcdVersion)> {
+        let peers = self.peers();
+        peers.by_id.iter().find_map(|(id, handle)| match handle.peer.program() {
+            Some(PeerProgram::Etcd(version)) => Some((*id, version)),
+            _ => None,
+        })
     }
 
     /// The status of each peer, in order of their ids.

@@ -19,6 +19,7 @@ use quorate_types::MemberId;
 
 use super::codec::StreamKind;
 use super::local::LocalMember;
+use super::old_form::PeerProgram;
 use super::outbox::{Outbox, PushResult};
 use super::probe_results::{ProbeResults, RoundTrips};
 use super::queue::{ByteLimit, PostQueue};
@@ -77,6 +78,8 @@ pub struct Peer {
 struct Reachability {
     since: Option<MonoTime>,
     disconnects: u64,
+    /// The program that has dialed a stream last.
+    program: Option<PeerProgram>,
 }
 
 impl Peer {
@@ -165,6 +168,15 @@ impl Peer {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The program that has last dialed a stream of this member under the peer's id.
+    pub(super) fn program(&self) -> Option<PeerProgram> {
+        self.activity().program
+    }
+
+    pub(super) fn set_program(&self, program: PeerProgram) {
+        self.activity().program = Some(program);
+    }
+
     /// Marks the peer as active, because an exchange with it has succeeded.
     pub(super) fn activate(&self) {
         let now = self.rt().mono_now();
@@ -172,7 +184,7 @@ impl Peer {
         if activity.since.is_none() {
             activity.since = Some(now);
             drop(activity);
-            tracing::info!(peer = %self.id, "peer became active");
+            tracing::info!(peer_id = %self.id, "peer became active");
         }
     }
 
@@ -182,7 +194,8 @@ impl Peer {
         if activity.since.take().is_some() {
             activity.disconnects += 1;
             drop(activity);
-            tracing::warn!(peer = %self.id, channel, action, %reason, "peer became inactive");
+            let error = format!("failed to {action} {} on {channel} ({reason})", self.id);
+            tracing::warn!(peer_id = %self.id, error, "peer became inactive (message send to peer failed)");
         } else {
             drop(activity);
             tracing::debug!(peer = %self.id, channel, action, %reason, "peer is still inactive");

@@ -1,5 +1,4 @@
-//! Hides passwords in the command line and in variables. `main` and `environment` call it before they log them, and
-//! before pages such as `/debug/vars` get the command line.
+//! Hides passwords and tokens in command lines and in variables, before they are logged or shown.
 
 /// Stands in the place of a password.
 const HIDDEN: &str = "***";
@@ -7,13 +6,18 @@ const HIDDEN: &str = "***";
 /// The value of a flag or a variable, without a password. Only the end of `name` is checked, so a password stays hidden
 /// even if the start of the name is mistyped.
 pub fn shown_value(name: &str, value: &str) -> String {
-    let name = name.to_ascii_lowercase();
-    if name.ends_with("password") && !value.is_empty() {
+    let name = name.to_ascii_lowercase().replace('_', "-");
+    if (name.ends_with("password") || name.ends_with("jwt-token")) && !value.is_empty() {
         return HIDDEN.to_owned();
     }
     match value.split_once(':') {
-        Some((user, _)) if name.ends_with("user") => format!("{user}:{HIDDEN}"),
-        _ => without_url_password(value).unwrap_or_else(|| value.to_owned()),
+        Some((user, _)) if name.ends_with("user") || name.ends_with("username") => format!("{user}:{HIDDEN}"),
+        _ => {
+            // A password may contain a comma, and so does a list of URLs.
+            let value = without_url_password(value).unwrap_or_else(|| value.to_owned());
+            let urls = value.split(',').map(|url| without_url_password(url).unwrap_or_else(|| url.to_owned()));
+            urls.collect::<Vec<_>>().join(",")
+        }
     }
 }
 
@@ -51,6 +55,8 @@ mod tests {
             ("--discovery-user ann:a:b --discovery-user=ben", "--discovery-user ann:*** --discovery-user=ben"),
             ("--discovery-proxy=http://ann:a@b@host:1/x", "--discovery-proxy=http://ann:***@host:1/x"),
             ("--discovery-proxy ann:a@host", "--discovery-proxy ann:***@host"),
+            ("--endpoints http://a:b@h:1,http://c:d@i:1", "--endpoints http://a:***@h:1,http://c:***@i:1"),
+            ("--username ann:a --auth-jwt-token=t", "--username ann:*** --auth-jwt-token=***"),
             ("--initial-cluster a=http://host:1/b@c", "--initial-cluster a=http://host:1/b@c"),
         ] {
             let words: Vec<String> = given.split(' ').map(str::to_owned).collect();
