@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,6 +39,10 @@ var (
 	Quorate = Kind{"quorate", "QUORATE_SERVER"}
 	Etcd37  = Kind{"etcd 3.7", "QUORATE_ETCD37"}
 	Etcd36  = Kind{"etcd 3.6", "QUORATE_ETCD36"}
+	Etcd35  = Kind{"etcd 3.5", "QUORATE_ETCD35"}
+	// Etcd3516 still has a promoted learner as a learner in its database.
+	Etcd3516 = Kind{"etcd 3.5.16", "QUORATE_ETCD3516"}
+	Etcd34   = Kind{"etcd 3.4", "QUORATE_ETCD34"}
 )
 
 // Program returns the path of a program from an environment variable.
@@ -241,6 +246,11 @@ func (m *Member) newClient(l *login, settings *tls.Config) *clientv3.Client {
 		panic(err) // the configuration is ours
 	}
 	return client
+}
+
+// HTTP returns a client for plain requests to this member.
+func (m *Member) HTTP() *http.Client {
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: m.settings(), DisableKeepAlives: true}}
 }
 
 // KV returns the generated client, which does not process the answers.
