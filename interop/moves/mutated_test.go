@@ -122,7 +122,7 @@ func TestMutatedRequestsToTheEtcdMember(t *testing.T) {
 	t.Parallel()
 	for seed, r := range mixable {
 		t.Run(r.name, func(t *testing.T) {
-			c := newTrial(t, r, []string{"--unsafe-no-fsync"}, r.kind, cluster.Quorate, cluster.Quorate)
+			c := newTrial(t, r, cluster.New(t, []string{"--unsafe-no-fsync"}, r.kind, cluster.Quorate, cluster.Quorate))
 			etcd, ours := c.Members[0].Client(), c.Members[1].Client()
 			m, accepted := mutator{rand.New(rand.NewPCG(uint64(seed), 1))}, 0
 			for range mutatedRequests {
@@ -150,5 +150,25 @@ func TestMutatedRequestsToTheEtcdMember(t *testing.T) {
 				t.Error("that is too few")
 			}
 		})
+	}
+}
+
+// Only --max-txn-ops limits the depth of a transaction in etcd 3.5. A member must not run out of stack at it.
+func TestVeryDeepTransactionToTheEtcdMember(t *testing.T) {
+	t.Parallel()
+	r := mixable[1]
+	c := newTrial(t, r, cluster.New(t, []string{"--max-txn-ops=10000"}, r.kind, cluster.Quorate, cluster.Quorate))
+	txn := text(2, text(2, text(1, []byte("deep"))))
+	for range 9990 {
+		txn = text(2, text(4, txn))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	// etcd takes seconds to encode it, and may give up waiting. The revision below shows that it was applied.
+	err := c.Members[0].Client().ActiveConnection().Invoke(ctx, "/etcdserverpb.KV/Txn", txn, new([]byte), grpc.ForceCodec(asIs{}))
+	c.Must(c.Members[1].Kill())
+	c.start(c.Members[1])
+	if hash := c.EqualHashes(); hash.Revision < 2 {
+		t.Errorf("the revision is %d, after the answer %v", hash.Revision, err)
 	}
 }
