@@ -20,7 +20,6 @@ use quorate_types::Error;
 use tonic::Status;
 
 use crate::access::Access;
-use crate::concurrency::queued_key::LEAVES_AT_ONCE;
 use crate::deadline::Deadline;
 use crate::leader_watch::{LeaderLost, LeaderWatch};
 use crate::memory_budget::MemoryBudget;
@@ -32,6 +31,9 @@ use crate::{elements, errors};
 
 /// How much larger than `max_request_bytes` a gRPC message may be. As in etcd, this leaves room for gRPC's overhead.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
+
+/// How many deletions of queued keys are passed to other members at once. Each takes a connection.
+const LEAVES_AT_ONCE: usize = 16;
 
 /// The options of an [`Api`].
 #[derive(Clone, Debug)]

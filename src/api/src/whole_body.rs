@@ -2,20 +2,19 @@
 //!
 //! It reserves no memory and has no time limit. `arrival` does both, for the requests of a member's clients.
 
+use std::error::Error;
 use std::fmt::Display;
 
 use bytes::Bytes;
 use http_body::Body;
 use http_body_util::{BodyExt as _, Limited};
 
-use crate::BoxError;
-
 /// Reads `body` to its end.
 ///
 /// # Errors
 /// [`LengthLimitError`](http_body_util::LengthLimitError) if the body is longer than `limit_bytes`. Otherwise the
 /// reason why it ended early.
-pub async fn read<B>(body: B, limit_bytes: usize) -> Result<Bytes, BoxError>
+pub async fn read<B>(body: B, limit_bytes: usize) -> Result<Bytes, Box<dyn Error + Send + Sync>>
 where
     B: Body<Data = Bytes, Error: Display>,
 {

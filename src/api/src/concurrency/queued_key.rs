@@ -32,9 +32,6 @@ pub const LEAVE_PATH: &str = "/queues/leave";
 /// How long one other member may take for the deletion. A removed member stops after a second.
 const LEAVE_LIMIT: Duration = Duration::from_millis(500);
 
-/// How many deletions are passed to other members at once. Each takes a connection.
-pub const LEAVES_AT_ONCE: usize = 16;
-
 /// A key in a queue. It is deleted if the call is cancelled before [`keep`](Self::keep).
 pub(super) struct QueuedKey {
     api: Arc<Api>,

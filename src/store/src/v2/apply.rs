@@ -1,22 +1,18 @@
-//! Applies entries about v2 keys. The checks run in etcd's order, and a refused request changes nothing. The same checks
-//! tell beforehand whether a write would be refused ([`refusal`]).
+//! Applies entries about v2 keys. A request that `checks` refuses changes nothing.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store/store.go` and `etcdserver/apply_v2.go`.
 
-use std::sync::Arc;
-
 use quorate_proto::etcdserverpb::Request;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 use quorate_types::MemberId;
 
-use super::error::{Error, ErrorCode};
+use super::checks::{Creation, RequestFailure, WriteRequest, action_of, count_write};
+use super::error::Error;
 use super::event::{Action, Event, Node};
-use super::nodes::Nodes;
 use super::path;
 use super::record::NodeRecord;
 use super::removal::Removal;
-use super::state::{RequestFailure, V2State, find};
-use super::statistics::{Counters, count};
+use super::state::V2State;
 use crate::error::StoreError;
 use crate::membership::Membership;
 
@@ -65,189 +61,6 @@ pub(crate) fn cost_bytes(request: &Request) -> u64 {
     match request.method.as_str() {
         "PUT" | "POST" if request.path != READERS_PATH => (request.path.len() + request.val.len()) as u64,
         _ => 0,
-    }
-}
-
-/// A write request with its cleaned path, and with the index and the time of the store.
-struct WriteRequest<'a> {
-    request: &'a Request,
-    path: String,
-    /// The index before the request.
-    index: u64,
-    /// The cluster's time when the request was made.
-    now: i64,
-    /// How far the time in the request lags behind `now`. The receiving member has set that time. The lag is added to
-    /// the expiration, so that the key does not expire too early.
-    behind: i64,
-}
-
-/// The state that the creation of a node finds.
-struct Creation {
-    path: String,
-    /// The directories above the node that do not exist.
-    missing: Vec<String>,
-    /// The directory of the node, if it exists.
-    parent: Option<Arc<NodeRecord>>,
-    old: Option<Arc<NodeRecord>>,
-}
-
-/// The error with which the store would refuse a write now, if its nodes are `nodes` and its index is `index`.
-pub(super) fn refusal(nodes: &Nodes, index: u64, request: &Request) -> Result<Option<Error>, StoreError> {
-    let change = WriteRequest { request, path: path::clean(&request.path).into(), index, now: 0, behind: 0 };
-    let checked = match action_of(request) {
-        action @ (Action::Create | Action::Set) => change.check_create(nodes, action).map(drop),
-        action @ (Action::Update | Action::CompareAndSwap) => change.check_change(nodes, action).map(drop),
-        _ => change.check_delete(nodes).map(drop),
-    };
-    match checked {
-        Ok(()) => Ok(None),
-        Err(RequestFailure::Refused(error)) => Ok(Some(error)),
-        Err(RequestFailure::Store(error)) => Err(error),
-    }
-}
-
-/// What a write does.
-fn action_of(request: &Request) -> Action {
-    let compares = request.prev_index > 0 || !request.prev_value.is_empty();
-    match (request.method.as_str(), request.prev_exist) {
-        ("DELETE", _) if compares => Action::CompareAndDelete,
-        ("DELETE", _) => Action::Delete,
-        ("POST", _) | (_, Some(false)) => Action::Create,
-        _ if compares => Action::CompareAndSwap,
-        (_, Some(true)) => Action::Update,
-        (_, None) => Action::Set,
-    }
-}
-
-/// Counts a write by what it does, and by whether it has succeeded.
-pub(super) fn count_write(counters: &Counters, request: &Request, has_succeeded: bool) {
-    let (success, fail) = match action_of(request) {
-        Action::CompareAndDelete => (&counters.compare_and_delete_success, &counters.compare_and_delete_fail),
-        Action::Delete => (&counters.delete_success, &counters.delete_fail),
-        Action::Create => (&counters.create_success, &counters.create_fail),
-        Action::CompareAndSwap => (&counters.compare_and_swap_success, &counters.compare_and_swap_fail),
-        Action::Update => (&counters.update_success, &counters.update_fail),
-        _ => (&counters.sets_success, &counters.sets_fail),
-    };
-    count(if has_succeeded { success } else { fail });
-}
-
-impl WriteRequest<'_> {
-    fn refuse(&self, code: ErrorCode, cause: impl Into<String>) -> RequestFailure {
-        Error::new(code, cause, self.index).into()
-    }
-
-    fn expiration(&self) -> Option<i64> {
-        Some(self.request.expiration).filter(|at| *at != 0).map(|at| at.saturating_add(self.behind))
-    }
-
-    fn is_refresh(&self) -> bool {
-        self.request.refresh()
-    }
-
-    fn compares(&self) -> bool {
-        self.request.prev_index > 0 || !self.request.prev_value.is_empty()
-    }
-
-    /// Returns an error unless the node has the value and the index that the request names.
-    fn compare(&self, record: &NodeRecord) -> Result<(), RequestFailure> {
-        let Request { prev_value, prev_index, .. } = self.request;
-        let value = record.value.as_deref().unwrap_or_default();
-        let index_matches = *prev_index == 0 || *prev_index == record.modified_index;
-        let value_matches = prev_value.is_empty() || prev_value == value;
-        let by_index = || format!("[{prev_index} != {}]", record.modified_index);
-        let by_value = || format!("[{prev_value} != {value}]");
-        let cause = match (value_matches, index_matches) {
-            (true, true) => return Ok(()),
-            (true, false) => by_index(),
-            (false, true) => by_value(),
-            (false, false) => format!("{} {}", by_value(), by_index()),
-        };
-        Err(self.refuse(ErrorCode::TestFailed, cause))
-    }
-
-    fn event(&self, action: Action, node: Node, prev_node: Option<Node>) -> Event {
-        let is_refresh = self.is_refresh() && action != Action::Create;
-        Event { action, node, prev_node, index: self.index + 1, is_refresh }
-    }
-
-    fn check_create(&self, nodes: &Nodes, action: Action) -> Result<Creation, RequestFailure> {
-        let path = match self.request.method.as_str() {
-            "POST" => format!("{}{:020}", path::as_prefix(&self.path), self.index + 1),
-            _ => self.path.clone(),
-        };
-        if path::is_fixed(&path) {
-            return Err(self.refuse(ErrorCode::RootReadOnly, "/"));
-        }
-        if path::levels(&path) > path::LEVELS_MAX {
-            let cause = format!("the key has more than {} levels", path::LEVELS_MAX);
-            return Err(self.refuse(ErrorCode::InvalidField, cause));
-        }
-        if path.len() > path::PATH_BYTES_MAX {
-            let cause = format!("the key is longer than {} bytes", path::PATH_BYTES_MAX);
-            return Err(self.refuse(ErrorCode::InvalidField, cause));
-        }
-        let parent = nodes.get(path::parent(&path))?.filter(|parent| parent.is_dir());
-        let missing = if parent.is_some() { Vec::new() } else { self.missing_parents(nodes, &path)? };
-        let old = if missing.is_empty() { nodes.get(&path)? } else { None };
-        match &old {
-            None if self.is_refresh() && action == Action::Set => {
-                Err(find(nodes, &path, self.index).expect_err("the node is missing"))
-            }
-            Some(_) if action != Action::Set => Err(self.refuse(ErrorCode::NodeExist, path)),
-            Some(old) if old.is_dir() => Err(self.refuse(ErrorCode::NotFile, path)),
-            _ => Ok(Creation { path, missing, parent, old }),
-        }
-    }
-
-    /// The directories above `path` that do not exist.
-    fn missing_parents(&self, nodes: &Nodes, path: &str) -> Result<Vec<String>, RequestFailure> {
-        let mut missing = Vec::new();
-        for dir in path::with_parents(path::parent(path)) {
-            match nodes.get(dir)? {
-                None => missing.push(dir.to_owned()),
-                Some(record) if record.is_dir() => {}
-                Some(_) => return Err(self.refuse(ErrorCode::NotDir, dir)),
-            }
-        }
-        Ok(missing)
-    }
-
-    /// Returns the node that may be changed.
-    fn check_change(&self, nodes: &Nodes, action: Action) -> Result<Arc<NodeRecord>, RequestFailure> {
-        if path::is_fixed(&self.path) {
-            return Err(self.refuse(ErrorCode::RootReadOnly, "/"));
-        }
-        let old = find(nodes, &self.path, self.index)?;
-        // An update can renew the time to live of a directory.
-        if old.is_dir() && (action == Action::CompareAndSwap || !self.request.val.is_empty()) {
-            return Err(self.refuse(ErrorCode::NotFile, &self.path));
-        }
-        if action == Action::CompareAndSwap && !bug!("v2-swap-without-comparison") {
-            self.compare(&old)?;
-        }
-        Ok(old)
-    }
-
-    /// Returns the node that may be deleted.
-    fn check_delete(&self, nodes: &Nodes) -> Result<Arc<NodeRecord>, RequestFailure> {
-        let (Self { request, path, .. }, compares) = (self, self.compares());
-        if path::is_fixed(path) && !compares {
-            return Err(self.refuse(ErrorCode::RootReadOnly, "/"));
-        }
-        let old = find(nodes, path, self.index)?;
-        if old.is_dir() {
-            if compares || !request.dir && !request.recursive {
-                return Err(self.refuse(ErrorCode::NotFile, path));
-            }
-            if !request.recursive && nodes.children(path)?.next()?.is_some() {
-                return Err(self.refuse(ErrorCode::DirNotEmpty, path));
-            }
-        }
-        if compares {
-            self.compare(&old)?;
-        }
-        Ok(old)
     }
 }
 

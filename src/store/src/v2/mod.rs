@@ -19,6 +19,7 @@
 
 mod admission;
 mod apply;
+mod checks;
 mod clock;
 mod error;
 mod etcd;

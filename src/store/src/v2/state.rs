@@ -9,9 +9,9 @@ use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::mark;
 use quorate_types::MemberId;
 
-use super::apply::{count_write, refusal};
+use super::checks::{RequestFailure, count_write, find, refusal};
 use super::clock::ClusterTime;
-use super::error::{Error, ErrorCode};
+use super::error::Error;
 use super::event::{Action, Event, Node};
 use super::history::{Events, HistoryChanges, V2History};
 use super::nodes::{ChangedNodes, DurableNodes, Nodes, weight_bytes};
@@ -367,42 +367,6 @@ impl V2View {
     pub(crate) fn snapshot(&self) -> Option<V2Snapshot> {
         self.is_used.then(|| V2Snapshot::new(self.record(), self.nodes.clone(), Arc::clone(&self.events)))
     }
-}
-
-/// Why a request does not change anything.
-pub(super) enum RequestFailure {
-    /// The client gets this error.
-    Refused(Error),
-    /// The store cannot be read.
-    Store(StoreError),
-}
-
-impl From<StoreError> for RequestFailure {
-    fn from(error: StoreError) -> Self {
-        Self::Store(error)
-    }
-}
-
-impl From<Error> for RequestFailure {
-    fn from(error: Error) -> Self {
-        Self::Refused(error)
-    }
-}
-
-/// Returns the node at `path`. If there is none, the error names the first part of the path that is missing, or that is
-/// a file.
-pub(super) fn find(nodes: &Nodes, path: &str, index: u64) -> Result<Arc<NodeRecord>, RequestFailure> {
-    if let Some(record) = nodes.get(path)? {
-        return Ok(record);
-    }
-    for part in path::with_parents(path) {
-        match nodes.get(part)? {
-            Some(record) if record.is_dir() => {}
-            Some(_) => return Err(Error::new(ErrorCode::NotDir, part, index).into()),
-            None => return Err(Error::new(ErrorCode::KeyNotFound, part, index).into()),
-        }
-    }
-    unreachable!("the last part of the path is missing")
 }
 
 /// The changes of the v2 store that one flush writes.
