@@ -25,7 +25,7 @@ impl ProcessDisk {
         Self { disk, process, for_tools: None }
     }
 
-    /// The same disk with this layout. It reports a tiny volume, so that a tool writes small log segments.
+    /// Returns the disk as a tool sees it: with `layout`, and with a tiny volume so that log segments are small.
     pub fn for_tools(&self, layout: Layout) -> Self {
         Self { for_tools: Some(layout), ..self.clone() }
     }
