@@ -1,0 +1,129 @@
+//! Tells what runs on the machine of a member, and with which settings.
+
+use std::time::Duration;
+
+use quorate_member::Member;
+use quorate_runtime::net::Address;
+use quorate_types::MemberId;
+
+use super::{Depth, ForcedStart, MachineRole, MemberMachine, MemberServices, OTHER_PEER_PORT};
+use crate::world::loss::DeclaredLoss;
+use crate::world::{clock, lock};
+
+impl MemberMachine {
+    /// The address at which the member serves clients.
+    pub fn client_address(&self) -> Address {
+        Address::Tcp(self.address)
+    }
+
+    /// Returns the running member, once it has started.
+    pub fn member(&self) -> Option<Member> {
+        lock(&self.state).process.as_ref().and_then(|process| process.member.clone())
+    }
+
+    /// Records that the member is ready to answer requests.
+    pub(super) fn on_ready(&self, member: &Member) {
+        let (mut state, view) = (lock(&self.state), member.view());
+        if state.forced == ForcedStart::Asked {
+            state.forced = ForcedStart::Done(DeclaredLoss { at: clock::now(), revision: view.revision().0 });
+        }
+    }
+
+    /// The time at which the member became ready after its last start with `--force-new-cluster`, and its revision
+    /// then. `None` until it is ready after that start.
+    pub fn kept_when_forced(&self) -> Option<DeclaredLoss> {
+        match lock(&self.state).forced {
+            ForcedStart::Done(kept) => Some(kept),
+            ForcedStart::No | ForcedStart::Asked => None,
+        }
+    }
+
+    /// How much of the member's surroundings is as in production.
+    pub fn depth(&self) -> Depth {
+        self.limits.depth
+    }
+
+    /// Returns the services for clients of the running process, once it serves them.
+    pub fn server(&self) -> Option<MemberServices> {
+        lock(&self.state).process.as_ref().filter(|process| !process.exited).and_then(|process| process.server.clone())
+    }
+
+    /// A peer URL of this machine at which no process listens.
+    pub fn other_peer_url(&self) -> String {
+        format!("{}://{}:{OTHER_PEER_PORT}", self.limits.scheme(), self.address.ip())
+    }
+
+    /// The release of the next process.
+    pub fn release(&self) -> &'static str {
+        lock(&self.state).release
+    }
+
+    /// Installs a release: each process that starts from now on uses it.
+    pub fn install(&self, release: &'static str) {
+        lock(&self.state).release = release;
+    }
+
+    /// True once the member that is meant to run here has been started successfully, so that other members know it.
+    pub fn has_run(&self) -> bool {
+        lock(&self.state).has_run
+    }
+
+    /// True if one of `members` has this machine's peer URL. `members` has the peer URLs of each member.
+    pub fn is_among(&self, members: &[Vec<String>]) -> bool {
+        members.iter().any(|urls| urls.contains(&self.peer_url))
+    }
+
+    /// True if no member is meant to run here now.
+    pub fn is_spare(&self) -> bool {
+        lock(&self.state).role == MachineRole::Spare
+    }
+
+    /// True if there is a process. It may still be starting, or be paused.
+    pub fn is_running(&self) -> bool {
+        lock(&self.state).process.is_some()
+    }
+
+    /// True if the simulator has injected a disk error into the running process or cut its power by a fuse. Then the
+    /// process may refuse to start, or stop.
+    pub fn is_excused(&self) -> bool {
+        let errors = self.disk.counters().errors;
+        let failed = lock(&self.state).process.as_ref().is_some_and(|process| errors > process.errors_before);
+        failed || self.disk.is_fuse_blown()
+    }
+
+    /// Why the last process ended, if it ended by itself.
+    pub fn last_words(&self) -> Option<String> {
+        lock(&self.state).last_words.clone()
+    }
+
+    pub(super) fn may_refuse(&self) -> bool {
+        lock(&self.state).process.as_ref().is_some_and(|process| process.may_refuse)
+    }
+
+    /// True if a start with `--force-new-cluster` was cut off, and the running process was started without this flag.
+    /// The member refuses to start until a start with the flag has succeeded.
+    pub(super) fn is_halfway(&self) -> bool {
+        let state = lock(&self.state);
+        state.forced == ForcedStart::Asked && state.process.as_ref().is_some_and(|process| !process.forces)
+    }
+
+    /// How long the member waits for a proposed request to be applied, by its own clock.
+    pub fn request_timeout(&self) -> Duration {
+        self.limits.settings.request_timeout()
+    }
+
+    /// The folder in which the member keeps its log.
+    pub fn wal_path(&self) -> std::path::PathBuf {
+        self.limits.settings.wal_path()
+    }
+
+    /// Returns the ID of the last member that was started here.
+    pub fn last_member(&self) -> Option<MemberId> {
+        lock(&self.state).last_member
+    }
+
+    /// How many processes were started here.
+    pub fn starts(&self) -> u64 {
+        lock(&self.state).starts
+    }
+}

@@ -1,0 +1,227 @@
+//! Starts, pauses and ends the processes of members, and starts one again whose end was excused.
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use madsim::runtime::Handle;
+use quorate_member::StopReason;
+use quorate_runtime::spawn::Spawn as _;
+
+use super::{Cluster, FORCE_NEW_CLUSTER, ForcedStart, MemberMachine, MemberProcess, StopOutcome, process};
+use crate::world::disk::Death;
+use crate::world::runtime::SimRuntime;
+use crate::world::settings::Setting;
+use crate::world::trace::TraceEvent;
+use crate::world::{clock, lock};
+
+/// How long the supervisor waits before it replaces a process that ended by itself.
+const SUPERVISOR_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a member may take to stop after it was asked to.
+const STOPS_WITHIN: Duration = Duration::from_secs(30);
+
+impl Cluster {
+    /// Starts the member on `machine`. False if it runs already, or if the machine is spare.
+    pub fn start(self: &Arc<Self>, machine: &Arc<MemberMachine>) -> bool {
+        !machine.is_spare() && self.start_with(machine, Vec::new(), false)
+    }
+
+    /// Starts the member on `machine` with `flags` in addition to its settings, even if the member was removed. False
+    /// if it runs already. With `may_refuse`, a failed start causes no complaint, and [`MemberMachine::last_words`] has
+    /// the reason.
+    pub fn start_with(self: &Arc<Self>, machine: &Arc<MemberMachine>, flags: Vec<Setting>, may_refuse: bool) -> bool {
+        let release = self.release_for(machine, &flags);
+        let mut state = lock(&machine.state);
+        if state.process.is_some() {
+            return false;
+        }
+        state.starts += 1;
+        state.release = release;
+        (state.last_words, state.knows_of_removal) = (None, false);
+        let forces = flags.iter().any(|flag| flag.name == FORCE_NEW_CLUSTER);
+        if forces {
+            state.forced = ForcedStart::Asked;
+        }
+        let number = state.starts;
+        let with: String = flags.iter().map(|flag| format!(" --{}={}", flag.name, flag.value)).collect();
+        self.world.tell(format!("{} starts{with} (process {number})", machine.name));
+        self.world.trace.note(TraceEvent::Fault, &[machine.machine, number], b"start");
+        self.world.net.power_returned(machine.machine);
+        let node = self.world.new_node(&format!("{}.{number}", machine.name));
+        let errors_before = machine.disk.counters().errors;
+        let runtime = Arc::new(SimRuntime {
+            machine: machine.machine,
+            node: node.clone(),
+            clock: Arc::clone(&machine.clock),
+            disk: machine.disk.begin_process(),
+            net: Arc::clone(&self.world.net),
+            tls: OnceLock::new(),
+            secures_all: false,
+            wakes: Arc::clone(&self.world.wakes),
+            dice: Arc::new(Mutex::new(self.world.dice(&format!("{} process {number}", machine.name)))),
+            trace: self.world.trace.clone(),
+            reactors: machine.limits.reactors,
+            busy_percent: machine.limits.busy_percent,
+        });
+        runtime.spawn(Box::pin(process::live(
+            Arc::clone(self),
+            Arc::clone(machine),
+            Arc::clone(&runtime),
+            number,
+            flags,
+        )));
+        state.process = Some(MemberProcess {
+            number,
+            node,
+            member: None,
+            shutdown: None,
+            server: None,
+            paused_since: None,
+            errors_before,
+            may_refuse,
+            forces,
+            exited: false,
+        });
+        true
+    }
+
+    /// Ends the process on `machine`. False if there was none.
+    ///
+    /// If a sync of its disk has failed, the machine also loses its power. As on Linux, its cache may show clean pages
+    /// that are not on the medium, and a new process could not notice. An operator reboots such a machine.
+    pub fn kill(&self, machine: &MemberMachine, death: Death) -> bool {
+        let Some(process) = lock(&machine.state).process.take() else { return false };
+        let death = if machine.disk.has_failed_to_sync() { Death::PowerFailure } else { death };
+        // A paused process has done nothing since its pause began, so none of its later calls happened.
+        let at = process.paused_since.unwrap_or_else(clock::now);
+        // The disk and the network end first, so that nothing that tasks do while they are dropped has an effect.
+        machine.disk.end_process(death, at);
+        match death {
+            Death::Exit | Death::Kill => self.world.net.process_died(machine.machine),
+            Death::PowerFailure => self.world.net.power_failed(machine.machine),
+        }
+        let handle = Handle::current();
+        if process.paused_since.is_some() {
+            // Without this, the tasks of the paused process would be dropped inside the executor's lock.
+            handle.resume(process.node.id());
+        }
+        handle.kill(process.node.id());
+        self.world.tell(format!("{} dies: {death:?}", machine.name));
+        self.world.trace.note(TraceEvent::Fault, &[machine.machine, process.number], b"kill");
+        if death != Death::Exit {
+            lock(&self.crashes).push(clock::now());
+        }
+        true
+    }
+
+    /// Stops the member on `machine` as SIGTERM does: it hands leadership over while it still serves, and then ends. If
+    /// it does not end in time, it is killed, and a complaint is recorded. False if it had to be killed.
+    pub async fn stop(&self, machine: &MemberMachine) -> bool {
+        let end = self.stop_within(machine, STOPS_WITHIN).await;
+        if end == StopOutcome::Hung {
+            self.complain(format!("{} does not stop within {STOPS_WITHIN:?} of being asked", machine.name));
+        }
+        end != StopOutcome::Hung
+    }
+
+    /// Stops the member on `machine` as SIGTERM does, or kills it after `limit` without recording a complaint.
+    pub async fn stop_within(&self, machine: &MemberMachine, limit: Duration) -> StopOutcome {
+        let (number, member, shutdown) = match &mut lock(&machine.state).process {
+            Some(process) => (process.number, process.member.clone(), process.shutdown.take()),
+            None => return StopOutcome::Other,
+        };
+        let Some(member) = member else {
+            self.kill(machine, Death::Kill);
+            return StopOutcome::Other;
+        };
+        let ending = async {
+            member.transfer_leadership().await;
+            if let Some(shutdown) = shutdown {
+                shutdown.send_replace(true);
+            }
+            member.stop();
+            member.stopped().await
+        };
+        let end = quorate_runtime::select! {
+            biased;
+            reason = ending => if reason == StopReason::Asked && !machine.is_excused() {
+                StopOutcome::Clean
+            } else {
+                StopOutcome::Other
+            },
+            () = clock::sleep(limit) => StopOutcome::Hung,
+        };
+        drop(member);
+        if lock(&machine.state).process.as_ref().is_none_or(|process| process.number != number) {
+            // Another task has ended this process meanwhile.
+            return StopOutcome::Other;
+        }
+        self.kill(machine, if end == StopOutcome::Hung { Death::Kill } else { Death::Exit });
+        end
+    }
+
+    /// Pauses the process on `machine` (SIGSTOP). False if none runs, or if it is paused already.
+    pub fn pause(&self, machine: &MemberMachine) -> bool {
+        let mut state = lock(&machine.state);
+        let running = state.process.as_mut().filter(|process| process.paused_since.is_none());
+        let Some(process) = running else { return false };
+        process.paused_since = Some(clock::now());
+        Handle::current().pause(process.node.id());
+        self.world.tell(format!("{} is paused", machine.name));
+        true
+    }
+
+    /// Lets the process on `machine` go on after a pause (SIGCONT). False if it was not paused.
+    pub fn resume(&self, machine: &MemberMachine) -> bool {
+        let mut state = lock(&machine.state);
+        let Some(process) = state.process.as_mut().filter(|process| process.paused_since.is_some()) else {
+            return false;
+        };
+        process.paused_since = None;
+        Handle::current().resume(process.node.id());
+        self.world.tell(format!("{} goes on", machine.name));
+        true
+    }
+
+    /// Handles a process that ended by itself. A complaint is recorded and the member stays down, because the run has
+    /// found a bug. But if the simulator had injected errors into its disk, the process is started again after a pause.
+    pub(super) async fn exited(self: &Arc<Self>, machine: &Arc<MemberMachine>, number: u64, how: String) {
+        let excused = machine.is_excused() || machine.is_spare();
+        if !excused && !machine.may_refuse() && !machine.is_halfway() {
+            self.complain(format!("{} {how}", machine.name));
+        }
+        self.ended(machine, number, &how, excused).await;
+    }
+
+    /// Handles a process that ended because its member was removed.
+    pub(super) async fn removed(self: &Arc<Self>, machine: &Arc<MemberMachine>, number: u64, how: &str) {
+        lock(&machine.state).knows_of_removal = true;
+        self.ended(machine, number, how, false).await;
+    }
+
+    /// Records how a process ended by itself. If its end is `excused`, the process is started again after a pause.
+    pub(super) async fn ended(self: &Arc<Self>, machine: &Arc<MemberMachine>, number: u64, how: &str, excused: bool) {
+        self.world.tell(format!("{} {how}", machine.name));
+        {
+            let mut state = lock(&machine.state);
+            if let Some(process) = state.process.as_mut().filter(|process| process.number == number) {
+                process.exited = true;
+                state.last_words = Some(how.to_owned());
+            }
+        }
+        // If a fuse has cut the power, the task that waits for the fuse ends this process and starts the next process.
+        if !excused || machine.disk.is_fuse_blown() {
+            return;
+        }
+        let (cluster, machine) = (Arc::clone(self), Arc::clone(machine));
+        self.world.new_node("supervisor").spawn(async move {
+            clock::sleep(SUPERVISOR_PAUSE).await;
+            let still_exited =
+                lock(&machine.state).process.as_ref().is_some_and(|process| process.number == number && process.exited);
+            if still_exited {
+                cluster.kill(&machine, Death::Exit);
+                cluster.start(&machine);
+            }
+        });
+    }
+}
