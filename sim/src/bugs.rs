@@ -243,6 +243,13 @@ pub const ALL: &[Bug] = &[
         membership: true,
     },
     Bug {
+        name: "disk-alarm-not-carried-over",
+        source: "found here: seed 1283",
+        what: "a member that is converted or copied forgets that its NOSPACE alarm is for its disk",
+        checker: EXPECT,
+        membership: false,
+    },
+    Bug {
         name: "alarm-for-the-disk-forgotten",
         source: "found here: seed 5",
         what: "a member forgets that it asked for the NOSPACE alarm before that has taken effect",

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_member::offline::{self, StoppedMember};
 use quorate_member::{DataDirError, MemberConfig};
-use quorate_runtime::Rt;
 use quorate_runtime::disk::{FileLock, OpenMode};
+use quorate_runtime::{Rt, bug};
 
 use crate::failure::{Failure, Outcome};
 use crate::{files, overlay};
@@ -154,6 +154,15 @@ pub async fn locked<L>(
         }
         rt.sleep(RETRY_AFTER).await;
     }
+}
+
+/// Lets the member in the folder `to` take back the NOSPACE alarm that the one in `from` has raised for its disk.
+pub fn copy_disk_alarm(rt: &Rt, from: &Path, to: &Path) -> Outcome {
+    let [note, copy] = [from, to].map(|member| member.join(offline::NOSPACE_FOR_DISK));
+    if from == to || !files::exists(rt, &note) || bug!("disk-alarm-not-carried-over") {
+        return Ok(());
+    }
+    files::write(rt, &copy, b"")
 }
 
 /// The error for a directory that is in use.

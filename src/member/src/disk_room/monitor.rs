@@ -30,8 +30,8 @@ use crate::proposer::Proposer;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
-/// The note's file.
-const NOTE: &str = "nospace-for-disk";
+/// The file in the folder `member` that says that the member has raised NOSPACE for its disk, and will take it back.
+pub const NOTE: &str = "nospace-for-disk";
 
 /// The task that raises this member's NOSPACE alarm when the disk is nearly full, and takes it back when there is room.
 pub struct DiskRoomMonitor {
