@@ -34,7 +34,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
 CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration moves take-over chaos flaws
 
-.PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak same-trace nightly clean
+.PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak coverage mutants same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -174,6 +174,15 @@ soak: profiled ## simulate 2,000 random runs, then as many with membership chang
 
 nightly: interop-full bench soak same-trace ## everything that takes too long for the gate, also scenarios and bugs
 	$(MAKE) scenarios bugs SIMULATOR=$(TARGET)/profiled/quorate-sim
+
+# OPTIONS are those of `quorate-mutants`, such as OPTIONS="--sample 7 --only store/src/auth".
+BLIND_SPOTS = $(CARGO) build $(WORKSPACE) --bin quorate-mutants --examples && $(TARGET)/debug/quorate-mutants
+
+coverage: ## write a page of the lines and branches that 200 simulated runs never reach
+	$(BLIND_SPOTS) coverage --dir $(TARGET)/mutants $(OPTIONS)
+
+mutants: ## plant 100 wrong decisions, and list those that 200 simulated runs do not catch
+	$(BLIND_SPOTS) hunt --dir $(TARGET)/mutants $(OPTIONS)
 
 same-trace: sim-binary profiled ## check that the debug build and the build of `make soak` run each seed identically
 	@trace_of() { $(TARGET)/$$1/quorate-sim soak --seeds 20 | grep "hash over"; }; \
