@@ -69,6 +69,21 @@ func top(t *testing.T, url string) string {
 	return told.String()
 }
 
+func TestGosToolReadsHeapProfiles(t *testing.T) {
+	// The main thread holds about 350 kB. With the usual sample for each 512 KiB, a profile may have nothing of it.
+	t.Setenv("_RJEM_MALLOC_CONF", "lg_prof_sample:12")
+	d := daemon.New(t)
+	d.Flags = []string{"--enable-pprof"}
+	d.Start(t)
+	daemon.Connect(t, "quorate", d.Endpoint)
+	heap := top(t, d.Endpoint+"/debug/pprof/heap")
+	for _, expected := range []string{"Type: inuse_space", "quorate/main.rs:", "store/"} {
+		if !strings.Contains(heap, expected) {
+			t.Errorf("no %q in\n%s", expected, heap)
+		}
+	}
+}
+
 func TestGosToolReadsProfiles(t *testing.T) {
 	d := daemon.New(t)
 	d.Flags = []string{"--enable-pprof"}
@@ -82,12 +97,6 @@ func TestGosToolReadsProfiles(t *testing.T) {
 	for _, expected := range []string{"Type: cpu", "quorate/main.rs:", "member/", "api/"} {
 		if !strings.Contains(cpu, expected) {
 			t.Errorf("no %q in\n%s", expected, cpu)
-		}
-	}
-	heap := top(t, d.Endpoint+"/debug/pprof/heap")
-	for _, expected := range []string{"Type: inuse_space", "quorate/main.rs:", "store/"} {
-		if !strings.Contains(heap, expected) {
-			t.Errorf("no %q in\n%s", expected, heap)
 		}
 	}
 	// As in Go, only one CPU profile can run at a time.
