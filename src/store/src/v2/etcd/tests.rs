@@ -166,3 +166,13 @@ fn dates_are_read_as_go_writes_them() {
         assert_eq!(date(text), Err(format!("{text} is not a date")));
     }
 }
+
+#[test]
+fn a_learner_that_the_v2_store_has_as_a_voter_stays_a_learner() {
+    let id = 0x8e9e_05c5_2164_694d;
+    for (learners, is_learner) in [(vec![7], false), (vec![7, id], true)] {
+        let mut replay = V2Replay::from_snapshot(snapshot(&[], NO_EVENTS).as_bytes()).unwrap();
+        replay.keep_learners(&quorate_proto::raftpb::ConfState { learners, ..Default::default() });
+        assert_eq!(replay.membership().members()[0].is_learner, is_learner);
+    }
+}
