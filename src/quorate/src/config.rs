@@ -1,12 +1,9 @@
 //! Turns the settings into the configuration of a member and its listeners. `main` calls it once, before it touches the
 //! data directory.
 //!
-//! First come etcd's checks, in etcd's order and with etcd's texts. Then [`build`] refuses every setting that needs a
-//! feature which this version lacks. One error names all of them, so that an operator never relies on a feature that is
-//! missing.
+//! First come etcd's checks, in etcd's order and with etcd's texts. Then each setting that has no effect here gets a
+//! warning.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
@@ -137,7 +134,6 @@ fn auto_compaction(settings: &Settings) -> Result<Option<AutoCompaction>, String
 pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, String>) -> Result<Config, String> {
     settings.warn_of_old_names();
     let tls = check(settings)?;
-    refuse_missing(settings)?;
     warn_no_effect(settings);
 
     let name = settings.text("name").to_owned();
@@ -379,27 +375,6 @@ fn check(settings: &Settings) -> Result<TlsConfig, String> {
     }
     tls.check_listeners(settings)?;
     Ok(tls)
-}
-
-/// Fails if a setting needs a feature that this version lacks. The error names all of them.
-fn refuse_missing(settings: &Settings) -> Result<(), String> {
-    let mut wanted: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for flag in table::all() {
-        if let Support::Missing(what) = flag.support
-            && settings.differs(flag)
-        {
-            wanted.entry(what).or_default().push(format!("--{}", flag.name));
-        }
-    }
-    if wanted.is_empty() {
-        return Ok(());
-    }
-    let mut text = String::from("this version of Quorate does not have");
-    for (number, (what, flags)) in wanted.iter().enumerate() {
-        let _ = write!(text, "{} {what} ({})", if number == 0 { "" } else { "," }, flags.join(", "));
-    }
-    text.push_str(": start without these settings");
-    Err(text)
 }
 
 /// Logs a warning for each setting that has no effect here, with the reason.

@@ -211,15 +211,14 @@ fn errors_have_etcds_texts() {
 }
 
 #[test]
-fn a_missing_feature_is_refused_and_named() {
+fn a_member_with_the_flags_for_traces_starts() {
     for flag in ["--enable-distributed-tracing", "--experimental-enable-distributed-tracing"] {
-        assert_eq!(
-            refused(&[flag, "--distributed-tracing-sampling-rate=9"]),
-            "this version of Quorate does not have OpenTelemetry tracing (--enable-distributed-tracing): start without these \
-             settings"
-        );
+        assert!(config(&[flag, "--distributed-tracing-sampling-rate=9"]).is_ok(), "{flag}");
     }
-    assert!(config(&["--distributed-tracing-sampling-rate=9"]).is_ok(), "alone it does nothing in etcd either");
+}
+
+#[test]
+fn a_feature_gate_needs_the_one_that_it_builds_on() {
     assert_eq!(
         refused(&["--feature-gates=LeaseCheckpointPersist=true"]),
         "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint"

@@ -1,8 +1,7 @@
 //! All flags of etcd 3.7, and how this version supports them. Two flags are not etcd's: `max-inflight-bytes` and
 //! `convert`. `discovery`, `discovery-proxy`, the `proxy` flags and the old names come from older versions of etcd.
 //!
-//! The command line, the help text, the variables, the configuration file and the check for missing features all use
-//! this table. Names, types and defaults are etcd's. The help texts are our own.
+//! Names, types and defaults are etcd's. The help texts are our own.
 
 use super::value::FlagType;
 use FlagType::{Bool, Duration, FeatureGates, Int, OneOf, OneOfRepeating, Origins, Text, Uint, Uint32, Urls, Words};
@@ -14,9 +13,6 @@ pub enum Support {
     Works,
     /// The flag is accepted but has no effect. A value other than the default gets a warning with this reason.
     NoEffect(&'static str),
-    /// The flag needs this missing feature. A value other than the default is refused, so that an operator does not
-    /// rely on the feature.
-    Missing(&'static str),
     /// A name from before etcd 2.0. Like etcd, this version accepts it, logs a warning and ignores it.
     Dropped,
     /// An old name of this flag.
@@ -55,11 +51,6 @@ const fn flag(name: &'static str, kind: FlagType, default: &'static str, help: &
 }
 
 impl Flag {
-    const fn missing(mut self, what: &'static str) -> Flag {
-        self.support = Support::Missing(what);
-        self
-    }
-
     const fn no_effect(mut self, why: &'static str) -> Flag {
         self.support = Support::NoEffect(why);
         self
@@ -85,10 +76,8 @@ impl Flag {
         match self.support {
             Support::Works | Support::Dropped => help.to_owned(),
             Support::NoEffect(why) => format!("Has no effect: {why}. In etcd: {help}"),
-            Support::Missing(what) => format!("Stops the start: Quorate does not have {what}. In etcd: {help}"),
             Support::OldName(new) => match find(new).map(|new| new.support) {
                 Some(Support::NoEffect(_)) => format!("Has no effect. Old name of --{new}."),
-                Some(Support::Missing(_)) => format!("Stops the start. Old name of --{new}."),
                 _ => format!("Old name of --{new}."),
             },
             Support::OldGate(UNUSED_GATE) => format!("Has no effect. Old name of the feature gate {UNUSED_GATE}."),
@@ -353,7 +342,7 @@ const LOGGING: &[Flag] = &[
 ];
 
 const TRACING: &[Flag] = &[
-    flag("enable-distributed-tracing", Bool, "false", "Send traces to a collector.").missing("OpenTelemetry tracing"),
+    flag("enable-distributed-tracing", Bool, "false", "Send traces to a collector.").no_effect(NO_TRACES),
     flag("distributed-tracing-address", Text, "localhost:4317", "Address of the collector.").no_effect(NO_TRACES),
     flag("distributed-tracing-service-name", Text, "etcd", "Name of the service in traces.").no_effect(NO_TRACES),
     flag("distributed-tracing-instance-id", Text, "", "Name of this member in traces.").no_effect(NO_TRACES),

@@ -113,11 +113,6 @@ fn checks_fail_with_etcds_sentence_and_status_1() {
             "--election-timeout[1000ms] should be at least as 5 times as --heartbeat-interval[500ms]",
         ),
         (&["--log-format=xml"], "unknown log format: xml, supported values json, console"),
-        (
-            &["--enable-distributed-tracing"],
-            "this version of Quorate does not have OpenTelemetry tracing (--enable-distributed-tracing): start without these \
-             settings",
-        ),
     ] {
         let said = said(arguments);
         assert_eq!(said.status.code(), Some(1));
