@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use anyhow::Result;
 
-use crate::runs::{Run, in_parallel};
+use crate::runs::{Patience, Run, in_parallel};
 
 /// What has become of a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct Bag {
 }
 
 /// Plays a seed with some mutants.
-pub type Play<'a> = &'a (dyn Fn(u64, &[usize]) -> Result<Run> + Sync);
+pub type Play<'a> = &'a (dyn Fn(u64, &[usize], Patience) -> Result<Run> + Sync);
 
 struct Hunt<'a> {
     play: Play<'a>,
@@ -56,7 +56,10 @@ pub fn hunt(
     in_parallel(seeds.skip(1), jobs, |seed| {
         let together = hunt.survivors();
         if hunt.fails(seed, &together)?.is_some() {
-            hunt.halve(seed, &hunt.suspects(seed)?)?;
+            // Most mutants are caught in the first run that they change.
+            let is_new = |mutant: &usize| hunt.bag().fates[mutant] == Fate::Survived { changed_seeds: 0 };
+            let (new, known): (Vec<_>, _) = hunt.suspects(seed)?.into_iter().partition(is_new);
+            new.chunks(1).chain([&known[..]]).try_for_each(|group| hunt.narrow(seed, group))?;
         }
         progress(hunt.survivors().len());
         Ok(())
@@ -76,7 +79,7 @@ impl Hunt<'_> {
 
     /// The survivors that would change a decision of this seed. None if the seed fails without them.
     fn suspects(&self, seed: u64) -> Result<Vec<usize>> {
-        let right = (self.play)(seed, &[])?;
+        let right = (self.play)(seed, &[], Patience::Long)?;
         if right.failure.is_some() {
             self.bag().failed_seeds.push(seed);
             return Ok(Vec::new());
@@ -89,7 +92,7 @@ impl Hunt<'_> {
         if group.is_empty() {
             return Ok(None);
         }
-        let run = (self.play)(seed, group)?;
+        let run = (self.play)(seed, group, if group.len() == 1 { Patience::Long } else { Patience::Short })?;
         for mutant in group.iter().filter(|mutant| run.failure.is_none() && run.reached.contains(mutant)) {
             if let Some(Fate::Survived { changed_seeds }) = self.bag().fates.get_mut(mutant) {
                 *changed_seeds += 1;
@@ -102,14 +105,9 @@ impl Hunt<'_> {
         match (self.fails(seed, group)?, group) {
             (None, _) => {}
             (Some(by), &[mutant]) => drop(self.bag().fates.insert(mutant, Fate::Caught { seed, by })),
-            (Some(_), _) => self.halve(seed, group)?,
+            (Some(_), _) => group.chunks(group.len().div_ceil(2)).try_for_each(|half| self.narrow(seed, half))?,
         }
         Ok(())
-    }
-
-    fn halve(&self, seed: u64, group: &[usize]) -> Result<()> {
-        let (left, right) = group.split_at(group.len() / 2);
-        self.narrow(seed, left).and_then(|()| self.narrow(seed, right))
     }
 }
 
@@ -119,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_mutant_is_caught_only_if_it_alone_fails_a_seed_that_passes_without_it() {
-        let play = |seed: u64, on: &[usize]| {
+        let play = |seed: u64, on: &[usize], _| {
             let fails = match seed {
                 0 => on.contains(&1),
                 3 => on.contains(&2) || on.contains(&5),

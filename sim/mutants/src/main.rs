@@ -23,8 +23,9 @@ use sha2::{Digest as _, Sha256};
 use crate::copy::Probed;
 use crate::hunt::Fate;
 use crate::plant::{Kind, Probe};
+use crate::runs::Patience;
 
-/// If no progress bar can be drawn, a line is printed after this many seeds.
+/// If no progress bar can be drawn, a line is printed after this many seeds, and after each of the slow first ones.
 const SEEDS_A_LINE: u64 = 20;
 
 fn command() -> Command {
@@ -90,7 +91,7 @@ fn number(options: &ArgMatches, name: &str) -> u64 {
 
 fn advance(bar: &ProgressBar) {
     bar.inc(1);
-    if bar.is_hidden() && bar.position().is_multiple_of(SEEDS_A_LINE) {
+    if bar.is_hidden() && (bar.position() < SEEDS_A_LINE || bar.position().is_multiple_of(SEEDS_A_LINE)) {
         eprintln!("{} seeds in {:.0} s {}", bar.position(), bar.elapsed().as_secs_f64(), bar.message());
     }
 }
@@ -98,7 +99,7 @@ fn advance(bar: &ProgressBar) {
 fn coverage(probed: &Probed, seeds: Range<u64>, jobs: u64, bar: &ProgressBar, file: &Path) -> Result<()> {
     let all = Mutex::new((BTreeSet::new(), Vec::new()));
     runs::in_parallel(seeds, jobs, |seed| {
-        let run = runs::play(&probed.program, seed, &[])?;
+        let run = runs::play(&probed.program, seed, &[], Patience::Long)?;
         let (reached, failed_seeds) = &mut *all.lock().expect("no thread panics");
         reached.extend(run.reached);
         failed_seeds.extend(run.failure.map(|_| seed));
@@ -127,7 +128,7 @@ fn mutants(probed: &Probed, seeds: Range<u64>, options: &ArgMatches, bar: &Progr
         <[u8; 32]>::from(Sha256::digest(format!("{} {file} {kind:?} {code}", number(options, "sample"))))
     });
     sample.truncate(number(options, "count") as usize);
-    let play = |seed, mutants: &[usize]| runs::play(&probed.program, seed, mutants);
+    let play = |seed, mutants: &[usize], patience| runs::play(&probed.program, seed, mutants, patience);
     let bag = hunt::hunt(&sample, seeds, number(options, "jobs"), &play, |survivors| {
         bar.set_message(format!("{survivors} survive"));
         advance(bar);
