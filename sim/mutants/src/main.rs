@@ -11,7 +11,6 @@ mod probe;
 mod runs;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -25,8 +24,8 @@ use crate::hunt::Fate;
 use crate::plant::{Kind, Probe};
 use crate::runs::Patience;
 
-/// If no progress bar can be drawn, a line is printed after this many seeds, and after each of the slow first ones.
-const SEEDS_A_LINE: u64 = 20;
+/// If no progress bar can be drawn, a line is printed after this many runs, and after each of the slow first ones.
+const RUNS_A_LINE: u64 = 20;
 
 fn command() -> Command {
     let number = |name: &'static str, least: u64, default: &'static str, help: &'static str| {
@@ -77,11 +76,15 @@ fn main() -> Result<()> {
     let dir = std::path::absolute(options.get_one::<PathBuf>("dir").expect("it has a default"))?;
     let probed = copy::build(&dir, &options.get_many("cargo").expect("it has a default").collect::<Vec<_>>())?;
     let seeds = number(options, "first")..number(options, "first").saturating_add(number(options, "seeds"));
-    let style = ProgressStyle::with_template("{elapsed_precise} {bar:40} {pos}/{len} seeds {msg}")?;
-    let bar = ProgressBar::new(number(options, "seeds")).with_style(style);
+    let mut runs = runs::of_seeds(seeds);
+    if name == "hunt" {
+        runs.extend(runs::of_scenarios()?);
+    }
+    let style = ProgressStyle::with_template("{elapsed_precise} {bar:40} {pos}/{len} runs {msg}")?;
+    let bar = ProgressBar::new(runs.len() as u64).with_style(style);
     match name {
-        "coverage" => coverage(&probed, seeds, number(options, "jobs"), &bar, &dir.join("coverage.html")),
-        _ => mutants(&probed, seeds, options, &bar),
+        "coverage" => coverage(&probed, &runs, number(options, "jobs"), &bar, &dir.join("coverage.html")),
+        _ => mutants(&probed, &runs, options, &bar),
     }
 }
 
@@ -91,31 +94,31 @@ fn number(options: &ArgMatches, name: &str) -> u64 {
 
 fn advance(bar: &ProgressBar) {
     bar.inc(1);
-    if bar.is_hidden() && (bar.position() < SEEDS_A_LINE || bar.position().is_multiple_of(SEEDS_A_LINE)) {
-        eprintln!("{} seeds in {:.0} s {}", bar.position(), bar.elapsed().as_secs_f64(), bar.message());
+    if bar.is_hidden() && (bar.position() < RUNS_A_LINE || bar.position().is_multiple_of(RUNS_A_LINE)) {
+        eprintln!("{} runs in {:.0} s {}", bar.position(), bar.elapsed().as_secs_f64(), bar.message());
     }
 }
 
-fn coverage(probed: &Probed, seeds: Range<u64>, jobs: u64, bar: &ProgressBar, file: &Path) -> Result<()> {
+fn coverage(probed: &Probed, runs: &[String], jobs: u64, bar: &ProgressBar, file: &Path) -> Result<()> {
     let all = Mutex::new((BTreeSet::new(), Vec::new()));
-    runs::in_parallel(seeds, jobs, |seed| {
-        let run = runs::play(&probed.program, seed, &[], Patience::Long)?;
-        let (reached, failed_seeds) = &mut *all.lock().expect("no thread panics");
+    runs::in_parallel(runs.iter(), jobs, |arguments| {
+        let run = runs::play(&probed.program, arguments, &[], Patience::Long)?;
+        let (reached, failed_runs) = &mut *all.lock().expect("no thread panics");
         reached.extend(run.reached);
-        failed_seeds.extend(run.failure.map(|_| seed));
+        failed_runs.extend(run.failure.map(|_| arguments.clone()));
         advance(bar);
         Ok(())
     })?;
     bar.finish_and_clear();
-    let (reached, failed_seeds) = all.into_inner().expect("no thread panics");
+    let (reached, failed_runs) = all.into_inner().expect("no thread panics");
     let coverage = page::Coverage::of(&probed.probes, &reached);
     let page = coverage.page(|path| std::fs::read_to_string(path))?;
     std::fs::write(file, page).with_context(|| format!("cannot write {}", file.display()))?;
     println!("{}The missed lines are in {}", coverage.table(), file.display());
-    demand_none(&failed_seeds)
+    demand_none(&failed_runs)
 }
 
-fn mutants(probed: &Probed, seeds: Range<u64>, options: &ArgMatches, bar: &ProgressBar) -> Result<()> {
+fn mutants(probed: &Probed, runs: &[String], options: &ArgMatches, bar: &ProgressBar) -> Result<()> {
     let probes = &probed.probes;
     let only = options.get_one::<String>("only").map_or("", String::as_str);
     let is_wanted = |probe: &Probe| probe.is_planted && probe.kind != Kind::Statement && place(probe).contains(only);
@@ -128,8 +131,8 @@ fn mutants(probed: &Probed, seeds: Range<u64>, options: &ArgMatches, bar: &Progr
         <[u8; 32]>::from(Sha256::digest(format!("{} {file} {kind:?} {code}", number(options, "sample"))))
     });
     sample.truncate(number(options, "count") as usize);
-    let play = |seed, mutants: &[usize], patience| runs::play(&probed.program, seed, mutants, patience);
-    let bag = hunt::hunt(&sample, seeds, number(options, "jobs"), &play, |survivors| {
+    let play = |arguments: &str, mutants: &[usize], patience| runs::play(&probed.program, arguments, mutants, patience);
+    let bag = hunt::hunt(&sample, runs, number(options, "jobs"), &play, |survivors| {
         bar.set_message(format!("{survivors} survive"));
         advance(bar);
     })?;
@@ -139,9 +142,9 @@ fn mutants(probed: &Probed, seeds: Range<u64>, options: &ArgMatches, bar: &Progr
     fates.sort_by_key(|(mutant, fate)| (survived(fate), &probes[**mutant].file, probes[**mutant].line));
     for &(&mutant, fate) in &fates {
         let fate = match fate {
-            Fate::Caught { seed, by } => format!("caught by {by} in `{}`", runs::arguments(*seed)),
-            Fate::Survived { changed_seeds: 0 } => "SURVIVED: no run got there".to_owned(),
-            Fate::Survived { changed_seeds } => format!("SURVIVED: it changed {changed_seeds} runs"),
+            Fate::Caught { run, by } => format!("caught by {by} in `{run}`"),
+            Fate::Survived { changed_runs: 0 } => "SURVIVED: no run got there".to_owned(),
+            Fate::Survived { changed_runs } => format!("SURVIVED: it changed {changed_runs} runs"),
         };
         let probe = &probes[mutant];
         println!("{} {}: {:.100}\n    mutant {mutant} {fate}", place(probe), probe.kind.words(), probe.code);
@@ -149,15 +152,14 @@ fn mutants(probed: &Probed, seeds: Range<u64>, options: &ArgMatches, bar: &Progr
     let caught = fates.iter().filter(|(_, fate)| !survived(fate)).count();
     println!("The simulator caught {caught} of {} mutants, which were drawn from {all}.", sample.len());
     println!("To play one: {}=MUTANT {} run --seed 0", probe::MUTANTS, probed.program.display());
-    demand_none(&bag.failed_seeds)
+    demand_none(&bag.failed_runs)
 }
 
 fn place(probe: &Probe) -> String {
     format!("{}:{}:", probe.file, probe.line)
 }
 
-fn demand_none(failed_seeds: &[u64]) -> Result<()> {
-    let commands: Vec<_> = failed_seeds.iter().map(|&seed| format!("quorate-sim {}", runs::arguments(seed))).collect();
-    ensure!(commands.is_empty(), "these runs fail without a mutant:\n{}", commands.join("\n"));
+fn demand_none(failed_runs: &[String]) -> Result<()> {
+    ensure!(failed_runs.is_empty(), "these commands of quorate-sim fail without a mutant:\n{}", failed_runs.join("\n"));
     Ok(())
 }

@@ -1,6 +1,7 @@
-//! Plays seeds with the probed simulator, each in a process of its own: a mutant may loop for ever, or take all memory.
+//! Plays the probed simulator, each run in a process of its own: a mutant may loop for ever, or take all memory.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
@@ -33,21 +34,32 @@ pub struct Run {
     pub reached: BTreeSet<usize>,
 }
 
-/// The arguments of `quorate-sim` for a seed. As in `make soak`, half of the runs change members.
-pub fn arguments(seed: u64) -> String {
-    format!("run --seed {seed}{}", if seed % 2 == 1 { " --membership" } else { "" })
+/// The arguments of `quorate-sim` for each seed. As in `make soak`, half of the runs change members.
+pub fn of_seeds(seeds: Range<u64>) -> Vec<String> {
+    let of_seed =
+        |seed| format!("run --seed {seed}{} --reduce-runs 0", if seed % 2 == 1 { " --membership" } else { "" });
+    seeds.map(of_seed).collect()
 }
 
-/// Plays a seed with these mutants switched on.
-pub fn play(program: &Path, seed: u64, mutants: &[usize], patience: Patience) -> Result<Run> {
+/// The arguments for one run of each scenario.
+pub fn of_scenarios() -> Result<Vec<String>> {
+    let mut runs = Vec::new();
+    for entry in std::fs::read_dir("scenarios").context("cannot read the folder scenarios")? {
+        let file = entry?.path();
+        runs.extend(
+            file.extension().is_some_and(|end| end == "scenario").then(|| format!("scenario {}", file.display())),
+        );
+    }
+    runs.sort();
+    Ok(runs)
+}
+
+/// Runs the simulator with these arguments and mutants.
+pub fn play(program: &Path, arguments: &str, mutants: &[usize], patience: Patience) -> Result<Run> {
     let file = program.with_file_name(format!("reached-{}-{:?}", std::process::id(), std::thread::current().id()));
     let numbers: Vec<_> = mutants.iter().map(usize::to_string).collect();
     let mut shell = Command::new("sh");
-    shell
-        .args(["-c", WITHIN_LIMITS, &(patience as u8).to_string()])
-        .arg(program)
-        .args(arguments(seed).split(' '))
-        .arg("--reduce-runs=0");
+    shell.args(["-c", WITHIN_LIMITS, &(patience as u8).to_string()]).arg(program).args(arguments.split(' '));
     let output = shell.env(MUTANTS, numbers.join(" ")).env(REACHED_FILE, &file).output().context("cannot run sh")?;
     let reached = std::fs::read_to_string(&file).unwrap_or_default().lines().flat_map(str::parse).collect();
     let _ = std::fs::remove_file(&file);
