@@ -1,0 +1,80 @@
+//! The command `bugs`: hunts the seeded bugs.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command};
+use indicatif::{ProgressBar, ProgressStyle};
+use quorate_sim::bugs;
+use quorate_sim::scenario::Scenario;
+
+use super::arguments::{bug, jobs, number};
+use super::exit_code;
+use crate::files;
+
+pub fn command() -> Command {
+    Command::new("bugs")
+        .about("Hunts the seeded bugs, and tells after how many seeds each was caught")
+        .arg(bug("Hunt only this bug"))
+        .arg(
+            Arg::new("scenarios")
+                .long("scenarios")
+                .value_name("DIR")
+                .default_value("scenarios")
+                .help("Directory of the scenarios in which some bugs are hunted"),
+        )
+        .arg(number("seeds", "Give up on a bug after this many seeds").default_value("2000"))
+        .arg(jobs())
+}
+
+/// Hunts the seeded bugs, and prints a row for each when it is caught or the search ends.
+pub fn execute(matches: &ArgMatches) -> ExitCode {
+    let seeds: u64 = *matches.get_one("seeds").expect("it has a default");
+    let jobs: u64 = *matches.get_one("jobs").expect("it has a default");
+    let only: Option<&String> = matches.get_one("bug");
+    let directory: &String = matches.get_one("scenarios").expect("it has a default");
+    let scenarios: Vec<_> = match files::read_all([directory.as_str()].into_iter()) {
+        Ok(scenarios) => scenarios.into_iter().map(Arc::new).collect(),
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let mut good = true;
+    println!("| bug | source | what | caught by | seeds | seconds |\n|---|---|---|---|---|---|");
+    for bug in bugs::ALL.iter().filter(|bug| only.is_none_or(|only| only == bug.name)) {
+        let style = ProgressStyle::with_template("{elapsed_precise} {msg}, seed {pos}");
+        // Without a terminal the bar draws nothing.
+        let bar = ProgressBar::no_length().with_style(style.expect("the template is right")).with_message(bug.name);
+        bar.enable_steady_tick(Duration::from_millis(250));
+        let named = |scenario: &Arc<Scenario>| {
+            Some((Arc::clone(scenario), scenario.bugs.iter().find(|seeded| seeded.name == bug.name)?.clone()))
+        };
+        let scenario = scenarios.iter().find_map(named);
+        let hunt = match &scenario {
+            Some((scenario, seeded)) => bugs::hunt_in(scenario, seeded, seeds, jobs as usize, |_| bar.inc(1)),
+            None => bugs::hunt(bug, seeds, jobs as usize, |_| bar.inc(1)),
+        };
+        let elapsed = bar.elapsed();
+        bar.finish_and_clear();
+        let caught_by = match &hunt.caught {
+            Some(_) => match &scenario {
+                Some((scenario, seeded)) => format!("{}, in *{}*", seeded.caught_by, scenario.title),
+                None => bug.checker.to_owned(),
+            },
+            None if hunt.reached == 0 => "**not reached**".to_owned(),
+            None => format!("**not caught** by {}", bug.checker),
+        };
+        println!(
+            "| `{}` | {} | {} | {caught_by} | {} | {:.0} |",
+            bug.name,
+            bug.source,
+            bug.what,
+            hunt.seeds,
+            elapsed.as_secs_f64()
+        );
+        good &= hunt.caught.is_some();
+    }
+    exit_code(good)
+}

@@ -1,0 +1,47 @@
+//! The command `check-history`: judges the recorded history of real processes.
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use quorate_sim::history::Outcome;
+use quorate_sim::{checkers, recorded};
+
+use super::exit_code;
+
+pub fn command() -> Command {
+    Command::new("check-history")
+        .about("Judges the recorded history of real processes (format: sim/src/recorded.rs)")
+        .arg(Arg::new("file").value_name("FILE").required(true).help("The history, one JSON object a line"))
+}
+
+/// Judges a recorded history. Prints its size as a JSON object, then a paragraph for each violation.
+pub fn execute(matches: &ArgMatches) -> ExitCode {
+    let file: &String = matches.get_one("file").expect("it is required");
+    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
+    let read = std::fs::read(file).map_err(|error| error.to_string());
+    let evidence = match read.and_then(|text| recorded::read(&text)) {
+        Ok(evidence) => evidence,
+        Err(error) => {
+            eprintln!("cannot read {file}: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let operations = &evidence.operations;
+    let count = |of: fn(&Outcome) -> bool| operations.iter().filter(|operation| of(&operation.outcome)).count();
+    let counts = serde_json::json!({
+        "operations": operations.len(),
+        "answered": count(|outcome| matches!(outcome, Outcome::Answered(_))),
+        "refused": count(|outcome| matches!(outcome, Outcome::Refused { .. })),
+        "unknown": count(|outcome| *outcome == Outcome::Unknown),
+        "writes": operations.iter().filter(|operation| operation.written_revision().is_some()).count(),
+        "taps": evidence.taps.len(),
+        "crashes": evidence.crashes.len(),
+        "hashes": evidence.hashes.len(),
+    });
+    println!("{counts}");
+    let violations = checkers::judge(&evidence);
+    for violation in &violations {
+        println!("{}: {}", violation.checker, violation.what);
+    }
+    exit_code(violations.is_empty())
+}
