@@ -94,9 +94,13 @@ fn log_bytes_max(volume_bytes: u64) -> u64 {
     volume_bytes / LOG_VOLUME_PART
 }
 
+/// etcd's line for an alarm that the quota causes.
+const OVER_QUOTA: &str = "message exceeded backend quota; raising alarm";
+
 /// Raises the NOSPACE alarm of the member `own`, which has applied an entry that did not fit its quota. Does not wait
 /// until the alarm is applied.
 pub fn raise_for_quota(proposer: &Arc<Proposer>, own: MemberId) {
+    tracing::warn!("{OVER_QUOTA}");
     proposer.raise_alarm(AlarmType::Nospace, own);
 }
 
@@ -112,10 +116,11 @@ pub async fn admit_to_quota(
     }
     mark!("quota_used_up");
     // The client gets its error even if this fails. The next write that exceeds the quota will try again.
-    if !is_raised_by(reader, own)
-        && let Err(error) = proposer.propose_alarm(AlarmAction::Activate, AlarmType::Nospace, own).await
-    {
-        tracing::warn!(%error, "failed to raise the NOSPACE alarm");
+    if !is_raised_by(reader, own) {
+        tracing::warn!("{OVER_QUOTA}");
+        if let Err(error) = proposer.propose_alarm(AlarmAction::Activate, AlarmType::Nospace, own).await {
+            tracing::warn!(%error, "failed to raise the NOSPACE alarm");
+        }
     }
     Err(Error::NoSpace)
 }

@@ -12,7 +12,7 @@ use quorate_raft::wal::{Batch, Wal, WalError, WriteCost};
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
 use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{BoxFuture, Rt};
-use quorate_types::{LogIndex, Term};
+use quorate_types::{GoDuration, LogIndex, Term};
 
 use crate::log_stall::LogStall;
 use crate::log_write::{self, NextWrite};
@@ -22,6 +22,9 @@ use crate::messages::RaftToApply;
 /// thread. That saves the hand-over to the log's thread and back. With a single client, the raft loop has nothing else
 /// to do meanwhile.
 const SHORT_WRITE: Duration = Duration::from_micros(400);
+
+/// A longer write with its sync is logged, as in etcd.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// Owns the log, and runs one write of it at a time.
 pub struct LogWriter {
@@ -98,6 +101,10 @@ impl LogWriter {
         self.stall.end();
         if finished.syncs {
             self.last.took = finished.cost.writing + finished.cost.syncing;
+            if self.last.took > SLOW_SYNC {
+                let (took, expected_duration) = (GoDuration::from(self.last.took), GoDuration::from(SLOW_SYNC));
+                tracing::warn!(%took, %expected_duration, "slow fdatasync");
+            }
         }
         Ok(finished)
     }

@@ -30,13 +30,34 @@ struct ToTracing {
 impl ToTracing {
     /// etcd's text, if the line is about an election.
     fn election_text(&self, record: &Record<'_>) -> Option<String> {
-        let message = (record.level() == Level::Info).then(|| record.msg().to_string())?;
-        if message == "starting a new election" {
-            let mut fields = FieldText::default();
-            slog::KV::serialize(&record.kv(), record, &mut fields).ok()?;
-            return Some(format!("{} is {message} at term {}", self.own, fields.0.strip_prefix("term=")?));
-        }
-        message.starts_with("became ").then(|| format!("{} {message}", self.own))
+        let message = matches!(record.level(), Level::Info | Level::Warning).then(|| record.msg().to_string())?;
+        let mut fields = FieldText::default();
+        slog::KV::serialize(&record.kv(), record, &mut fields).ok()?;
+        let field = |name: &str| fields.0.iter().find(|(key, _)| *key == name).map(|(_, value)| value.as_str());
+        let id = |name: &str| field(name)?.parse().ok().map(MemberId);
+        let text = if message == "starting a new election" {
+            format!("is {message} at term {}", field("term")?)
+        } else if message.starts_with("became ") || message.starts_with("stepped down ") {
+            message
+        } else if message == "received votes response" {
+            let kind = if field("type")?.contains("Pre") { "MsgPreVoteResp" } else { "MsgVoteResp" };
+            let rejection = if field("vote")? == "true" { "" } else { " rejection" };
+            format!("received {kind}{rejection} from {} at term {}", id("from")?, field("term")?)
+        } else if message.contains("] cast vote for ") || message.contains("] rejected vote from ") {
+            let kind = if field("msg type")?.contains("Pre") { "MsgPreVote" } else { "MsgVote" };
+            let deed =
+                if message.contains("cast") { format!("cast {kind} for") } else { format!("rejected {kind} from") };
+            let own_log = format!("logterm: {}, index: {}", field("log_term")?, field("log_index")?);
+            let other_log = format!("logterm: {}, index: {}", field("msg_term")?, field("msg_index")?);
+            let (vote, from, term) = (id("vote")?, id("from")?, field("term")?);
+            format!("[{own_log}, vote: {vote}] {deed} {from} [{other_log}] at term {term}")
+        } else if message.contains("] received MsgTimeoutNow from ") {
+            let (term, from) = (field("term")?, id("from")?);
+            format!("[term {term}] received MsgTimeoutNow from {from} and starts an election to get leadership.")
+        } else {
+            return None;
+        };
+        Some(format!("{} {text}", self.own))
     }
 }
 
@@ -53,7 +74,8 @@ impl Drain for ToTracing {
             // Formatting into a string cannot fail. If a value refuses to be formatted, it is left out.
             let _ = slog::KV::serialize(&record.kv(), record, &mut fields);
             let _ = slog::KV::serialize(values, record, &mut fields);
-            let FieldText(details) = fields;
+            let details: Vec<_> = fields.0.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            let details = details.join(" ");
             match record.level() {
                 Level::Critical | Level::Error => tracing::error!(target: "raft", details, "{}", record.msg()),
                 Level::Warning => tracing::warn!(target: "raft", details, "{}", record.msg()),
@@ -67,11 +89,13 @@ impl Drain for ToTracing {
 }
 
 #[derive(Default)]
-struct FieldText(String);
+struct FieldText(Vec<(Key, String)>);
 
 impl Serializer for FieldText {
     fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
-        let separator = if self.0.is_empty() { "" } else { " " };
-        write!(self.0, "{separator}{key}={value}").map_err(slog::Error::from)
+        let mut text = String::new();
+        text.write_fmt(*value)?;
+        self.0.push((key, text));
+        Ok(())
     }
 }

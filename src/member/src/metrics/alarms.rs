@@ -24,27 +24,29 @@ impl AlarmMetrics {
         Self { shown: Vec::new(), series: register(registry, series) }
     }
 
-    /// Shows the alarms that are raised now.
+    /// Shows the alarms that are raised now, and logs each change.
     pub fn look(&mut self, raised: &[AlarmMember]) {
         if self.shown == raised {
             return;
         }
         for alarm in self.shown.iter().filter(|alarm| !raised.contains(alarm)) {
+            tracing::warn!(alarm = kind_of(alarm), from = %MemberId(alarm.member_id), "alarm disarmed");
             self.set(alarm, 0);
         }
-        for alarm in raised {
+        for alarm in raised.iter().filter(|alarm| !self.shown.contains(alarm)) {
+            tracing::warn!(alarm = kind_of(alarm), from = %MemberId(alarm.member_id), "alarm raised");
             self.set(alarm, 1);
         }
         self.shown = raised.to_vec();
     }
 
     fn set(&self, alarm: &AlarmMember, value: i64) {
-        let kind = match AlarmType::try_from(alarm.alarm) {
-            Ok(kind) => kind.as_str_name().to_owned(),
-            Err(_) => alarm.alarm.to_string(),
-        };
-        self.series.with_label_values(&[&MemberId(alarm.member_id).to_string(), &kind]).set(value);
+        self.series.with_label_values(&[&MemberId(alarm.member_id).to_string(), &kind_of(alarm)]).set(value);
     }
+}
+
+fn kind_of(alarm: &AlarmMember) -> String {
+    AlarmType::try_from(alarm.alarm).map_or_else(|_| alarm.alarm.to_string(), |kind| kind.as_str_name().to_owned())
 }
 
 #[cfg(test)]

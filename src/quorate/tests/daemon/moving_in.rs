@@ -78,6 +78,12 @@ fn peers_and_elections_are_logged_in_etcds_words() {
         );
     }
     assert!(both.iter().any(|line| line.starts_with(&format!("raft.node: {id_a} elected leader "))), "{both:?}");
+    let voted = |voter: &str, leader: &str| {
+        let is_vote = |line: &&str| line.starts_with(voter) && line.contains(&format!("] cast MsgVote for {leader} ["));
+        let counted = format!("{leader} received MsgVoteResp from {voter} at term ");
+        both.iter().any(is_vote) && both.iter().any(|line| line.starts_with(&counted))
+    };
+    assert!(voted(&id_a, &id_b) || voted(&id_b, &id_a), "{both:?}");
 
     drop(b);
     let lost = format!("raft.node: {id_a} lost leader ");
