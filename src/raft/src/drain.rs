@@ -23,6 +23,9 @@ pub fn log_leader(own: MemberId, before: u64, now: u64, term: u64) {
     tracing::info!(target: "raft", "raft.node: {own} {change} at term {term}");
 }
 
+/// The words before and after `vote` in the lines about a request for a vote.
+const BALLOTS: [(&str, &str); 3] = [("cast", "for"), ("rejected", "from"), ("ignored", "from")];
+
 struct ToTracing {
     own: MemberId,
 }
@@ -43,14 +46,15 @@ impl ToTracing {
             let kind = if field("type")?.contains("Pre") { "MsgPreVoteResp" } else { "MsgVoteResp" };
             let rejection = if field("vote")? == "true" { "" } else { " rejection" };
             format!("received {kind}{rejection} from {} at term {}", id("from")?, field("term")?)
-        } else if message.contains("] cast vote for ") || message.contains("] rejected vote from ") {
+        } else if let Some((deed, to)) =
+            BALLOTS.iter().find(|(deed, to)| message.contains(&format!("] {deed} vote {to} ")))
+        {
             let kind = if field("msg type")?.contains("Pre") { "MsgPreVote" } else { "MsgVote" };
-            let deed =
-                if message.contains("cast") { format!("cast {kind} for") } else { format!("rejected {kind} from") };
+            let why = if *deed == "ignored" { ": lease is not expired" } else { "" };
             let own_log = format!("logterm: {}, index: {}", field("log_term")?, field("log_index")?);
             let other_log = format!("logterm: {}, index: {}", field("msg_term")?, field("msg_index")?);
             let (vote, from, term) = (id("vote")?, id("from")?, field("term")?);
-            format!("[{own_log}, vote: {vote}] {deed} {from} [{other_log}] at term {term}")
+            format!("[{own_log}, vote: {vote}] {deed} {kind} {to} {from} [{other_log}] at term {term}{why}")
         } else if message.contains("] received MsgTimeoutNow from ") {
             let (term, from) = (field("term")?, id("from")?);
             format!("[term {term}] received MsgTimeoutNow from {from} and starts an election to get leadership.")

@@ -1,0 +1,256 @@
+//! Members that others cannot reach, and whose own log is missing or silent at that time.
+
+use std::collections::BTreeMap;
+
+use super::processes::RESTART;
+use super::{Cause, Gravity, Trouble, names};
+use crate::event::{Failure, Kind, Micros, SECOND};
+use crate::member::{Proof, Standing};
+use crate::night::Night;
+use crate::words::span;
+
+/// A failed probe is logged up to this much later.
+pub const LAG: Micros = 10 * SECOND;
+
+/// A time in which one member could not reach another.
+#[derive(Clone, Debug)]
+pub struct Complaint {
+    pub by: usize,
+    pub about: usize,
+    pub from: Micros,
+    /// When it reached the other again, or complained last.
+    pub until: Micros,
+    pub is_over: bool,
+    /// The first line with each kind of failure.
+    pub failures: BTreeMap<Failure, Proof>,
+}
+
+/// For each member, the times in which it was absent, in order.
+pub struct Away(Vec<Vec<(Micros, Micros)>>);
+
+impl Away {
+    pub fn of(night: &Night, absences: &[Trouble]) -> Self {
+        let mut all = vec![Vec::new(); night.members.len()];
+        for trouble in absences {
+            all[trouble.members[0]].push((trouble.from, if trouble.is_over { trouble.until } else { night.end }));
+        }
+        all.iter_mut().for_each(|times| times.sort());
+        Self(all)
+    }
+
+    /// True if `member` was absent at this time, or up to `after` before it.
+    pub fn has(&self, member: usize, at: Micros, after: Micros) -> bool {
+        let times = &self.0[member];
+        times[..times.partition_point(|(from, _)| *from <= at)].last().is_some_and(|(_, until)| at <= until + after)
+    }
+}
+
+/// The complaints that the end of a process does not explain, in the order of their beginning.
+fn complaints(night: &Night) -> Vec<Complaint> {
+    let mut all = Vec::new();
+    for (by, member) in night.members.iter().enumerate() {
+        let mut open = BTreeMap::<usize, Complaint>::new();
+        let mut reached = BTreeMap::new();
+        for (proof, event) in night.lines_of(by) {
+            if matches!(event.fact.kind, Kind::Stopping | Kind::Boot | Kind::Hole) {
+                all.extend(std::mem::take(&mut open).into_values());
+            }
+            let Some(about) = night.index_of(event.fact.peer).filter(|about| *about != by) else { continue };
+            if event.fact.kind == Kind::Reachable {
+                reached.insert(about, event.at);
+                all.extend(open.remove(&about).map(|complaint| Complaint {
+                    until: event.at,
+                    is_over: true,
+                    ..complaint
+                }));
+            }
+            let Some(failure) = event.fact.kind.failure() else { continue };
+            let other = &night.members[about];
+            let is_stale = matches!(event.fact.kind, Kind::ProbeFailed(_))
+                && reached.get(&about).is_some_and(|at| event.at - at < LAG / 2 + SECOND);
+            let is_down = other.down_near(event.at, SECOND, if failure == Failure::Silent { 0 } else { LAG }).is_some();
+            let has_left = other.left.is_some_and(|left| left <= event.at + 2 * SECOND);
+            if is_stale || is_down || has_left || member.down_near(event.at, 0, -1).is_some() {
+                continue;
+            }
+            // While a peer is away, the prober complains every few seconds.
+            all.extend(
+                open.extract_if(about..=about, |_, old| event.at - old.until > 10 * RESTART)
+                    .map(|(_, old)| Complaint { is_over: true, ..old }),
+            );
+            let new =
+                || Complaint { by, about, from: event.at, until: event.at, is_over: false, failures: BTreeMap::new() };
+            let complaint = open.entry(about).or_insert_with(new);
+            complaint.until = complaint.until.max(event.until);
+            complaint.failures.entry(failure).or_insert(proof);
+        }
+        // A link whose probes fail only for a while is not logged as working again.
+        let end = member.log_end().unwrap_or(0);
+        all.extend(open.into_values().map(|last| Complaint { is_over: end - last.until > RESTART, ..last }));
+    }
+    all.sort_by_key(|complaint| complaint.from);
+    all
+}
+
+/// The absences, and the complaints about members that ran and logged.
+pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
+    let all = complaints(night);
+    let (mut troubles, mut rest) = (Vec::new(), Vec::new());
+    for about in 0..night.members.len() {
+        let mut frozen: Vec<Trouble> = deposed_in_silence(night, about).collect();
+        let mut until = Micros::MIN;
+        let own: Vec<&Complaint> = all.iter().filter(|complaint| complaint.about == about).collect();
+        for group in own.chunk_by(|before, next| {
+            until = until.max(before.until);
+            next.from <= until + LAG / 2
+        }) {
+            let (member, from) = (&night.members[about], group[0].from);
+            let was_back_unlogged = member.log_end().is_some_and(|end| end < from)
+                && group.iter().any(|complaint| complaint.failures.contains_key(&Failure::Refused));
+            if !member.runs_at(from) || was_back_unlogged {
+                troubles.push(unlogged(night, group));
+            } else if let Some(trouble) = frozen_while_missed(night, group) {
+                frozen.push(trouble);
+            } else {
+                rest.extend(group.iter().copied().cloned());
+            }
+        }
+        frozen.sort_by_key(|trouble| trouble.from);
+        frozen.dedup_by(|next, earlier| {
+            let is_same = next.from <= earlier.until;
+            if is_same {
+                *earlier = earlier.clone().shown_by(next.proofs.iter().copied());
+            }
+            is_same
+        });
+        troubles.extend(frozen);
+    }
+    (troubles, rest)
+}
+
+/// A member that is missed at a time that its log does not cover.
+fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
+    let (about, from) = (group[0].about, group[0].from);
+    let until = group.iter().map(|complaint| complaint.until).max().unwrap_or(from);
+    let proof = |failure| group.iter().find_map(|complaint| complaint.failures.get(&failure).copied());
+    let mut by: Vec<usize> = group.iter().map(|complaint| complaint.by).collect();
+    by.sort();
+    by.dedup();
+    let (name, by) = (night.name(about), names(night, &by));
+    let time = if until - from >= SECOND { format!(" for {}", span(until - from)) } else { String::new() };
+    let kinds = [Failure::Tls, Failure::Refused, Failure::Name, Failure::NoAnswer, Failure::Silent, Failure::Closed];
+    let (cause, what) = match kinds.into_iter().find(|failure| proof(*failure).is_some()) {
+        Some(Failure::Tls) => {
+            (Cause::TlsFailure, format!("{by} could not connect to {name}{time}, because the TLS handshake failed."))
+        }
+        Some(Failure::Refused) => {
+            (Cause::MemberDown, format!("{by} found no process at the peer URL of {name}{time}."))
+        }
+        Some(Failure::Name) => {
+            (Cause::MemberUnreachable, format!("{by} could not resolve the peer URL of {name}{time}."))
+        }
+        Some(Failure::Closed) => (Cause::MemberUnreachable, format!("{by} lost the connection to {name}{time}.")),
+        _ => (Cause::MemberUnreachable, format!("{by} got no answer from {name}{time}.")),
+    };
+    let member = &night.members[about];
+    let began = member.events.first().map(|first| first.at).filter(|first| *first > from - 2 * SECOND);
+    let is_over = began.is_some() || group.iter().any(|complaint| complaint.is_over && complaint.until == until);
+    let is_shut_down = group.iter().all(|complaint| night.members[complaint.by].down_near(until, LAG, 0).is_some());
+    let is_like_a_restart = [Failure::Tls, Failure::Silent].into_iter().all(|failure| proof(failure).is_none());
+    let gravity = match cause {
+        _ if (is_over || is_shut_down) && is_like_a_restart && until - from < RESTART => Gravity::Normal,
+        Cause::TlsFailure if !is_over => Gravity::Lasting,
+        _ => Gravity::Fault,
+    };
+    let trouble =
+        Trouble::new(cause, vec![about], (from, began.map_or(until, |began| until.min(began))), gravity, what);
+    let doubt = match cause {
+        Cause::MemberUnreachable => {
+            format!("Whether {name} was down, frozen or cut off: its log of that time is missing.")
+        }
+        _ => format!("What {name} did: its log of that time is missing."),
+    };
+    Trouble { is_over, ..trouble.shown_by(kinds.into_iter().filter_map(proof)).doubting(doubt) }
+}
+
+/// The first line of `member` after `at`, if it logs nothing at that time. The inner `None` means that its log ends.
+fn silent_until(night: &Night, member: usize, at: Micros) -> Option<Option<Proof>> {
+    let is_busy = night.members[member].between(at - 60 * SECOND, at).any(|(_, event)| event.until >= at);
+    (!is_busy).then(|| night.lines_between(member, at, Micros::MAX).next().map(|(proof, _)| proof))
+}
+
+fn frozen(night: &Night, member: usize, from: Micros, wake: Option<Proof>, until: Option<Micros>) -> Trouble {
+    let last = night.members[member].between(from - 60 * SECOND, from).map(|(_, event)| event.until).max();
+    let (name, woke) = (night.name(member), wake.map(|wake| night.event(wake).at));
+    let end = until.into_iter().chain(woke).min();
+    let role = if night.leader_at(from) == Some(member) { "The leader " } else { "" };
+    let from = from.max(last.unwrap_or(from)).min(end.unwrap_or(from));
+    let (what, doubt) = match end {
+        Some(end) => (
+            format!("{role}{name} stood still for about {}: it sent nothing, and logged nothing.", span(end - from)),
+            "What held it up: a process that stands still cannot log why.",
+        ),
+        None => (
+            format!("{role}{name} stopped answering, and has logged nothing since."),
+            "Whether it is frozen, or its machine is gone, or its log was just cut off.",
+        ),
+    };
+    let trouble =
+        Trouble::new(Cause::FrozenMember, vec![member], (from, end.unwrap_or(night.end)), Gravity::Fault, what);
+    let wake = wake.filter(|wake| woke == end && !night.event(*wake).text.is_empty());
+    Trouble { is_over: end.is_some(), ..trouble.shown_by(wake).doubting(doubt) }
+}
+
+/// The times at which the leader `member` was replaced and noticed it only later.
+fn deposed_in_silence(night: &Night, member: usize) -> impl Iterator<Item = Trouble> {
+    let deposed =
+        night.elections.iter().filter(move |election| !election.is_planned && election.previous == Some(member));
+    deposed.filter_map(move |election| {
+        let (own, lost) = (&night.members[member], (election.missed + night.election_timeout).min(election.at));
+        let wake = silent_until(night, member, lost).filter(|_| own.runs_at(lost) && own.runs_at(election.at))?;
+        let Some(woke) = wake.map(|wake| night.event(wake).at) else {
+            return Some(frozen(night, member, election.missed, None, None));
+        };
+        let slack = if own.is_coarse { SECOND } else { SECOND / 4 };
+        // A leader that is cut off steps down within two election timeouts. One whose disk hangs says so afterwards.
+        let steps_down =
+            woke < lost + 2 * night.election_timeout + slack && own.logged(Kind::QuorumLost, woke, woke + slack);
+        let has_slow_disk = own
+            .between(woke, woke + 3 * (woke - election.missed))
+            .filter(|(_, event)| event.fact.kind == Kind::SlowSync)
+            .count()
+            > 1
+            || own.logged(Kind::SlowSync, lost - LAG, lost);
+        (woke > election.at + slack && !steps_down && !has_slow_disk)
+            .then(|| frozen(night, member, election.missed, wake, None))
+    })
+}
+
+/// A member that all others miss, while it logs nothing.
+fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
+    let (about, from) = (group[0].about, group[0].from);
+    let has = |failure| group.iter().any(|complaint| complaint.failures.contains_key(&failure));
+    let last = group.iter().map(|complaint| complaint.until).max()?;
+    let back = group.iter().filter(|complaint| complaint.is_over).map(|complaint| complaint.until).min();
+    if !has(Failure::Silent) && !(has(Failure::NoAnswer) && last - from > 3 * SECOND) {
+        return None;
+    }
+    // It takes some seconds until a silent connection is given up.
+    let began = from - if has(Failure::Silent) { 4 * SECOND } else { 2 * SECOND };
+    let wake = silent_until(night, about, began + SECOND)?;
+    let is_silent =
+        wake.is_none_or(|wake| night.event(wake).at >= back.unwrap_or(last - LAG / 2).max(from) - 3 * SECOND / 2);
+    let is_content = |(at, other): (usize, &crate::member::Member)| {
+        let could_notice =
+            at != about && other.standing == Standing::Member && other.runs_at(began) && other.runs_at(last);
+        could_notice
+            && other.log_end().is_some_and(|end| end > from)
+            && group.iter().all(|complaint| complaint.by != at)
+    };
+    let is_one_link =
+        has(Failure::Silent) && last - from > 2 * SECOND && night.members.iter().enumerate().any(is_content);
+    let proofs = group.iter().filter_map(|complaint| {
+        complaint.failures.get(&Failure::Silent).or(complaint.failures.get(&Failure::NoAnswer))
+    });
+    (is_silent && !is_one_link).then(|| frozen(night, about, began, wake, back).shown_by(proofs.copied().take(2)))
+}

@@ -1,0 +1,107 @@
+//! The kinds of causes, with their names and what to do about them.
+
+/// A kind of trouble. Of two that did equal harm, the earlier one in this list is named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "`Cause::words` says what each is")]
+pub enum Cause {
+    TwoLeaders,
+    LostWrites,
+    DiskFull,
+    WipedMember,
+    CorruptData,
+    QuotaFull,
+    DiskError,
+    ForeignCluster,
+    RemovedMember,
+    BadConfiguration,
+    TlsFailure,
+    LostMajority,
+    ForcedNewCluster,
+    FrozenMember,
+    Partition,
+    OneWayLink,
+    SlowDisk,
+    OutOfMemory,
+    MemberCrashed,
+    MemberDown,
+    MemberUnreachable,
+    ClockDrift,
+    SlowNetwork,
+    Overload,
+    Unknown,
+}
+
+impl Cause {
+    /// Its name for programs, such as `slow-disk`.
+    pub fn name(self) -> &'static str {
+        self.words().0
+    }
+
+    /// A few words for a heading.
+    pub fn title(self) -> &'static str {
+        self.words().1
+    }
+
+    /// What an operator can do.
+    pub fn advice(self) -> &'static str {
+        self.words().2
+    }
+
+    /// False for troubles that leave the leader in place, whatever happens at the same time.
+    pub(super) fn causes_elections(self) -> bool {
+        !matches!(self, Self::ClockDrift | Self::QuotaFull | Self::TwoLeaders)
+    }
+
+    #[rustfmt::skip]
+    fn words(self) -> (&'static str, &'static str, &'static str) {
+        const REPLACE: &str = "Keep a copy of its data directory. While a majority runs, use `member remove` and `member add`, and start it \
+            with an empty directory and --initial-cluster-state=existing. Without a majority, restore a snapshot.";
+        match self {
+            Self::TwoLeaders => ("two-leaders", "two leaders in one term",
+                "Stop all writes, keep copies of all data directories, and compare `endpoint hashkv` of the members. Restore the cluster from one of them."),
+            Self::LostWrites => ("lost-writes", "a disk has lost synced data",
+                "Replace the member (`member remove`, `member add`). Look for a restored or rolled-back volume, --unsafe-no-fsync, or a write cache that ignores flushes."),
+            Self::DiskFull => ("disk-full", "a full disk",
+                "Make room on the volume of the data directory, and start the member if it has ended. Then look at `alarm list`."),
+            Self::WipedMember => ("wiped-member", "a member without its data",
+                "Use `member remove` and `member add`, and start it with an empty directory and --initial-cluster-state=existing. Check that its volume outlives a restart."),
+            Self::CorruptData => ("corrupt-data", "damaged data", REPLACE),
+            Self::QuotaFull => ("quota-full", "a full quota",
+                "Run `compact`, `defrag` on each member, and `alarm disarm`. Set --auto-compaction-retention, or raise --quota-backend-bytes."),
+            Self::DiskError => ("disk-error", "a failing disk", "Read the kernel's log of that machine, and replace the disk and the member."),
+            Self::ForeignCluster => ("foreign-cluster", "a member of another cluster",
+                "Stop the stranger, or correct its peer URLs. If it should belong here, use `member add`, and start it with an empty directory and --initial-cluster-state=existing."),
+            Self::RemovedMember => ("removed-member", "a removed member",
+                "Keep it stopped. To bring it back, use `member add`, and start it with an empty directory and --initial-cluster-state=existing."),
+            Self::BadConfiguration => ("bad-configuration", "a start that was refused",
+                "Correct what the line names. Compare the member's flags with `member list`."),
+            Self::TlsFailure => ("tls-failure", "refused certificates",
+                "Check the dates, the names and the issuer of the certificates on both sides, and that both sides use https."),
+            Self::LostMajority => ("lost-majority", "a lost majority",
+                "Bring the missing members back, with their data. Only if they are lost for good, restore a snapshot or start the survivor with --force-new-cluster."),
+            Self::ForcedNewCluster => ("forced-new-cluster", "a forced new cluster",
+                "Take --force-new-cluster out of its flags. Keep the old members stopped, and add them again with empty directories."),
+            Self::FrozenMember => ("frozen-member", "a frozen member",
+                "Look on that machine for a paused or migrated VM, swapping, or a CPU limit. A longer --election-timeout rides out short stalls."),
+            Self::Partition => ("partition", "a cut network", "Check the network and the firewalls between these machines, on the peer port."),
+            Self::OneWayLink => ("one-way-link", "a link that works in one direction only",
+                "Check firewall rules, routes and the MTU in that direction, on the peer port. With --pre-vote such a member disturbs less."),
+            Self::SlowDisk => ("slow-disk", "a slow disk",
+                "Give the member a faster disk, or one of its own, and watch etcd_disk_wal_fsync_duration_seconds. A longer --election-timeout only hides it."),
+            Self::OutOfMemory => ("out-of-memory", "too little memory", "Give the member more memory, and look for large range requests and a large database."),
+            Self::MemberCrashed => ("member-crashed", "a member that died",
+                "Read the logs of the kernel and of its supervisor (systemd, kubelet) at that time: a kill, a failed probe, or a loss of power."),
+            Self::MemberDown => ("member-down", "a member that does not run", "Start it, or remove it from the cluster. Its own log says why it ended."),
+            Self::MemberUnreachable => ("member-unreachable", "a member that cannot be reached",
+                "Check that its machine runs, and that its peer URL can be resolved and reached from the other members."),
+            Self::ClockDrift => ("clock-drift", "clocks that differ",
+                "Synchronise the clocks (NTP). Raft does not use them, but certificates, tokens and the times in logs do."),
+            Self::SlowNetwork => ("slow-network", "a slow network",
+                "Measure the round trip between the members. Set --heartbeat-interval to about that, and --election-timeout to ten times as much."),
+            Self::Overload => ("overload", "a member that is too slow",
+                "Look at its processor, at etcd_disk_wal_fsync_duration_seconds and etcd_disk_backend_commit_duration_seconds, and for large requests."),
+            Self::Unknown => ("unknown", "not in these logs",
+                "Add the logs of all members, from a minute before, and look at the load of their machines and of the network at that time."),
+        }
+    }
+}

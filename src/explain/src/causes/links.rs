@@ -1,0 +1,185 @@
+//! Links that fail between members that run: in both directions, or in one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::absences::{Away, Complaint, LAG};
+use super::{Cause, Gravity, Trouble, names};
+use crate::event::{Failure, Kind, Micros, SECOND};
+use crate::member::Proof;
+use crate::night::Night;
+use crate::words::span;
+
+/// So many campaigns in a row without an effect show that messages are lost.
+const CAMPAIGNS: usize = 3;
+
+/// A sign that the messages of one member did not reach another.
+struct Sign {
+    sender: usize,
+    receiver: usize,
+    from: Micros,
+    until: Micros,
+    is_over: bool,
+    strength: Strength,
+    proof: Proof,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Strength {
+    /// A connection or a probe has failed. That needs both directions.
+    Either,
+    /// The receiver has missed the sender's messages.
+    Certain,
+}
+
+pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Trouble]) -> Vec<Trouble> {
+    let (mut signs, mut troubles) = (Vec::new(), Vec::new());
+    for complaint in complaints {
+        let Complaint { by, about, from, until, is_over, .. } = *complaint;
+        // A member that wakes up finds its connections timed out.
+        if away.has(by, from, LAG) || away.has(about, from, LAG) {
+            continue;
+        }
+        let proof = |failure| complaint.failures.get(&failure).copied();
+        let sign = |strength, proof, from| Sign { sender: about, receiver: by, from, until, is_over, strength, proof };
+        if let Some(proof) = proof(Failure::Tls) {
+            let what = format!("The TLS handshake with {} failed.", night.name(about));
+            let gravity = if is_over { Gravity::Fault } else { Gravity::Lasting };
+            let trouble = Trouble::new(Cause::TlsFailure, vec![about], (from, until), gravity, what);
+            troubles.push(Trouble { is_over, ..trouble.shown_by([proof]) });
+        } else if let Some(proof) = proof(Failure::Silent) {
+            signs.push(sign(Strength::Certain, proof, night.event(proof).at - 4 * SECOND));
+        } else if let Some(proof) =
+            [Failure::NoAnswer, Failure::Name, Failure::Refused, Failure::Closed].into_iter().find_map(proof)
+        {
+            signs.push(sign(Strength::Either, proof, from));
+        }
+    }
+    let mut slow_disks: Vec<_> = warnings.iter().filter(|trouble| trouble.cause == Cause::SlowDisk).collect();
+    slow_disks.sort_by_key(|trouble| trouble.from);
+    // Votes and heartbeats wait for a slow disk, so they are late then.
+    let waits_for_disk = |sign: &Sign| {
+        let begun = &slow_disks[..slow_disks.partition_point(|disk| disk.from <= sign.until)];
+        begun
+            .iter()
+            .rev()
+            .take(8)
+            .any(|disk| disk.until >= sign.from && [sign.sender, sign.receiver].contains(&disk.members[0]))
+    };
+    let of_campaigns = (0..night.members.len()).flat_map(|member| campaigns_in_vain(night, member, away));
+    signs.extend(of_campaigns.filter(|sign| !waits_for_disk(sign)));
+    signs.sort_by_key(|sign| sign.from);
+    let mut until = Micros::MIN;
+    let episodes = signs.chunk_by(|before, next| {
+        until = until.max(before.until);
+        next.from <= until + LAG / 2
+    });
+    troubles.extend(episodes.filter_map(|signs| judge(night, signs)));
+    troubles
+}
+
+/// What the campaigns of `member` show: who does not log its requests, and which leader it does not hear.
+fn campaigns_in_vain(night: &Night, member: usize, away: &Away) -> Vec<Sign> {
+    let (own, mut signs) = (&night.members[member], Vec::new());
+    let campaigns: Vec<_> = night.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Campaign).collect();
+    for (other, peer) in night.members.iter().enumerate().filter(|(other, peer)| *other != member && peer.id != 0) {
+        let slack = if own.is_coarse || peer.is_coarse { 5 * SECOND / 4 } else { SECOND / 2 };
+        let heard = |by: usize, id, at: Micros| {
+            night
+                .lines_between(by, at - slack, at + slack)
+                .any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == id)
+        };
+        let end = peer.log_end().unwrap_or(Micros::MIN);
+        let takes_part =
+            |at: Micros| peer.runs_at(at) && own.runs_at(at) && !away.has(other, at, 0) && peer.votes_at(at);
+        let is_unheard = |at: Micros| takes_part(at) && at <= end + LAG && !heard(other, own.id, at);
+        let is_deaf = |at: Micros| {
+            let has_answered = night
+                .lines_between(other, at - slack, at + slack)
+                .any(|(_, event)| event.fact.kind == Kind::Voted && event.fact.peer == own.id);
+            let leads =
+                night.leader_at(at) == Some(other) && !peer.logged(Kind::Campaign, at - 3 * night.election_timeout, at);
+            takes_part(at) && at <= end + LAG && (leads || has_answered) && !heard(member, peer.id, at)
+        };
+        let tests: [(&dyn Fn(Micros) -> bool, usize, usize); 2] =
+            [(&is_unheard, member, other), (&is_deaf, other, member)];
+        for (is_vain, sender, receiver) in tests {
+            let marked: Vec<_> = campaigns.iter().map(|(proof, event)| (*proof, event.at, is_vain(event.at))).collect();
+            let runs =
+                marked.chunk_by(|one, next| one.2 == next.2 && next.1 - one.1 < 4 * night.election_timeout + SECOND);
+            for run in runs.filter(|run| run[0].2 && run.len() >= CAMPAIGNS) {
+                let (from, until) =
+                    (run[0].1 - night.election_timeout, run[run.len() - 1].1 + night.election_timeout / 2);
+                let is_over = own.logged(Kind::Leader, until - night.election_timeout, until + 6 * LAG);
+                signs.push(Sign {
+                    sender,
+                    receiver,
+                    from,
+                    until,
+                    is_over,
+                    strength: Strength::Certain,
+                    proof: run[CAMPAIGNS - 1].0,
+                });
+            }
+        }
+    }
+    signs
+}
+
+/// The trouble that some signs show together, if they are more than a connection that was made anew.
+fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
+    let (from, until) = (signs[0].from, signs.iter().map(|sign| sign.until).max()?);
+    let mut links = BTreeMap::<(usize, usize), &Sign>::new();
+    for sign in signs {
+        let best = links.entry((sign.sender, sign.receiver)).or_insert(sign);
+        *best = if sign.strength > best.strength { sign } else { best };
+    }
+    let strongest = signs.iter().map(|sign| sign.strength).max()?;
+    if strongest == Strength::Either && until - from < 3 * SECOND {
+        return None;
+    }
+    links.retain(|_, sign| sign.strength == strongest);
+    let is_mutual = |&(sender, receiver): &(usize, usize)| links.contains_key(&(receiver, sender));
+    let involved: BTreeSet<usize> = links.keys().flat_map(|&(sender, receiver)| [sender, receiver]).collect();
+    let is_in_all = |member: &usize| links.keys().all(|(sender, receiver)| [sender, receiver].contains(&member));
+    let centre: Vec<usize> = involved.iter().copied().filter(is_in_all).collect();
+    let time = span(until - from);
+    let (cause, members, what) = if links.keys().any(is_mutual) {
+        let sides = match centre[..] {
+            [one] => format!(
+                "{} was cut off from {}",
+                night.name(one),
+                names(night, &Vec::from_iter(involved.iter().copied().filter(|other| *other != one)))
+            ),
+            [one, other] => format!("{} and {} were cut off from each other", night.name(one), night.name(other)),
+            _ => format!("The network was cut between {}", names(night, &Vec::from_iter(involved.iter().copied()))),
+        };
+        let members = if centre.is_empty() { Vec::from_iter(involved) } else { centre };
+        (Cause::Partition, members, format!("{sides} for about {time}. The processes ran on."))
+    } else {
+        let side = |pick: fn(&(usize, usize)) -> usize| Vec::from_iter(links.keys().map(pick).collect::<BTreeSet<_>>());
+        let (senders, receivers) = (names(night, &side(|link| link.0)), names(night, &side(|link| link.1)));
+        let what = match strongest {
+            Strength::Certain => format!(
+                "For about {time}, messages from {senders} did not reach {receivers}. The other direction shows no loss."
+            ),
+            Strength::Either => format!(
+                "For about {time}, {receivers} could not connect to {senders}. The other direction shows no failure."
+            ),
+        };
+        (Cause::OneWayLink, if centre.is_empty() { Vec::from_iter(involved) } else { centre }, what)
+    };
+    let trouble = Trouble::new(cause, members, (from, until), Gravity::Fault, what)
+        .shown_by(links.values().map(|sign| sign.proof).take(3));
+    let both_ways = |&(sender, receiver): &(usize, usize)| [(sender, receiver), (receiver, sender)];
+    let links: BTreeSet<_> = if cause == Cause::Partition {
+        links.keys().flat_map(both_ways).collect()
+    } else {
+        links.into_keys().collect()
+    };
+    let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
+    Some(Trouble {
+        links: Vec::from_iter(links),
+        is_over,
+        ..trouble.doubting("Where between the machines the messages were lost.")
+    })
+}

@@ -1,0 +1,186 @@
+//! Times in which too few members were there to elect a leader, and elections that nothing explains.
+
+use std::collections::BTreeSet;
+
+use super::absences::{Away, LAG};
+use super::processes::RESTART;
+use super::{Cause, ELECTION_HARM, Gravity, Trouble, names};
+use crate::event::{Kind, Micros, SECOND};
+use crate::leaders::Election;
+use crate::member::{Exit, Proof, Standing};
+use crate::night::Night;
+use crate::words::span;
+
+/// A line of a member that has no leader, and cannot get one.
+struct Lack {
+    at: Micros,
+    proof: Proof,
+    missing: Vec<usize>,
+    /// True if the member has had no leader since it started.
+    is_starting: bool,
+}
+
+pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
+    let mut lacks: Vec<Lack> = (0..night.members.len()).flat_map(|member| lacks(night, member, away)).collect();
+    lacks.sort_by_key(|lack| lack.at);
+    let has_leader_between =
+        |one: &Lack, next: &Lack| night.members[next.proof.member].logged(Kind::Leader, one.at, next.at);
+    let runs = lacks.chunk_by(|one, next| next.at - one.at < RESTART && !has_leader_between(one, next));
+    runs.filter_map(|run| judge(night, run)).collect()
+}
+
+fn lacks(night: &Night, member: usize, away: &Away) -> Vec<Lack> {
+    let (own, mut lacks) = (&night.members[member], Vec::new());
+    let (mut has_leader, mut is_starting) = (false, false);
+    for (proof, event) in night.lines_of(member).filter(|_| own.standing == Standing::Member) {
+        let (kind, at) = (event.fact.kind, event.at);
+        match kind {
+            Kind::Leader => (has_leader, is_starting) = (true, false),
+            Kind::Started(_) => (has_leader, is_starting) = (false, true),
+            Kind::LostLeader | Kind::Campaign | Kind::QuorumLost => has_leader = false,
+            _ => {}
+        }
+        let suffers =
+            matches!(kind, Kind::Campaign | Kind::QuorumLost | Kind::NoLeader | Kind::TimedOut | Kind::ProbeFailed(_));
+        if has_leader || !suffers || own.down_near(at, 0, -1).is_some() {
+            continue;
+        }
+        let near = 2 * night.election_timeout;
+        let is_heard = |id| {
+            own.between(at - near, at + near / 4)
+                .any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == id)
+        };
+        let is_there = |other: usize| {
+            let peer = &night.members[other];
+            let is_gone = peer.down_near(at, 0, 0).is_some() || away.has(other, at, 0);
+            let has_log = peer.events.first().is_some_and(|first| first.at <= at);
+            other == member || is_heard(peer.id) || (!is_gone && (has_log || kind != Kind::Campaign))
+        };
+        let voters = (0..night.members.len()).filter(|&other| night.members[other].votes_at(at));
+        let (there, missing): (Vec<usize>, Vec<usize>) = voters.partition(|&other| is_there(other));
+        let (voters, quorum) = night.voters_and_quorum(at);
+        let unseen = if kind == Kind::Campaign { 0 } else { voters.saturating_sub(there.len() + missing.len()) };
+        if there.len() + unseen < quorum {
+            lacks.push(Lack { at, proof, missing, is_starting });
+        }
+    }
+    lacks
+}
+
+fn judge(night: &Night, run: &[Lack]) -> Option<Trouble> {
+    let (first, last) = (&run[0], &run[run.len() - 1]);
+    let missing = Vec::from_iter(run.iter().flat_map(|lack| lack.missing.iter().copied()).collect::<BTreeSet<_>>());
+    let own = &night.members[last.proof.member];
+    let back = own
+        .between(last.at, last.at + RESTART)
+        .find(|(_, event)| event.fact.kind == Kind::Leader)
+        .map(|(_, event)| event.at);
+    let downs: Vec<_> = missing.iter().filter_map(|&member| night.members[member].down_near(first.at, 0, 0)).collect();
+    let is_shut_down = own.down_near(last.at, LAG, 0).is_some_and(|down| down.exit == Exit::Stopped);
+    let are_stopped = !downs.is_empty() && downs.iter().all(|down| down.exit == Exit::Stopped);
+    // The members of a cluster are never started or stopped at the same instant.
+    let least = match () {
+        () if first.is_starting && (back.is_some() || is_shut_down) => RESTART,
+        () if are_stopped && is_shut_down => LAG / 2,
+        () if downs.is_empty() && back.is_some() => 3 * night.election_timeout,
+        () => 0,
+    };
+    if run.len() < 2 || last.at - first.at < least {
+        return None;
+    }
+    let began = downs.iter().map(|down| down.from).max().unwrap_or(first.at).max(first.at - 2 * LAG).min(first.at);
+    let until = back.unwrap_or(last.at);
+    let (voters, name) = (night.voters_and_quorum(first.at).0, &own.name);
+    let time = format!("{}{}", if back.is_some() { "" } else { "at least " }, span(until - began));
+    let is_known = |member: &usize| night.members[*member].has_log();
+    let trouble = if missing.iter().any(is_known) {
+        let what = format!(
+            "Of the {voters} voters, {} took no part. For {time} there was no majority to elect a leader.",
+            names(night, &missing)
+        );
+        Trouble::new(Cause::LostMajority, missing, (began, until), Gravity::Fault, what)
+    } else {
+        let silent = if missing.is_empty() { "the others".to_owned() } else { names(night, &missing) };
+        let what = format!("For {time}, {name} found no majority: it heard nothing from {silent}.");
+        let doubt = format!(
+            "Whether the others were down, or {name} was cut off from them: their logs of that time are missing."
+        );
+        Trouble::new(Cause::LostMajority, missing, (began, until), Gravity::Fault, what).doubting(doubt)
+    };
+    let campaign = run.iter().rev().find(|lack| night.event(lack.proof).fact.kind == Kind::Campaign).unwrap_or(last);
+    let probes = trouble.members.iter().filter_map(|&member| {
+        let mut lines = night.lines_between(last.proof.member, began - LAG, until);
+        lines
+            .find(|(_, event)| {
+                event.fact.peer == night.members[member].id && matches!(event.fact.kind, Kind::ProbeFailed(_))
+            })
+            .map(|(proof, _)| proof)
+    });
+    let proofs: Vec<Proof> =
+        downs.iter().map(|down| down.proof).chain(probes).take(2).chain([first.proof, campaign.proof]).collect();
+    Some(Trouble { is_over: back.is_some(), harm: until - began + ELECTION_HARM, ..trouble.shown_by(proofs) })
+}
+
+/// Gives the harm of each lost majority to the troubles that say why its members were missing. Troubles that only say
+/// that they were missing become a part of it.
+pub fn take_over_harm(troubles: &mut [Trouble]) {
+    troubles.sort_by_key(|trouble| trouble.from);
+    let losses: Vec<usize> = (0..troubles.len()).filter(|&at| troubles[at].cause == Cause::LostMajority).collect();
+    for at in 0..troubles.len() {
+        let first = losses.partition_point(|&loss| troubles[loss].until < troubles[at].from - LAG);
+        for &loss in losses[first..].iter().take(64).filter(|loss| **loss != at) {
+            let Ok([loss, trouble]) = troubles.get_disjoint_mut([loss, at]) else { continue };
+            let is_at_once = trouble.from <= loss.until && (loss.from <= trouble.until + LAG || !trouble.is_over);
+            if !is_at_once
+                || !trouble.members.iter().any(|member| loss.members.contains(member))
+                    && trouble.gravity < Gravity::Lasting
+            {
+                continue;
+            }
+            if trouble.is_absence() || trouble.cause == Cause::MemberCrashed {
+                trouble.gravity = Gravity::Normal;
+                loss.doubt = loss.doubt.take().or(trouble.doubt.clone());
+            } else if trouble.gravity >= Gravity::Lasting {
+                trouble.harm += loss.harm;
+            }
+        }
+    }
+}
+
+/// The troubles for `elections`, and for long times without a leader in which no other trouble is known.
+pub fn unexplained(night: &Night, elections: &[Election], troubles: &[Trouble]) -> Vec<Trouble> {
+    let mut unknown = Vec::new();
+    for election in elections {
+        let Some(previous) = election.previous else { continue };
+        let name = night.name(previous);
+        let what = format!("{name} lost the leadership, and no line shows a reason.");
+        let doubt = match night.members[previous].has_log() {
+            true => {
+                "Whether a short stall or a few lost packets made the heartbeats late: neither is logged.".to_owned()
+            }
+            false => format!("What {name} did: its log is missing."),
+        };
+        let trouble =
+            Trouble::new(Cause::Unknown, vec![previous], (election.missed, election.at), Gravity::Fault, what);
+        let trouble = trouble.shown_by(election.loss.into_iter().chain([election.proof])).doubting(doubt);
+        unknown.push(Trouble { elections: 1, harm: (ELECTION_HARM + election.at - election.missed) / 2, ..trouble });
+    }
+    if unknown.is_empty() && !troubles.iter().any(|trouble| trouble.gravity >= Gravity::Fault) {
+        let is_down = |at| night.members.iter().any(|member| member.down_near(at, LAG, LAG).is_some());
+        let is_long =
+            |(from, until): &&(Micros, Micros)| until - from >= 5 * night.election_timeout || *until == night.end;
+        for &(from, until) in night.outages.iter().filter(is_long).filter(|(from, _)| !is_down(*from)) {
+            let lines = (0..night.members.len()).flat_map(|member| night.lines_between(member, from - SECOND, until));
+            let proofs = lines.filter(|(_, event)| {
+                matches!(event.fact.kind, Kind::LostLeader | Kind::Campaign | Kind::NoLeader | Kind::QuorumLost)
+            });
+            let what = "No leader was elected, and no line shows a reason.".to_owned();
+            let trouble = Trouble::new(Cause::Unknown, Vec::new(), (from, until), Gravity::Fault, what);
+            unknown.push(Trouble {
+                is_over: until < night.end,
+                ..trouble.shown_by(proofs.map(|(proof, _)| proof).take(3))
+            });
+        }
+    }
+    unknown
+}

@@ -1,0 +1,313 @@
+//! Troubles that members log in so many words: slow disks and requests, alarms, clocks, strangers.
+
+use std::collections::BTreeSet;
+
+use super::absences::{Away, LAG};
+use super::{Cause, Gravity, Trouble, names};
+use crate::event::{Event, Id, Kind, Micros, SECOND};
+use crate::member::{Proof, Standing};
+use crate::night::Night;
+use crate::words::{count, span};
+
+/// Warnings with a longer pause between them belong to two troubles.
+const PAUSE: Micros = 40 * SECOND;
+
+type Lines<'a> = [(Proof, &'a Event)];
+
+pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
+    let mut troubles = Vec::new();
+    let mut add = |lines: Vec<(Proof, &Event)>, pause: Micros, judge: &dyn Fn(&Night, &Lines<'_>) -> Trouble| {
+        let mut lines = lines;
+        lines.sort_by_key(|(_, event)| event.at);
+        troubles.extend(
+            lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= pause).map(|lines| judge(night, lines)),
+        );
+    };
+    let of_all =
+        |kinds: &[Kind]| night.lines().filter(|(_, event)| kinds.contains(&event.fact.kind)).collect::<Vec<_>>();
+    // Requests are slow, and queues are full, while a member or the leader is missing.
+    let is_calm = |at: Micros| {
+        let next = night.elections.partition_point(|election| election.at + LAG < at);
+        let is_near_planned =
+            night.elections.get(next).is_some_and(|election| election.is_planned && election.missed - LAG <= at);
+        let is_missing = |(member, own): (usize, &crate::member::Member)| {
+            own.down_near(at, SECOND, LAG).is_some_and(|down| down.until.is_some() || at < down.from + 2 * LAG)
+                || (own.has_log() && away.has(member, at, LAG))
+        };
+        !is_near_planned && !night.members.iter().enumerate().any(is_missing)
+    };
+    for member in 0..night.members.len() {
+        // A member that stood still takes that time for a slow disk, or for a difference of the clocks.
+        let own = |kinds: &[Kind]| {
+            let lines = night.lines_of(member).filter(|(_, event)| kinds.contains(&event.fact.kind));
+            lines.filter(|(_, event)| !away.has(member, event.at, 2 * SECOND)).collect::<Vec<_>>()
+        };
+        add(own(&[Kind::SlowSync]), PAUSE, &slow_disk);
+        let mut slow = own(&[Kind::LateHeartbeat, Kind::SlowRequest, Kind::TimedOut]);
+        slow.retain(|(_, event)| is_calm(event.at));
+        add(slow, PAUSE, &overload);
+        let mut congested = own(&[Kind::Congested]);
+        congested.retain(|(_, event)| {
+            is_calm(event.at) && night.index_of(event.fact.peer).is_none_or(|peer| !away.has(peer, event.at, LAG))
+        });
+        add(congested, PAUSE, &congestion);
+        add(own(&[Kind::DiskFull]), Micros::MAX, &disk_full);
+        add(own(&[Kind::TlsRefused]), Micros::MAX, &refused_certificates);
+    }
+    let mut drifts = of_all(&[Kind::ClockAhead]);
+    drifts.retain(|(proof, event)| {
+        let stalled = [Some(proof.member), night.index_of(event.fact.peer)]
+            .into_iter()
+            .flatten()
+            .any(|member| night.members[member].has_log() && away.has(member, event.at, PAUSE));
+        event.fact.value > 60 * SECOND || !stalled
+    });
+    let has_drift_warnings = !drifts.is_empty();
+    add(drifts, Micros::MAX, &clock_drift);
+    add(of_all(&[Kind::Mismatch]), Micros::MAX, &foreign_cluster);
+    add(of_all(&[Kind::Diverged]), Micros::MAX, &diverged);
+    // Quorate raises the same alarm for a disk that is nearly full.
+    if of_all(&[Kind::DiskFull]).is_empty() || !of_all(&[Kind::OverQuota]).is_empty() {
+        add(of_all(&[Kind::OverQuota, Kind::NoSpace]), Micros::MAX, &quota_full);
+    }
+    let mut callers = of_all(&[Kind::RemovedCalls]);
+    callers.retain(|(_, event)| {
+        let left = night.index_of(event.fact.peer).and_then(|peer| night.members[peer].left);
+        left.is_none_or(|left| event.until > left.saturating_add(LAG))
+    });
+    add(callers, Micros::MAX, &removed_calls);
+    troubles.extend(shifted_clocks(night).filter(|_| !has_drift_warnings));
+    troubles
+}
+
+fn times(lines: &Lines<'_>) -> (Micros, Micros) {
+    (lines[0].1.at, lines.iter().map(|(_, event)| event.until).max().unwrap_or(0))
+}
+
+fn total(lines: &Lines<'_>) -> u64 {
+    lines.iter().map(|(_, event)| u64::from(event.count)).sum()
+}
+
+/// The line of this kind with the largest value; of equal ones the first.
+fn worst<'a>(lines: &Lines<'a>, kind: Kind) -> Option<(Proof, &'a Event)> {
+    lines.iter().rev().filter(|(_, event)| event.fact.kind == kind).max_by_key(|(_, event)| event.fact.value).copied()
+}
+
+/// True if `lines` are a large part of all logs, as in an excerpt that was made for them.
+fn fill_the_logs(night: &Night, lines: &Lines<'_>) -> bool {
+    4 * total(lines) >= night.files.iter().map(|file| file.lines - file.unplaced).sum()
+}
+
+fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let (member, (from, until)) = (lines[0].0.member, times(lines));
+    let (proof, longest) = worst(lines, Kind::SlowSync).unwrap_or(lines[0]);
+    let took = longest.fact.value;
+    let what = match total(lines) {
+        1 => format!("A sync of the log of {} took {}.", night.name(member), span(took)),
+        many => format!(
+            "The disk of {} was slow: {many} syncs of its log took more than 1 s, up to {}.",
+            night.name(member),
+            span(took)
+        ),
+    };
+    let gravity = if lines.len() >= 2 || took > 5 * SECOND || fill_the_logs(night, lines) {
+        Gravity::Warning
+    } else {
+        Gravity::Slight
+    };
+    let trouble = Trouble::new(Cause::SlowDisk, vec![member], (from - lines[0].1.fact.value, until), gravity, what);
+    // k3s ends when it cannot renew a lease in time, and a kubelet kills a member whose probes time out.
+    let has_died = night.members[member]
+        .down_near(until, 3 * LAG, 0)
+        .is_some_and(|down| down.exit == crate::member::Exit::Vanished && down.from >= until);
+    let harm = if has_died && gravity == Gravity::Warning { 10 * SECOND } else { 0 };
+    Trouble {
+        amount: took,
+        harm,
+        ..trouble
+            .shown_by([proof, lines[0].0])
+            .doubting("Whether the disk itself is slow, or other programs keep it busy.")
+    }
+}
+
+fn overload(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let (member, (from, until)) = (lines[0].0.member, times(lines));
+    let mut parts = Vec::new();
+    let kinds =
+        [(Kind::LateHeartbeat, "late heartbeat"), (Kind::SlowRequest, "slow request"), (Kind::TimedOut, "timeout")];
+    for (kind, noun) in kinds {
+        let Some((_, event)) = worst(lines, kind) else { continue };
+        let number: u64 =
+            lines.iter().filter(|(_, event)| event.fact.kind == kind).map(|(_, event)| u64::from(event.count)).sum();
+        let most = if event.fact.value > 0 { format!(" (up to {})", span(event.fact.value)) } else { String::new() };
+        parts.push(count(number, noun) + &most);
+    }
+    let amount = lines.iter().map(|(_, event)| event.fact.value).max().unwrap_or(0);
+    let is_much = (lines.len() >= 5 && amount >= SECOND) || lines.len() >= 30 || fill_the_logs(night, lines);
+    let what = format!("{} logged {}.", night.name(member), crate::words::list(parts));
+    let gravity = if is_much { Gravity::Warning } else { Gravity::Slight };
+    let trouble =
+        Trouble::new(Cause::Overload, vec![member], (from - lines[0].1.fact.value.min(PAUSE), until), gravity, what);
+    let proofs = kinds.into_iter().filter_map(|(kind, _)| worst(lines, kind)).map(|(proof, _)| proof);
+    Trouble { amount, ..trouble.shown_by(proofs).doubting("Whether the processor, the disk or the network was short: a sync is logged only if it takes more than 1 s.") }
+}
+
+fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let member = lines[0].0.member;
+    let what = format!(
+        "Messages of {} were slow or were dropped on their way ({}).",
+        night.name(member),
+        count(total(lines), "warning")
+    );
+    let gravity = if lines.len() >= 3 || fill_the_logs(night, lines) { Gravity::Warning } else { Gravity::Slight };
+    let trouble = Trouble::new(Cause::SlowNetwork, vec![member], times(lines), gravity, what).shown_by([lines[0].0]);
+    trouble.doubting("Whether the network was slow, or the member that should receive them.")
+}
+
+fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let member = lines[0].0.member;
+    let what = format!("The disk of {} ran out of room.", night.name(member));
+    until_disarmed(
+        night,
+        Trouble::new(Cause::DiskFull, vec![member], times(lines), Gravity::Grave, what).shown_by([lines[0].0]),
+    )
+}
+
+fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let member = lines[0].0.member;
+    let what = format!("{} refused {} for a certificate.", night.name(member), count(total(lines), "connection"));
+    let gravity = if fill_the_logs(night, lines) || total(lines) >= 20 { Gravity::Warning } else { Gravity::Slight };
+    let trouble = Trouble::new(Cause::TlsFailure, vec![member], (lines[0].1.at, lines[0].1.at), gravity, what)
+        .shown_by([lines[0].0]);
+    trouble.doubting("Whether those were members or clients: compare their addresses.")
+}
+
+fn clock_drift(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let (proof, largest) = worst(lines, Kind::ClockAhead).unwrap_or(lines[0]);
+    // Only the member that is ahead warns. The wrong clock is that of the member in most pairs.
+    let pairs: BTreeSet<(usize, Option<usize>)> =
+        lines.iter().map(|(proof, event)| (proof.member, night.index_of(event.fact.peer))).collect();
+    let in_pairs =
+        |member: usize| pairs.iter().filter(|(ahead, behind)| *ahead == member || *behind == Some(member)).count();
+    let behind = night.index_of(largest.fact.peer);
+    let is_off = |member: usize| (in_pairs(member), night.members[member].clock_offset != 0);
+    let (odd, amount, relation, other) = match behind.filter(|behind| is_off(*behind) > is_off(proof.member)) {
+        Some(behind) => (behind, -largest.fact.value, "behind", night.name(proof.member)),
+        None => (proof.member, largest.fact.value, "ahead of", behind.map_or("a peer", |behind| night.name(behind))),
+    };
+    let what = format!(
+        "The clock of {} is {} {relation} that of {other}. That causes no election.",
+        night.name(odd),
+        span(amount)
+    );
+    let trouble = Trouble::new(Cause::ClockDrift, vec![odd], times(lines), Gravity::Warning, what).shown_by([proof]);
+    Trouble { amount, is_over: false, ..trouble.doubting("Which clock has the true time.") }
+}
+
+/// Clocks that differ by the times of elections, in logs that have a zone.
+fn shifted_clocks(night: &Night) -> impl Iterator<Item = Trouble> {
+    let has_zones = night.members.iter().all(|member| !member.lacks_zone);
+    let is_off = move |member: &usize| has_zones && night.members[*member].clock_offset.abs() > SECOND;
+    (0..night.members.len()).filter(is_off).map(|member| {
+        let amount = night.members[member].clock_offset;
+        let relation = if amount > 0 { "ahead of" } else { "behind" };
+        let what = format!("By the times at which it logs elections, the clock of {} is {} {relation} the others. That causes no election.", night.name(member), span(amount));
+        let own = night.lines_of(member).rfind(|(_, event)| event.fact.kind == Kind::Leader);
+        let same = own.and_then(|(_, own)| night.lines().find(|(proof, event)| proof.member != member && (event.fact.kind, event.fact.term) == (Kind::Leader, own.fact.term)));
+        let trouble = Trouble::new(Cause::ClockDrift, vec![member], (night.begin, night.end), Gravity::Warning, what);
+        Trouble { amount, is_over: false, ..trouble.shown_by(own.into_iter().chain(same).map(|(proof, _)| proof)).doubting("Which clock has the true time.") }
+    })
+}
+
+fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let is_ours = |member: usize| {
+        let own = &night.members[member];
+        own.standing != Standing::Foreign && own.clusters().last().is_none_or(|cluster| Some(cluster) == night.cluster)
+    };
+    let (ours, theirs): (Vec<_>, Vec<_>) = lines.iter().partition(|(proof, _)| is_ours(proof.member));
+    let peers: BTreeSet<Id> = ours.iter().map(|(_, event)| event.fact.peer).filter(|peer| *peer != 0).collect();
+    let is_replaced = |member: &usize| night.members[*member].standing == Standing::Member;
+    let replaced: Vec<usize> = peers.iter().filter_map(|peer| night.index_of(*peer)).filter(is_replaced).collect();
+    let strangers = Vec::from_iter(theirs.iter().map(|(proof, _)| proof.member).collect::<BTreeSet<_>>());
+    let asks = |event: &Event| event.text.contains("request sent") || event.text.contains("dial");
+    let (members, gravity, what) = if !replaced.is_empty() {
+        let what = format!("At the peer URL of {} answers a member of another cluster.", names(night, &replaced));
+        (replaced, Gravity::Lasting, what)
+    } else if !strangers.is_empty() {
+        let what =
+            format!("{} belongs to another cluster, and has the peer URLs of this one.", names(night, &strangers));
+        let gravity = if strangers.iter().any(is_replaced) { Gravity::Lasting } else { Gravity::Warning };
+        (strangers, gravity, what)
+    } else if ours.iter().any(|(_, event)| asks(event)) {
+        (
+            Vec::new(),
+            Gravity::Lasting,
+            format!("The peers of {} are in another cluster than it is.", night.name(lines[0].0.member)),
+        )
+    } else {
+        (
+            Vec::new(),
+            Gravity::Warning,
+            format!("A member of another cluster calls {}, and is refused.", night.name(lines[0].0.member)),
+        )
+    };
+    let asking = ours.iter().find(|(_, event)| asks(event));
+    let proofs = [asking, ours.first(), theirs.first()].into_iter().flatten().map(|(proof, _)| *proof);
+    let trouble = Trouble::new(Cause::ForeignCluster, members, times(lines), gravity, what).shown_by(proofs);
+    Trouble {
+        is_over: night.end - trouble.until > PAUSE,
+        ..trouble.doubting("Which of the two clusters has the data that you want.")
+    }
+}
+
+fn diverged(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let accused = lines.iter().find_map(|(_, event)| night.index_of(event.fact.peer));
+    let what = format!(
+        "The data of {} differ from those of the others.",
+        accused.map_or("a member", |member| night.name(member))
+    );
+    let trouble = Trouble::new(Cause::CorruptData, Vec::from_iter(accused), times(lines), Gravity::Grave, what);
+    until_disarmed(
+        night,
+        trouble
+            .shown_by(lines.iter().map(|(proof, _)| *proof).take(2))
+            .doubting("Since when they differ, and in which keys."),
+    )
+}
+
+fn quota_full(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let over = worst(lines, Kind::OverQuota);
+    let whose = over.map_or(String::new(), |(proof, _)| format!(" of {}", night.name(proof.member)));
+    let what = format!("The database{whose} reached its quota. The alarm NOSPACE refused all writes.");
+    let trouble = Trouble::new(
+        Cause::QuotaFull,
+        Vec::from_iter(over.map(|(proof, _)| proof.member)),
+        times(lines),
+        Gravity::Grave,
+        what,
+    );
+    let proofs = [over, worst(lines, Kind::NoSpace)].into_iter().flatten().map(|(proof, _)| proof);
+    until_disarmed(
+        night,
+        trouble
+            .shown_by(proofs)
+            .doubting("Whether keys or their history fill it: compare dbSize and dbSizeInUse after a compaction."),
+    )
+}
+
+/// Makes `trouble` last until its alarm is taken back.
+fn until_disarmed(night: &Night, trouble: Trouble) -> Trouble {
+    let disarmed =
+        night.lines().filter(|(_, event)| event.fact.kind == Kind::Disarmed && event.at >= trouble.until - SECOND);
+    let end = disarmed.map(|(_, event)| event.at).min();
+    let until = end.unwrap_or(night.end).max(trouble.from);
+    Trouble { until, is_over: end.is_some(), harm: until - trouble.from, ..trouble }
+}
+
+fn removed_calls(night: &Night, lines: &Lines<'_>) -> Trouble {
+    let (id, member) = (lines[0].1.fact.peer, night.index_of(lines[0].1.fact.peer));
+    let name = member.map_or_else(|| format!("{id:x}"), |member| night.name(member).to_owned());
+    let what = format!("{name} was removed from the cluster, and still calls it.");
+    Trouble::new(Cause::RemovedMember, Vec::from_iter(member), times(lines), Gravity::Warning, what)
+        .shown_by([lines[0].0])
+}

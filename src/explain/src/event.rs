@@ -1,0 +1,278 @@
+//! What a log line says, in a form that does not depend on the release that wrote it.
+
+/// A time in microseconds since 1970, or a duration in microseconds.
+pub type Micros = i64;
+
+/// One second.
+pub const SECOND: Micros = 1_000_000;
+
+/// The id of a member or of a cluster. 0 stands for none, as in Raft.
+pub type Id = u64;
+
+/// The kinds of lines. The comments say what [`Fact::peer`] and [`Fact::value`] mean for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// Any other line of a member. It shows that the process ran.
+    Alive,
+    /// A line with settings or names, which are in its notes.
+    About,
+    /// Lines were dropped here, to save memory.
+    Hole,
+    /// A process begins.
+    Boot,
+    /// The member has opened its data, or has created it.
+    Started(Start),
+    /// The process was asked to stop.
+    Stopping,
+    /// The process ends by an error.
+    Ended(Ending),
+    /// The member takes a role.
+    Became(Role),
+    /// It starts an election.
+    Campaign,
+    /// It learns that the peer leads. The value is the id of the leader before, if the line has it.
+    Leader,
+    /// It no longer knows the peer as its leader.
+    LostLeader,
+    /// It has no leader, and drops a request.
+    NoLeader,
+    /// As the leader, it has not heard from a majority.
+    QuorumLost,
+    /// It gives its vote to the peer. The value is the id that had its vote before.
+    Voted,
+    /// It refuses or ignores the peer's request for a vote, or answers a pre-vote. The value is the id that has its vote.
+    Asked,
+    /// It counts the peer's vote.
+    VoteCounted,
+    /// It has received some other message from the peer.
+    Heard,
+    /// Leadership is handed over on purpose.
+    Transfer,
+    /// A connection to the peer works.
+    Reachable,
+    /// A stream of Raft's messages to or from the peer has failed.
+    Unreachable(Failure),
+    /// A probe of the peer has failed. This is logged up to some seconds later.
+    ProbeFailed(Failure),
+    /// A write of the log took as long as the value.
+    SlowSync,
+    /// A heartbeat was late by the value.
+    LateHeartbeat,
+    /// A request took as long as the value.
+    SlowRequest,
+    /// A request has timed out.
+    TimedOut,
+    /// Messages for the peer are dropped, because their queue is full.
+    Congested,
+    /// This member's clock is ahead of the peer's by the value.
+    ClockAhead,
+    /// The peer is in another cluster.
+    Mismatch,
+    /// A connection was refused for its certificate.
+    TlsRefused,
+    /// The database has reached its quota.
+    OverQuota,
+    /// The disk is full, or nearly.
+    DiskFull,
+    /// The NOSPACE alarm is raised, or refuses a write.
+    NoSpace,
+    /// The data of the peer, or of some member, differ from the others'.
+    Diverged,
+    /// An alarm is taken back.
+    Disarmed,
+    /// The peer is added. The value is 1 for a learner.
+    Added,
+    /// The peer becomes a voter.
+    Promoted,
+    /// The peer is removed.
+    Removed,
+    /// The peer was removed, and still calls.
+    RemovedCalls,
+    /// The member receives a snapshot.
+    SnapshotReceived,
+    /// The member sends a snapshot to the peer.
+    SnapshotSent,
+    /// The member defragments its database.
+    Defragmenting,
+}
+
+/// With which data a member starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Start {
+    Empty,
+    Again,
+    Forced,
+}
+
+/// Why a process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Ending {
+    /// It has no data, and the cluster knows that it had some.
+    Bootstrapped,
+    /// Its log lacks entries that it had acknowledged. The value is its last index.
+    LogTooShort,
+    /// Its files cannot be read.
+    Damaged,
+    /// Its disk is full.
+    DiskFull,
+    /// Its disk fails.
+    DiskError,
+    /// It was removed from the cluster.
+    Removed,
+    /// Its flags do not fit the machine or the cluster.
+    Configuration,
+    /// It has run out of memory.
+    OutOfMemory,
+    /// The system reports that a signal has ended it.
+    Killed,
+    /// Some other error.
+    Other,
+}
+
+/// A member's role in Raft.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Follower,
+    PreCandidate,
+    Candidate,
+    Leader,
+}
+
+/// How an exchange with a peer has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Failure {
+    /// No process listens there.
+    Refused,
+    /// The connection was closed or reset, or the line does not say.
+    Closed,
+    /// Nothing more has arrived on a stream.
+    Silent,
+    /// A new connection or a request got no answer.
+    NoAnswer,
+    /// The peer's name cannot be resolved.
+    Name,
+    Tls,
+}
+
+/// Names and settings in a line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Note {
+    Name(String),
+    Program(String),
+    Cluster(Id),
+    /// A member of the same cluster.
+    Peer(Id),
+    /// A member and its peer URL.
+    Url(Id, String),
+    /// A name and a peer URL of `--initial-cluster`.
+    Founder(String, String),
+    /// A flag and its value.
+    Setting(&'static str, u64),
+}
+
+/// What one line says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fact {
+    pub kind: Kind,
+    /// The member that wrote the line, if the line says so.
+    pub own: Id,
+    pub peer: Id,
+    /// The writer's term, or 0.
+    pub term: u64,
+    pub value: i64,
+    pub notes: Vec<Note>,
+}
+
+/// A line, or a quick series of lines that say the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    pub fact: Fact,
+    pub at: Micros,
+    /// The time of the last line of the series.
+    pub until: Micros,
+    pub count: u32,
+    /// The file, as an index into the list of files.
+    pub file: u32,
+    /// The number of the line. In a series it is the line with the largest value.
+    pub line: u64,
+    /// The message with its important fields, without control characters.
+    pub text: Box<str>,
+}
+
+impl Kind {
+    /// True if a member can write thousands of such lines, and one more says little.
+    pub fn is_noise(self) -> bool {
+        use Kind::*;
+        matches!(
+            self,
+            Alive
+                | NoLeader
+                | Unreachable(_)
+                | ProbeFailed(_)
+                | LateHeartbeat
+                | SlowRequest
+                | TimedOut
+                | Congested
+                | ClockAhead
+                | Mismatch
+                | TlsRefused
+                | OverQuota
+                | DiskFull
+                | NoSpace
+                | RemovedCalls
+        )
+    }
+
+    /// True if the line proves that a message of its peer has arrived.
+    pub fn is_from_peer(self) -> bool {
+        matches!(self, Self::Voted | Self::Asked | Self::VoteCounted | Self::Heard | Self::Leader)
+    }
+
+    /// How an exchange with the peer has failed, if the line is about that.
+    pub fn failure(self) -> Option<Failure> {
+        match self {
+            Self::Unreachable(failure) | Self::ProbeFailed(failure) => Some(failure),
+            _ => None,
+        }
+    }
+
+    /// True if the line is among the first ones of a process.
+    pub fn is_start(self) -> bool {
+        matches!(self, Self::Boot | Self::Started(_))
+    }
+}
+
+impl Fact {
+    pub fn new(kind: Kind) -> Self {
+        Self { kind, own: 0, peer: 0, term: 0, value: 0, notes: Vec::new() }
+    }
+
+    pub fn own(self, own: Option<Id>) -> Self {
+        Self { own: own.unwrap_or(0), ..self }
+    }
+
+    pub fn peer(self, peer: Option<Id>) -> Self {
+        Self { peer: peer.unwrap_or(0), ..self }
+    }
+
+    pub fn term(self, term: Option<u64>) -> Self {
+        Self { term: term.unwrap_or(0), ..self }
+    }
+
+    pub fn value(self, value: Option<i64>) -> Self {
+        Self { value: value.unwrap_or(0), ..self }
+    }
+
+    pub fn notes(mut self, notes: impl IntoIterator<Item = Note>) -> Self {
+        self.notes.extend(notes.into_iter().take(32));
+        self
+    }
+}
+
+impl Event {
+    /// Moves the event in time.
+    pub fn shift(&mut self, by: Micros) {
+        self.at += by;
+        self.until += by;
+    }
+}

@@ -1,0 +1,197 @@
+//! Works out who led when, and when the cluster had no leader.
+
+use std::collections::BTreeMap;
+
+use crate::event::{Kind, Micros, Role, SECOND};
+use crate::member::{Exit, Proof, Standing};
+use crate::night::Night;
+
+/// A member begins to lead.
+#[derive(Clone, Copy, Debug)]
+pub struct Election {
+    /// When the first member logged it.
+    pub at: Micros,
+    /// The term.
+    pub term: u64,
+    /// The index of the leader.
+    pub leader: usize,
+    /// The leader before, if it is known.
+    pub previous: Option<usize>,
+    /// True for the first leader, and after a hand-over or a stop.
+    pub is_planned: bool,
+    /// From when on the leader before was missed.
+    pub missed: Micros,
+    /// The line that shows the new leader.
+    pub proof: Proof,
+    /// The line in which a member gives up the leader before.
+    pub loss: Option<Proof>,
+}
+
+/// What a member knows about the leader.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum View {
+    Unknown,
+    Follows(usize),
+    /// It has just started, and waits for the leader's first message.
+    Waits,
+    Lacks,
+    Away,
+}
+
+/// All lines of the members in the order of time.
+fn all_lines(night: &Night) -> Vec<(Micros, Proof)> {
+    let mut lines: Vec<_> = night.lines().map(|(proof, event)| (event.at, proof)).collect();
+    lines.sort();
+    lines
+}
+
+/// The elections, in order.
+pub fn elections(night: &Night) -> Vec<Election> {
+    let mut elections = Vec::<Election>::new();
+    let (mut term, mut leader) = (0, None);
+    // For each member: its term, its last loss of a leader, and whether it has known none since its start.
+    let mut states = vec![(0, None::<Proof>, false); night.members.len()];
+    for (at, proof) in all_lines(night) {
+        let (fact, state) = (&night.event(proof).fact, &mut states[proof.member]);
+        // A cluster that was restored or made anew counts its terms from the beginning.
+        if fact.kind == Kind::Became(Role::Follower) && fact.term < state.0 && state.2 {
+            term = term.min(fact.term);
+        }
+        state.0 = if fact.term > 0 { fact.term } else { state.0 };
+        let winner = match fact.kind {
+            Kind::Started(_) => {
+                *state = (state.0, None, true);
+                continue;
+            }
+            Kind::Hole => {
+                leader = None;
+                continue;
+            }
+            Kind::LostLeader => {
+                leader = leader.or(night.index_of(fact.peer));
+                state.1 = Some(proof);
+                continue;
+            }
+            Kind::Became(Role::Leader) => Some(proof.member),
+            Kind::Leader => night.index_of(fact.peer),
+            _ => None,
+        };
+        let Some(winner) = winner else { continue };
+        let (loss, is_new) = (state.1.take(), std::mem::take(&mut state.2));
+        let is_found_again = term == 0
+            && leader == Some(winner)
+            && loss.is_some_and(|loss| {
+                night.event(loss).fact.term == fact.term
+                    && loss.member != winner
+                    && !night.members[loss.member].logged(Kind::Voted, night.event(loss).at, at)
+            });
+        let is_known = elections.last().is_some_and(|last| (last.term, last.leader) == (fact.term, winner));
+        if fact.term <= term || is_known {
+            term = term.max(fact.term);
+            continue;
+        }
+        let previous = leader.or(night.index_of(fact.value.cast_unsigned()));
+        let since = elections.last().map_or(night.begin, |last| last.at);
+        let missed = loss.map_or(at, |loss| missed_since(night, loss)).max(since).min(at);
+        let is_planned =
+            is_found_again || previous.is_none_or(|previous| is_planned(night, previous, since, at, is_new));
+        elections.push(Election { at, term: fact.term, leader: winner, previous, is_planned, missed, proof, loss });
+        (term, leader) = (fact.term, Some(winner));
+    }
+    elections
+}
+
+/// A member that gives up its leader by a campaign has not heard from it for an election timeout.
+fn missed_since(night: &Night, loss: Proof) -> Micros {
+    let at = night.event(loss).at;
+    let has_timed_out = night.members[loss.member].logged(Kind::Campaign, at - SECOND / 10, at);
+    at - if has_timed_out { night.election_timeout } else { 0 }
+}
+
+/// True if the leader `previous`, elected at `since`, was replaced at `at` on purpose. `is_new` is true if the member
+/// that reports it has known no leader since its start.
+fn is_planned(night: &Night, previous: usize, since: Micros, at: Micros, is_new: bool) -> bool {
+    let (old, near) = (&night.members[previous], (at - 2 * night.election_timeout).max(since));
+    let is_handed_over = night.members.iter().any(|member| member.logged(Kind::Transfer, near, at + SECOND));
+    let first_down = old.downs.get(old.downs.partition_point(|down| down.from < since));
+    let has_stopped = first_down.is_some_and(|down| down.exit == Exit::Stopped && down.from <= at + SECOND);
+    let has_left = old.left.is_some_and(|left| left <= at + SECOND);
+    // Quorate hands over by itself when its disk hangs.
+    (is_handed_over && !old.logged(Kind::SlowSync, near, at + SECOND))
+        || has_stopped
+        || has_left
+        || (is_new && !old.runs_at(at))
+}
+
+/// The times without a leader that a majority follows, in order. `absences` are those of members whose process was not
+/// seen to end.
+pub fn outages(night: &Night, absences: &[(usize, Micros, Option<Micros>)]) -> Vec<(Micros, Micros)> {
+    let mut changes = Vec::new();
+    for (proof, event) in night.lines().filter(|(proof, _)| night.members[proof.member].standing == Standing::Member) {
+        let view = match event.fact.kind {
+            Kind::Leader => night.index_of(event.fact.peer).map_or(View::Unknown, View::Follows),
+            Kind::Became(Role::Leader) => View::Follows(proof.member),
+            Kind::LostLeader | Kind::Campaign | Kind::NoLeader | Kind::QuorumLost => View::Lacks,
+            Kind::Hole => View::Unknown,
+            kind if kind.is_start() => View::Waits,
+            _ => continue,
+        };
+        if view != View::Lacks || night.members[proof.member].down_near(event.at, 0, -1).is_none() {
+            changes.push((event.at, proof.member, view));
+        }
+    }
+    for (at, member) in night.members.iter().enumerate() {
+        changes.extend(member.downs.iter().map(|down| (down.from, at, View::Away)));
+        let end = member.log_end().filter(|end| member.down_near(Micros::MAX / 2, 0, 0).is_none() && *end < night.end);
+        changes.extend(end.map(|end| (end + 2 * night.election_timeout, at, View::Unknown)));
+    }
+    for &(member, from, until) in absences {
+        changes.push((from, member, View::Away));
+        changes.extend(until.map(|until| (until - 1, member, View::Unknown)));
+    }
+    changes.sort_by_key(|(at, ..)| *at);
+
+    let mut views = vec![View::Unknown; night.members.len()];
+    let (mut outages, mut since, mut is_felt) = (Vec::new(), None, false);
+    for (at, member, view) in changes.into_iter().filter(|(at, ..)| *at <= night.end) {
+        views[member] = view;
+        if has_leader(night, &views, at) {
+            outages.extend(since.take().map(|since| (since, at)));
+        } else {
+            is_felt = (is_felt && since.is_some()) || view == View::Lacks;
+            since = since.or(Some(at));
+        }
+    }
+    // A cluster that is shut down, or that is just being founded, is not missing its leader.
+    outages.extend(since.filter(|_| is_felt).map(|since| (since, night.end)));
+    let founded = night.elections.first().filter(|first| first.previous.is_none()).map(|first| first.at);
+    outages.retain(|(from, until)| founded.is_none_or(|founded| *from > founded || until - from > 60 * SECOND));
+    outages.extend(
+        night.elections.iter().filter(|election| !election.is_planned).map(|election| (election.missed, election.at)),
+    );
+    outages.retain(|(from, until)| from < until);
+    outages.sort();
+    outages.dedup_by(|next, earlier| {
+        let is_same = next.0 <= earlier.1;
+        earlier.1 = if is_same { earlier.1.max(next.1) } else { earlier.1 };
+        is_same
+    });
+    outages
+}
+
+fn has_leader(night: &Night, views: &[View], at: Micros) -> bool {
+    let mut counts = BTreeMap::<View, usize>::new();
+    for (member, view) in night.members.iter().zip(views) {
+        *counts.entry(*view).or_default() += usize::from(member.votes_at(at));
+    }
+    let count = |view| counts.get(&view).copied().unwrap_or(0);
+    let (voters, quorum) = night.voters_and_quorum(at);
+    let unknown = count(View::Unknown) + voters.saturating_sub(counts.values().sum());
+    let is_followed = |(view, followers): (&View, &usize)| match *view {
+        View::Follows(leader) => {
+            (views[leader] == *view || views[leader] == View::Unknown) && followers + unknown >= quorum
+        }
+        _ => false,
+    };
+    counts.iter().any(is_followed) || (count(View::Lacks) == 0 && unknown >= quorum)
+}

@@ -1,0 +1,135 @@
+//! Works out when each member belonged to the cluster, and when its process ran.
+
+use crate::event::{Ending, Event, Failure, Kind, Micros, SECOND};
+use crate::member::{Down, Exit, Member, Proof, Standing};
+
+/// A member that starts logs old changes of members again, within about this time.
+const REPLAY: Micros = 3 * SECOND;
+
+/// Sets when each member was added, promoted and removed.
+pub fn find_changes(members: &mut [Member]) {
+    let mut changes = Vec::new();
+    for member in members.iter() {
+        let mut started = None;
+        for event in &member.events {
+            match event.fact.kind {
+                Kind::Started(_) => started = Some(event.at),
+                Kind::Added | Kind::Promoted | Kind::Removed => {
+                    let is_old = started.is_some_and(|started| event.at - started < REPLAY);
+                    changes.push((event.at, event.fact.kind, event.fact.peer, event.fact.value, is_old));
+                }
+                _ => {}
+            }
+        }
+    }
+    changes.sort();
+    for member in members.iter_mut().filter(|member| member.id != 0) {
+        let first = |wanted| changes.iter().find(|(_, kind, peer, ..)| (*kind, *peer) == (wanted, member.id));
+        let time = |&(at, .., is_old): &(Micros, Kind, u64, i64, bool)| if is_old { Micros::MIN } else { at };
+        let begin = member.events.first().map_or(Micros::MAX, |event| event.at);
+        member.joined = first(Kind::Added).map(time).filter(|at| *at != Micros::MIN && *at - REPLAY < begin);
+        member.left = first(Kind::Removed).map(time);
+        let promoted = first(Kind::Promoted).map(time);
+        member.learner_until = promoted.or(first(Kind::Added).filter(|added| added.3 == 1).map(|_| Micros::MAX));
+    }
+}
+
+/// Sets the times in which each member was down.
+pub fn find_downs(members: &mut [Member]) {
+    for at in 0..members.len() {
+        if members[at].standing == Standing::Member {
+            members[at].downs = downs(members, at);
+        }
+    }
+}
+
+fn downs(members: &[Member], own: usize) -> Vec<Down> {
+    let events = &members[own].events;
+    let proof = |event| Proof { member: own, event };
+    let (mut downs, mut current, mut has_run) = (Vec::new(), None::<Down>, false);
+    for (index, event) in events.iter().enumerate() {
+        let begun = |exit| Down { from: event.at, until: None, exit, proof: proof(index), back: None };
+        let over = |down| Down { until: Some(event.at), back: Some(proof(index)), ..down };
+        match event.fact.kind {
+            Kind::Stopping => current = current.or(Some(begun(Exit::Stopped))),
+            Kind::Ended(ending) => {
+                let is_vague = matches!(ending, Ending::Other | Ending::Killed);
+                let says_more = |down: &Down| match down.exit {
+                    Exit::Stopped => !is_vague || !has_run,
+                    exit => !is_vague && matches!(exit, Exit::Failed(Ending::Other | Ending::Killed)),
+                };
+                if current.as_ref().is_none_or(says_more) {
+                    let from = current.map_or(event.at, |down| down.from);
+                    current = Some(Down { from, ..begun(Exit::Failed(ending)) });
+                }
+            }
+            kind if kind.is_start() => {
+                let vanished = || {
+                    let last = last_sign(&events[..index], event.at);
+                    let missed = first_missed(members, own, last, event.at);
+                    let (from, proof) = missed.unwrap_or((event.at, proof(index)));
+                    Down { from, proof, ..begun(Exit::Vanished) }
+                };
+                downs.extend(current.take().or_else(|| has_run.then(vanished)).map(over));
+                has_run = kind != Kind::Boot;
+            }
+            Kind::Hole => {
+                downs.extend(current.take().map(over));
+                has_run = false;
+            }
+            Kind::Leader
+            | Kind::Campaign
+            | Kind::SlowRequest
+            | Kind::SlowSync
+            | Kind::LateHeartbeat
+            | Kind::Reachable => {
+                // An excerpt may lack the lines of the start.
+                downs.extend(current.take_if(|down| event.at - down.from > 30 * SECOND).map(over));
+                has_run = true;
+            }
+            _ => {}
+        }
+    }
+    downs.extend(current.or_else(|| gone_for_good(members, own)));
+    downs
+}
+
+/// The time of the last line before a start at `start`. The new process writes a few lines before that.
+fn last_sign(before: &[Event], start: Micros) -> Micros {
+    let is_old = |event: &&Event| event.fact.kind != Kind::Alive || start - event.at > 2 * SECOND;
+    before.iter().rev().find(is_old).map_or(start, |event| event.at)
+}
+
+/// The first line in this time in which another member misses the member `own`, and after which it does not reach it.
+fn first_missed(members: &[Member], own: usize, from: Micros, until: Micros) -> Option<(Micros, Proof)> {
+    let id = members[own].id;
+    let of = |(member, other): (usize, &Member)| {
+        let about = other.between(from - SECOND, until).rev().filter(|(_, event)| event.fact.peer == id && id != 0);
+        let since =
+            about.take_while(|(_, event)| event.fact.kind != Kind::Reachable && !event.fact.kind.is_from_peer());
+        let misses =
+            |(_, event): &(usize, &Event)| event.fact.kind.failure().is_some() || event.fact.kind == Kind::LostLeader;
+        since.filter(misses).last().map(|(event, first)| (first.at.max(from), Proof { member, event }))
+    };
+    members.iter().enumerate().filter(|(at, _)| *at != own).filter_map(of).min()
+}
+
+/// The end of a member whose log just ends, if others then find its port closed.
+fn gone_for_good(members: &[Member], own: usize) -> Option<Down> {
+    let last = members[own].log_end()?;
+    let (from, proof) = first_missed(members, own, last, Micros::MAX)?;
+    let (mut is_closed, id) = (false, members[own].id);
+    for other in members {
+        // The logs of a cluster that is shut down end a little one after the other.
+        let goes_on = other.log_end().is_some_and(|end| end > from + 2 * SECOND)
+            && other.down_near(from, 2 * SECOND, 0).is_none();
+        for (_, event) in other.between(from, Micros::MAX).filter(|(_, event)| event.fact.peer == id) {
+            match event.fact.kind {
+                Kind::Reachable => return None,
+                kind if kind.failure() == Some(Failure::Refused) => is_closed |= goes_on,
+                _ => {}
+            }
+        }
+    }
+    is_closed.then_some(Down { from, until: None, exit: Exit::Vanished, proof, back: None })
+}

@@ -1,0 +1,132 @@
+//! A member, with all that its own log says about it.
+
+use crate::event::{Ending, Event, Id, Kind, Micros, Note, SECOND};
+
+/// A member of the cluster, with or without a log.
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    /// Its id, or 0 if the logs do not show it.
+    pub id: Id,
+    /// Its name, or else its host, its file or its id.
+    pub name: String,
+    /// Whether it belongs to the cluster.
+    pub standing: Standing,
+    /// How far the times in its log were ahead of the others', before they were corrected.
+    pub clock_offset: Micros,
+    /// When it was added, if that happened during the logs.
+    pub joined: Option<Micros>,
+    /// Until when it was a learner.
+    pub learner_until: Option<Micros>,
+    /// When it was removed. The smallest number stands for a time before the logs.
+    pub left: Option<Micros>,
+    /// The times in which its process did not run, in order.
+    pub downs: Vec<Down>,
+    /// Its log, in the order of time.
+    pub(crate) events: Vec<Event>,
+    pub(crate) lacks_zone: bool,
+    pub(crate) is_coarse: bool,
+}
+
+/// How a log relates to the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// It is a member's.
+    #[default]
+    Member,
+    /// It is from another cluster that has talked to this one.
+    Foreign,
+    /// It has the lines of a shared file that do not show which member wrote them.
+    Mixed,
+}
+
+/// A time in which a member's process did not run.
+#[derive(Clone, Copy, Debug)]
+pub struct Down {
+    /// When it ended.
+    pub from: Micros,
+    /// When the next one began.
+    pub until: Option<Micros>,
+    /// How it ended.
+    pub exit: Exit,
+    /// The line that shows the end.
+    pub proof: Proof,
+    /// The first line of the next process.
+    pub back: Option<Proof>,
+}
+
+/// How a process has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// It was asked to.
+    Stopped,
+    /// It has logged an error, or the system has.
+    Failed(Ending),
+    /// Without a word.
+    Vanished,
+}
+
+/// A line in the log of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Proof {
+    /// The index of the member.
+    pub member: usize,
+    pub(crate) event: usize,
+}
+
+impl Member {
+    /// True if its own log is there.
+    pub fn has_log(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    /// The program and the version with which it was last started.
+    pub fn program(&self) -> Option<&str> {
+        self.notes()
+            .filter_map(|note| if let Note::Program(program) = note { Some(program.as_str()) } else { None })
+            .last()
+    }
+
+    /// True if it counts for the majority at this time.
+    pub fn votes_at(&self, at: Micros) -> bool {
+        let is_past = |time: Option<Micros>| time.is_none_or(|time| time <= at);
+        let has_left = self.left.is_some_and(|left| left <= at);
+        self.standing == Standing::Member && is_past(self.joined) && is_past(self.learner_until) && !has_left
+    }
+
+    pub(crate) fn notes(&self) -> impl Iterator<Item = &Note> {
+        self.events.iter().flat_map(|event| &event.fact.notes)
+    }
+
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = Id> {
+        self.notes().filter_map(|note| if let Note::Cluster(id @ 1..) = note { Some(*id) } else { None })
+    }
+
+    /// The events that begin in this time, with their indexes.
+    pub(crate) fn between(&self, from: Micros, until: Micros) -> impl DoubleEndedIterator<Item = (usize, &Event)> {
+        let first = self.events.partition_point(|event| event.at < from);
+        let end = self.events.partition_point(|event| event.at <= until);
+        (first..end).map(|index| (index, &self.events[index]))
+    }
+
+    /// True if it has logged a line of this kind in this time.
+    pub(crate) fn logged(&self, kind: Kind, from: Micros, until: Micros) -> bool {
+        self.between(from, until).any(|(_, event)| event.fact.kind == kind)
+    }
+
+    /// The time in which it was down that covers `at`, if each is taken to be longer by `before` and `after`.
+    pub(crate) fn down_near(&self, at: Micros, before: Micros, after: Micros) -> Option<&Down> {
+        let last = self.downs[..self.downs.partition_point(|down| down.from - before <= at)].last()?;
+        last.until.is_none_or(|until| at <= until + after).then_some(last)
+    }
+
+    /// True if its log has begun by this time, and its process runs and has had a moment to connect.
+    pub(crate) fn runs_at(&self, at: Micros) -> bool {
+        let begins = |first: &Event| first.at + if first.fact.kind.is_start() { 2 * SECOND } else { 0 };
+        self.events.first().is_some_and(|first| begins(first) <= at) && self.down_near(at, SECOND, 2 * SECOND).is_none()
+    }
+
+    /// The time of its last line.
+    pub(crate) fn log_end(&self) -> Option<Micros> {
+        self.events.iter().rev().take(64).map(|event| event.until).max()
+    }
+}

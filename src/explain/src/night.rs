@@ -1,0 +1,163 @@
+//! Everything that the logs tell, and the steps that work it out.
+
+use crate::causes::{self, Trouble, Verdict};
+use crate::event::{Event, Id, Kind, Micros, Note, SECOND};
+use crate::leaders::{self, Election};
+use crate::member::{Member, Proof, Standing};
+use crate::order::{self, Calendar};
+use crate::read::heap::Heap;
+use crate::read::{Error, LogFile};
+use crate::{clocks, identity, lives};
+
+/// What happened to one cluster. Members are named by their index in [`Night::members`].
+#[derive(Clone, Debug)]
+pub struct Night {
+    /// The files that were read.
+    pub files: Vec<LogFile>,
+    /// The id of the cluster, if a line has it.
+    pub cluster: Option<Id>,
+    /// The members, in the order of their names.
+    pub members: Vec<Member>,
+    /// The time of the first line.
+    pub begin: Micros,
+    /// The time of the last line.
+    pub end: Micros,
+    /// The election timeout in the logs, or else the default.
+    pub election_timeout: Micros,
+    /// The elections that were won, in order.
+    pub elections: Vec<Election>,
+    /// The times without a leader, in order.
+    pub outages: Vec<(Micros, Micros)>,
+    /// All that went wrong, in the order of its beginning.
+    pub troubles: Vec<Trouble>,
+    /// Which of the troubles are to blame.
+    pub verdict: Verdict,
+    pub(crate) calendar: Calendar,
+    /// Sentences about the clocks and the files.
+    pub(crate) remarks: Vec<String>,
+    /// What the logs cannot show.
+    pub(crate) doubts: Vec<String>,
+    /// The number of voters that the cluster must have beyond those in `members`.
+    unseen: isize,
+}
+
+impl Night {
+    pub(crate) fn of(mut heap: Heap, files: Vec<LogFile>, wanted: Option<Id>) -> Result<Self, Error> {
+        let (mut remarks, mut doubts) = (Vec::new(), Vec::new());
+        let calendar = order::complete_dates(&mut heap.streams);
+        let mut members = identity::members(heap.streams, &files);
+        let cluster = identity::keep_one_cluster(&mut members, wanted, &mut doubts)?;
+        let set_back: Vec<_> =
+            members.iter_mut().map(|member| order::put_in_order(member, &files, &mut remarks)).collect();
+        if calendar != Calendar::NoTimes {
+            clocks::align(&mut members, &set_back, &mut remarks, &mut doubts);
+        }
+        if heap.has_holes {
+            doubts.push("All that happened in the middle: there were too many elections and starts to keep. Give it a shorter time.".to_owned());
+        }
+        lives::find_changes(&mut members);
+        lives::find_downs(&mut members);
+        let events =
+            || members.iter().filter(|member| member.standing != Standing::Foreign).flat_map(|member| &member.events);
+        let mut night = Self {
+            begin: events().map(|event| event.at).min().unwrap_or(0),
+            end: events().map(|event| event.until).max().unwrap_or(0),
+            unseen: unseen(&members),
+            files,
+            cluster,
+            members,
+            calendar,
+            remarks,
+            doubts,
+            election_timeout: SECOND,
+            elections: Vec::new(),
+            outages: Vec::new(),
+            troubles: Vec::new(),
+            verdict: Verdict::default(),
+        };
+        if let Some(millis) = night.setting("election-timeout") {
+            night.election_timeout = millis.clamp(1, 50_000) as Micros * 1000;
+        }
+        night.elections = leaders::elections(&night);
+        causes::find(&mut night);
+        Ok(night)
+    }
+
+    /// The value of a flag at the last start that logged it. Times are in milliseconds, and a switch is 0 or 1.
+    pub fn setting(&self, flag: &str) -> Option<u64> {
+        let value =
+            |note: &Note| if let Note::Setting(name, value) = note { (*name == flag).then_some(*value) } else { None };
+        let set = self.lines().filter_map(|(_, event)| Some((event.at, event.fact.notes.iter().find_map(value)?)));
+        set.max().map(|(_, value)| value)
+    }
+
+    /// The number of voters at this time, and how many of them are a majority.
+    pub fn voters_and_quorum(&self, at: Micros) -> (usize, usize) {
+        let known = self.members.iter().filter(|member| member.votes_at(at)).count();
+        let voters = known.saturating_add_signed(self.unseen).max(1);
+        (voters, voters / 2 + 1)
+    }
+
+    /// The time without a leader, in all.
+    pub fn leaderless(&self) -> Micros {
+        self.outages.iter().map(|(from, until)| until - from).sum()
+    }
+
+    /// The member that led at this time, as far as the logs show it.
+    pub fn leader_at(&self, at: Micros) -> Option<usize> {
+        match self.elections.partition_point(|election| election.at <= at) {
+            0 => self.elections.first()?.previous,
+            after => Some(self.elections[after - 1].leader),
+        }
+    }
+
+    pub(crate) fn event(&self, proof: Proof) -> &Event {
+        &self.members[proof.member].events[proof.event]
+    }
+
+    pub(crate) fn index_of(&self, id: Id) -> Option<usize> {
+        self.members.iter().position(|member| member.id == id && id != 0)
+    }
+
+    pub(crate) fn name(&self, member: usize) -> &str {
+        &self.members[member].name
+    }
+
+    /// The events of one member.
+    pub(crate) fn lines_of(&self, member: usize) -> impl DoubleEndedIterator<Item = (Proof, &Event)> {
+        self.members[member].events.iter().enumerate().map(move |(event, line)| (Proof { member, event }, line))
+    }
+
+    /// The events of one member that begin in this time.
+    pub(crate) fn lines_between(
+        &self,
+        member: usize,
+        from: Micros,
+        until: Micros,
+    ) -> impl DoubleEndedIterator<Item = (Proof, &Event)> {
+        self.members[member].between(from, until).map(move |(event, line)| (Proof { member, event }, line))
+    }
+
+    /// The events of all members, one member after the other.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (Proof, &Event)> {
+        (0..self.members.len()).flat_map(|member| self.lines_of(member))
+    }
+}
+
+/// How many voters are missing in `members`. It is negative if a log without an id may be that of a known member.
+fn unseen(members: &[Member]) -> isize {
+    let members: Vec<_> = members.iter().filter(|member| member.standing == Standing::Member).collect();
+    let count = |which: fn(&Member) -> bool| members.iter().filter(|member| which(member)).count() as isize;
+    let (nameless, unlogged) = (count(|member| member.id == 0), count(|member| !member.has_log()));
+    let twice = (nameless - 1).clamp(0, unlogged);
+    let events = || members.iter().flat_map(|member| &member.events);
+    let is_listed =
+        events().any(|event| event.fact.notes.iter().any(|note| matches!(note, Note::Peer(_) | Note::Url(..))));
+    // A member alone wins its first campaign.
+    let has_peers = members.len() > 1
+        || events().any(|event| matches!(event.fact.kind, Kind::LostLeader | Kind::NoLeader))
+        || events().filter(|event| event.fact.kind == Kind::Campaign).count()
+            > events().filter(|event| event.fact.kind == Kind::Leader).count() + 1;
+    let least = if has_peers && !is_listed { 3 } else { 1 };
+    (least - members.len() as isize).max(-twice)
+}

@@ -1,0 +1,199 @@
+//! A known phrase in a message, and the ids and numbers around it.
+
+use super::fields::Fields;
+use super::stamp;
+use crate::event::{Ending, Fact, Failure, Id, Kind, Micros, Note, Role, Start};
+use crate::words::harmless;
+
+/// The fields that name the other member.
+const PEER_FIELDS: [&str; 11] = [
+    "remote-peer-id",
+    "peer-id",
+    "remote-member-id",
+    "peer",
+    "added-peer-id",
+    "removed-remote-peer-id",
+    "recovered-remote-peer-id",
+    "promoted-member-id",
+    "remote-peer-id-from",
+    "removed-member-id",
+    "accused",
+];
+
+/// A message, divided at a phrase.
+pub struct Found<'a> {
+    pub before: &'a str,
+    pub after: &'a str,
+    pub fields: &'a Fields<'a>,
+}
+
+/// The id at the beginning of `text`.
+pub fn id(text: &str) -> Option<Id> {
+    let word = text.split(|letter: char| !letter.is_ascii_alphanumeric()).next()?;
+    Id::from_str_radix(word, 16).ok()
+}
+
+/// The number at the beginning of `text`.
+pub fn number(text: &str) -> Option<u64> {
+    text.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// The text after the first `words`.
+pub fn past<'a>(text: &'a str, words: &str) -> Option<&'a str> {
+    text.split_once(words).map(|(_, rest)| rest)
+}
+
+/// The name or URL at the beginning of `text`.
+pub fn word(text: &str) -> Option<String> {
+    text.split([' ', ',', '"', ']', '\\']).find(|word| !word.is_empty()).map(|word| harmless(word, 100))
+}
+
+impl Found<'_> {
+    /// A fact of Raft, whose lines begin with the member's id and end with its term.
+    pub fn raft(&self, kind: Kind) -> Option<Fact> {
+        let before = self.before.trim_end();
+        let before = before.rfind(" [").filter(|&at| !before[at..].contains(']')).map_or(before, |at| &before[..at]);
+        let own = before.rsplit(|letter: char| !letter.is_ascii_alphanumeric()).next().and_then(id)?;
+        Some(Fact::new(kind).own(Some(own)).term(past(self.after, "at term ").or(Some(self.after)).and_then(term)))
+    }
+
+    pub fn became(&self, role: Role) -> Option<Fact> {
+        self.raft(Kind::Became(role))
+    }
+
+    /// A fact of Raft whose peer follows the phrase.
+    pub fn raft_with_peer(&self, kind: Kind) -> Option<Fact> {
+        let term = past(self.after, "at term ").and_then(number);
+        let peer = id(self.after).or_else(|| [" from ", " for ", " to "].iter().find_map(|word| self.id_past(word)));
+        Some(self.raft(kind)?.peer(peer).term(term))
+    }
+
+    /// An answer to a request for a vote.
+    pub fn ballot(&self, kind: Kind) -> Option<Fact> {
+        let held = past(self.before, "vote: ").and_then(id)?;
+        Some(self.raft_with_peer(kind)?.value(Some(held.cast_signed())))
+    }
+
+    pub fn id_past(&self, words: &str) -> Option<Id> {
+        past(self.after, words).and_then(id)
+    }
+
+    /// A fact whose peer is in a field, follows the phrase, or stands before it.
+    pub fn with_peer(&self, kind: Kind) -> Option<Fact> {
+        let is_long = |text: &&str| text.bytes().take_while(u8::is_ascii_hexdigit).count() >= 8;
+        let in_text = || {
+            let mut after = self.after.split([' ', '[', '(']).take(8);
+            after.find(is_long).or_else(|| self.before.trim_end().rsplit(' ').next().filter(is_long))
+        };
+        Some(Fact::new(kind).peer(self.fields.any(&PEER_FIELDS).or_else(in_text).and_then(id)))
+    }
+
+    /// A fact with the duration in the field `name`, or the first one after the phrase.
+    pub fn lasting(&self, kind: Kind, name: &str) -> Option<Fact> {
+        Some(Fact::new(kind).value(self.duration(name, self.after)))
+    }
+
+    pub fn duration(&self, name: &str, text: &str) -> Option<Micros> {
+        let in_text = || text.split([' ', '(', '[']).filter(|word| word.contains('s')).find_map(stamp::duration);
+        self.fields.get(name).and_then(stamp::duration).or_else(in_text)
+    }
+
+    /// A failed exchange with a peer.
+    pub fn failed(&self, kind: fn(Failure) -> Kind, reads_stream: bool) -> Option<Fact> {
+        let error = self.fields.any(&["error", "reason"]).unwrap_or(self.after);
+        let has = |words: &[&str]| words.iter().any(|word| error.contains(word));
+        let failure = if has(&["cluster ID mismatch"]) {
+            return self.with_peer(Kind::Mismatch);
+        } else if has(&["context canceled", "stopped", "was removed", "permanently removed"]) {
+            return None;
+        } else if has(&["connection refused", "Connection refused"]) {
+            Failure::Refused
+        } else if has(&["x509", "tls: ", "certificate", "HTTP response to HTTPS", "malformed HTTP response"]) {
+            Failure::Tls
+        } else if has(&["no such host", "lookup ", "resolve"]) {
+            Failure::Name
+        } else if has(&[
+            "timeout",
+            "timed out",
+            "deadline",
+            "no answer",
+            "nothing ",
+            "no route",
+            "No route",
+            "unreachable",
+        ]) {
+            if reads_stream || error.starts_with("failed to read") { Failure::Silent } else { Failure::NoAnswer }
+        } else {
+            Failure::Closed
+        };
+        self.with_peer(kind(failure))
+    }
+
+    /// The line of a start: `ID in cluster ID`, or fields.
+    pub fn started(&self, start: Start) -> Option<Fact> {
+        let own = self.fields.get("local-member-id").or(Some(self.after)).and_then(id)?;
+        Some(Fact::new(Kind::Started(start)).own(Some(own)).notes(self.cluster()))
+    }
+
+    pub fn cluster(&self) -> Option<Note> {
+        let text = self.fields.any(&["cluster-id", "local-member-cluster-id", "own-cluster"]);
+        let in_text = || [" cluster ", "local=", " want "].iter().find_map(|words| past(self.after, words));
+        text.or_else(in_text).and_then(id).map(Note::Cluster)
+    }
+
+    /// A line about a member of the cluster and its URL.
+    pub fn member(&self, kind: Kind) -> Option<Fact> {
+        let fact = self.with_peer(kind)?;
+        let urls = self.fields.any(&["added-peer-peer-urls", "recovered-remote-peer-urls", "remote-peer-urls"]);
+        let url = past(urls.unwrap_or(self.after), "[").and_then(word).map(|url| Note::Url(fact.peer, url));
+        let is_learner = self.fields.get("added-peer-is-learner") == Some("true");
+        Some(fact.value(Some(is_learner.into())).notes(url).notes(self.cluster()))
+    }
+
+    /// The line with all settings of a start.
+    pub fn settings(&self) -> Option<Fact> {
+        let get = |name: &str| self.fields.get(name);
+        let program = match get("quorate-version") {
+            Some(version) => word(version).map(|version| format!("Quorate {version}")),
+            None => get("etcd-version").and_then(word).map(|version| format!("etcd {version}")),
+        };
+        let millis = |name| Some(Note::Setting(name, get(name).and_then(stamp::duration)? as u64 / 1000));
+        let plain = |name| Some(Note::Setting(name, get(name).and_then(number)?));
+        let notes = [
+            get("name").and_then(word).map(Note::Name),
+            program.map(Note::Program),
+            millis("heartbeat-interval"),
+            millis("election-timeout"),
+            plain("snapshot-count"),
+            plain("quota-backend-bytes"),
+            get("pre-vote").map(|value| Note::Setting("pre-vote", u64::from(value == "true"))),
+        ];
+        let founders = founders(get("initial-cluster").unwrap_or_default());
+        Some(Fact::new(Kind::Boot).notes(notes.into_iter().flatten()).notes(founders))
+    }
+
+    pub fn setting(&self, name: &'static str) -> Option<Fact> {
+        about([Note::Setting(name, number(self.after)?)])
+    }
+}
+
+/// A number that is a whole word. An id that begins with digits is not a term.
+fn term(text: &str) -> Option<u64> {
+    text.split(|letter: char| !letter.is_ascii_alphanumeric()).next()?.parse().ok()
+}
+
+pub fn founders(list: &str) -> impl Iterator<Item = Note> {
+    list.split(',').filter_map(|pair| pair.split_once('=')).filter_map(|(a, b)| Some(Note::Founder(word(a)?, word(b)?)))
+}
+
+pub fn about(notes: impl IntoIterator<Item = Note>) -> Option<Fact> {
+    Some(Fact::new(Kind::About).notes(notes))
+}
+
+pub fn just(kind: Kind) -> Option<Fact> {
+    Some(Fact::new(kind))
+}
+
+pub fn ended(ending: Ending) -> Option<Fact> {
+    just(Kind::Ended(ending))
+}

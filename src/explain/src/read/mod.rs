@@ -1,0 +1,197 @@
+//! Reads logs into events.
+
+mod fields;
+mod found;
+pub mod heap;
+mod input;
+mod line;
+pub mod phrases;
+pub mod stamp;
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use heap::{Heap, Stream};
+use line::{Line, Writer};
+
+use crate::event::{Id, Kind};
+use crate::night::Night;
+use crate::words::harmless;
+
+/// With more streams than this, all further prefixes of a file share one.
+const STREAMS_MAX: usize = 4096;
+
+/// Why logs cannot be explained.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A file that was named cannot be opened.
+    #[error("cannot read {path}: {source}")]
+    Open {
+        /// The file.
+        path: String,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// No line is a member's. The text says what the files have instead.
+    #[error("{0}. Give the logs of the members of an etcd or Quorate cluster")]
+    NoLog(String),
+    /// The cluster that was asked for is not there. The text lists those that are.
+    #[error("these logs have no such cluster; they have: {0}")]
+    NoSuchCluster(String),
+}
+
+/// A file that was read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogFile {
+    /// Its path, without control characters.
+    pub name: String,
+    /// The number of its lines that are not empty.
+    pub lines: u64,
+    /// How many of them were not recognised as a member's.
+    pub unplaced: u64,
+    /// Why it could not be read to its end.
+    pub error: Option<String>,
+}
+
+/// Takes the file, the number and the text of a line that could not be placed. The text has no control characters.
+pub type Unplaced<'a> = &'a mut dyn FnMut(&str, u64, &str);
+
+/// Reads one log after the other, and then explains them together.
+#[derive(Default)]
+pub struct Reader<'a> {
+    heap: Heap,
+    files: Vec<LogFile>,
+    unplaced: Option<Unplaced<'a>>,
+}
+
+/// The streams of the file that is being read.
+#[derive(Default)]
+struct FileStreams {
+    by_prefix: BTreeMap<(String, String), usize>,
+    /// The prefix of the previous line, and its stream if it has one yet.
+    prefix: (String, String),
+    current: Option<usize>,
+    /// The name in the last heading of `tail` or `head`.
+    heading: String,
+}
+
+impl<'a> Reader<'a> {
+    /// A reader that gives each line that it cannot place to `unplaced`.
+    pub fn listing(unplaced: Unplaced<'a>) -> Self {
+        Self { unplaced: Some(unplaced), ..Self::default() }
+    }
+
+    /// Reads files, and all files below directories; `-` is the standard input. `progress` gets the bytes that were
+    /// read so far, and those of all files.
+    ///
+    /// # Errors
+    /// A file cannot be opened.
+    pub fn read_paths(&mut self, paths: &[PathBuf], progress: &mut dyn FnMut(u64, u64)) -> Result<(), Error> {
+        let failed = |path: &Path, source| Error::Open { path: harmless(&path.to_string_lossy(), 4096), source };
+        let mut files = Vec::new();
+        for path in paths {
+            if path.as_os_str() == "-" {
+                files.push((path.clone(), 0));
+            } else {
+                input::list(path, 0, &mut files).map_err(|error| failed(path, error))?;
+            }
+        }
+        let (total, mut done) = (files.iter().map(|(_, bytes)| bytes).sum(), 0);
+        for (path, _) in files {
+            let source: Box<dyn Read> = match path.to_str() {
+                Some("-") => Box::new(io::stdin()),
+                _ => Box::new(std::fs::File::open(&path).map_err(|error| failed(&path, error))?),
+            };
+            let mut count = |bytes| {
+                done += bytes;
+                progress(done, total);
+            };
+            self.read(&path.to_string_lossy(), &mut Counted { source, count: &mut count });
+        }
+        Ok(())
+    }
+
+    /// Reads one log. If `source` fails, the lines before the error count, and the explanation names the error.
+    pub fn read(&mut self, name: &str, source: &mut dyn Read) {
+        let mut file = LogFile { name: harmless(name, 4096), ..LogFile::default() };
+        let mut streams = FileStreams::default();
+        self.heap.begin_file();
+        let read = input::each_line(source, &mut |number, text| {
+            let mut is_placed = false;
+            if let Some(heading) = text.strip_prefix("==> ").and_then(|rest| rest.strip_suffix(" <==")) {
+                streams.heading = harmless(heading, 100);
+            }
+            line::parse(text, &mut |line| is_placed = self.place(&mut streams, number, line));
+            file.lines += 1;
+            file.unplaced += u64::from(!is_placed);
+            if let Some(unplaced) = self.unplaced.as_mut().filter(|_| !is_placed) {
+                unplaced(&file.name, number, &harmless(text, 1000));
+            }
+        });
+        file.error = read.err().map(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => "it is cut off".to_owned(),
+            _ => error.to_string(),
+        });
+        self.files.push(file);
+    }
+
+    /// Keeps what a line says. Returns false if it is not a member's.
+    fn place(&mut self, streams: &mut FileStreams, number: u64, line: &Line<'_>) -> bool {
+        if let Some(source) = line.source {
+            let source = if source.is_empty() { &streams.heading } else { source };
+            if streams.prefix.0 != source || streams.prefix.1 != line.process {
+                streams.prefix = (harmless(source, 100), harmless(line.process, 20));
+                streams.current = streams.by_prefix.get(&streams.prefix).copied();
+            }
+        }
+        let is_members = line.writer == Writer::Member || (line.writer == Writer::Alike && streams.current.is_some());
+        let Some(fact) = phrases::fact_of(line, is_members) else { return false };
+        let stream = *streams.current.get_or_insert_with(|| {
+            let is_full = self.heap.streams.len() >= STREAMS_MAX;
+            *streams.by_prefix.entry(if is_full { Default::default() } else { streams.prefix.clone() }).or_insert_with(
+                || {
+                    self.heap.streams.push(Stream::new(self.files.len() as u32, streams.prefix.0.clone()));
+                    self.heap.streams.len() - 1
+                },
+            )
+        });
+        self.heap.add(stream, number, line, fact);
+        true
+    }
+
+    /// Works out what happened to the cluster with this id, or to the one with the most logs.
+    ///
+    /// # Errors
+    /// The logs have no line of a member, or none of that cluster.
+    pub fn explain(self, cluster: Option<Id>) -> Result<Night, Error> {
+        let mut events = self.heap.streams.iter().flat_map(|stream| &stream.events);
+        // Some other programs have packages with the names of etcd's, so one such line proves nothing.
+        let is_enough = self.files.iter().any(|file| file.lines > 2 * file.unplaced);
+        if is_enough || events.any(|(event, _)| event.fact.kind != Kind::Alive) {
+            return Night::of(self.heap, self.files, cluster);
+        }
+        let lines: u64 = self.files.iter().map(|file| file.lines).sum();
+        let broken =
+            self.files.iter().find_map(|file| Some(format!("cannot read {}: {}", file.name, file.error.as_ref()?)));
+        Err(Error::NoLog(broken.unwrap_or_else(|| match (&self.files[..], lines) {
+            ([], _) => "there is no file".to_owned(),
+            ([file], 0) => format!("{} is empty", file.name),
+            (_, 0) => "the files are empty".to_owned(),
+            ([file], _) => format!("{} has no line that etcd or Quorate writes ({lines} read)", file.name),
+            _ => format!("the files have no line that etcd or Quorate writes ({lines} read)"),
+        })))
+    }
+}
+
+/// Tells how many bytes are read.
+struct Counted<'a> {
+    source: Box<dyn Read>,
+    count: &'a mut dyn FnMut(u64),
+}
+
+impl Read for Counted<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.source.read(buffer).inspect(|&bytes| (self.count)(bytes as u64))
+    }
+}

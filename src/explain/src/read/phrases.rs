@@ -1,0 +1,263 @@
+//! The phrases of etcd 2.0 to 3.7 and of Quorate that tell something, and what each tells.
+//!
+//! A phrase is searched anywhere in the message, because an unknown program may have put words in front. The leftmost
+//! one counts, so keys and values that a message quotes are never taken for phrases.
+
+use std::sync::LazyLock;
+
+use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
+
+use super::fields::{Fields, unescaped};
+use super::found::{Found, about, ended, founders, id, just, number, past, word};
+use super::line::{Line, Writer};
+use crate::event::{Ending, Fact, Kind, Note, Role, SECOND, Start};
+use crate::words::harmless;
+
+type Meaning = fn(&Found<'_>) -> Option<Fact>;
+
+/// Phrases that only a member writes, in groups with one meaning.
+#[rustfmt::skip]
+const SURE: &[(&[&str], Meaning)] = &[
+    // Raft.
+    (&[" became follower at term "], |m| m.became(Role::Follower)),
+    (&[" became pre-candidate at term "], |m| m.became(Role::PreCandidate)),
+    (&[" became candidate at term "], |m| m.became(Role::Candidate)),
+    (&[" became leader at term "], |m| m.became(Role::Leader)),
+    (&[" is starting a new election"], |m| m.raft(Kind::Campaign)),
+    (&[" elected leader "], |m| m.raft_with_peer(Kind::Leader)),
+    (&[" changed leader from "], |m| Some(m.raft_with_peer(Kind::Leader)?.peer(m.id_past(" to ")).value(id(m.after).map(u64::cast_signed)))),
+    (&[" lost leader "], |m| m.raft_with_peer(Kind::LostLeader)),
+    (&[" no leader at term "], |m| m.raft(Kind::NoLeader)),
+    (&[" stepped down to follower since quorum is not active"], |m| m.raft(Kind::QuorumLost)),
+    (&["] cast MsgVote for ", "] voted for "], |m| m.ballot(Kind::Voted)),
+    (&["] cast MsgPreVote for ", "] rejected MsgVote from ", "] rejected MsgPreVote from ", "] rejected vote from ",
+       "] ignored MsgVote from ", "] ignored MsgPreVote from ", "] ignored vote from "], |m| m.ballot(Kind::Asked)),
+    (&[" received MsgVoteResp from ", " received vote from "], |m| m.raft_with_peer(Kind::VoteCounted)),
+    (&[" received MsgPreVoteResp from ", " received MsgPreVoteResp rejection from ", " received MsgVoteResp rejection from ",
+       " received vote rejection from ", "] received a Msg", "] ignored a Msg"], |m| m.raft_with_peer(Kind::Heard)),
+    (&["] sent MsgVote request to ", "] sent MsgPreVote request to ", "] sent vote request to "], |m| m.raft_with_peer(Kind::Alive)),
+    (&["] received MsgTimeoutNow from ", "] starts to transfer leadership to ", " starts leadership transfer from "],
+        |m| Some(m.raft(Kind::Transfer)?.term(None))),
+    (&["leadership transfer starting", "leadership is handed over before"], |_| just(Kind::Transfer)),
+    (&["newRaft "], |m| {
+        let peers = past(m.after, "[peers: [")?.split(']').next()?.split(',').filter_map(id).map(Note::Peer);
+        Some(Fact::new(Kind::Became(Role::Follower)).own(id(m.after)).term(past(m.after, " term: ").and_then(number)).notes(peers))
+    }),
+    (&[" switched to configuration voters=("], |m| {
+        Some(m.raft(Kind::About)?.term(None).notes(m.after.split(')').next()?.split(' ').filter_map(number).map(Note::Peer)))
+    }),
+    // Starts and stops.
+    (&["starting an etcd server"], |m| m.settings()),
+    (&["etcd Version: "], |m| Some(Fact::new(Kind::Boot).notes([Note::Program(format!("etcd {}", word(m.after)?))]))),
+    (&["starting local member", "starting member ", "start member "], |m| m.started(Start::Empty)),
+    (&["restarting local member", "restarting member ", "restart member "], |m| m.started(Start::Again)),
+    (&["forcing restart member", "forcing restart of member "], |m| m.started(Start::Forced)),
+    (&["published local member to cluster through raft", "published {Name:"], |m| {
+        let name = m.fields.get("local-member-attributes").and_then(|all| past(all, "Name:")).or(m.fields.get("name"));
+        about([word(name.unwrap_or(m.after)).map(Note::Name), m.cluster()].into_iter().flatten())
+    }),
+    (&["closing etcd server", "skipped leadership transfer"], |_| just(Kind::Stopping)),
+    // Members.
+    (&["added member", "added local member "], |m| m.member(if m.after.ends_with("from store") { Kind::About } else { Kind::Added })),
+    (&["recovered/added member from store", "added remote peer"], |m| m.member(Kind::About)),
+    (&["promote member"], |m| m.with_peer(Kind::Promoted)),
+    (&["removed member"], |m| m.with_peer(Kind::Removed)),
+    (&["rejected Raft message from removed member", "reject message from removed member ", "rejected the stream from peer ",
+       "rejected stream from remote peer because it was removed"], |m| m.with_peer(Kind::RemovedCalls)),
+    (&["rejecting promote", "rejecting member", "Reject promote member", "attributes update of removed member", "attributes of removed member",
+       "already removed member"], |_| just(Kind::Alive)),
+    // Peers.
+    (&[" became active"], |m| m.with_peer(Kind::Reachable).filter(|fact| fact.peer != 0)),
+    (&["established TCP streaming connection with remote peer", "established a TCP streaming connection with peer "], |m| {
+        let reads = m.fields.get("stream-reader-type").is_some() || m.after.contains("reader");
+        m.with_peer(if reads { Kind::Reachable } else { Kind::Alive })
+    }),
+    (&["lost TCP streaming connection with remote peer", "lost the TCP streaming connection with peer "],
+        |m| m.failed(Kind::Unreachable, m.fields.get("stream-reader-type").is_some())),
+    (&[" became inactive"], |m| m.failed(Kind::Unreachable, false).filter(|fact| fact.peer != 0)),
+    (&["health check for peer ", "prober detected unhealthy status", "failed to reach the peer URL", "failed to reach the peerURL(",
+       "the connection to peer "], |m| m.failed(Kind::ProbeFailed, false)),
+    (&["the clock difference against peer ", "prober found high clock drift"], |m| {
+        // The prober takes half of a slow answer for a difference of the clocks.
+        let drift = m.duration("clock-drift", m.after)?;
+        let round_trip = m.duration("rtt", m.fields.get("round-trip").unwrap_or_default()).unwrap_or(0);
+        Some(m.with_peer(if round_trip > drift / 16 && drift < 30 * SECOND { Kind::Congested } else { Kind::ClockAhead })?.value(Some(drift)))
+    }),
+    (&["cluster ID mismatch", "the peer is in another cluster"], |m| {
+        let peer = m.fields.any(&["remote-peer-id", "remote-peer-server-name", "peer"]).or(past(m.after, "["));
+        Some(Fact::new(Kind::Mismatch).peer(peer.and_then(id)).notes(m.cluster()))
+    }),
+    (&["dropped internal Raft message", "dropped internal raft message", "dropped Raft message", "sending buffer is full"], |m| {
+        m.with_peer(if m.fields.get("remote-peer-active") == Some("false") { Kind::Alive } else { Kind::Congested })
+    }),
+    (&["rejected connection"], |m| {
+        let error = m.fields.get("error").unwrap_or(m.after);
+        let is_tls = ["x509", "certificate", "does not match any"].iter().any(|words| error.contains(words));
+        is_tls.then(|| Fact::new(Kind::TlsRefused))
+    }),
+    (&["sending database snapshot", "start to send database snapshot"], |m| m.with_peer(Kind::SnapshotSent).filter(|fact| fact.peer != 0)),
+    (&["applying snapshot"], |_| just(Kind::SnapshotReceived)),
+    // Slowness.
+    (&["slow fdatasync", "sync duration of "], |m| m.lasting(Kind::SlowSync, "took")),
+    (&["a write of the log hangs"], |m| {
+        Some(Fact::new(Kind::SlowSync).value(m.fields.get("stalled-ms").and_then(number).map(|ms| ms.min(1 << 32) as i64 * 1000)))
+    }),
+    (&["failed to send out heartbeat on time"], |m| {
+        Some(Fact::new(Kind::LateHeartbeat).value(m.duration("exceeded-duration", past(m.after, " for ").unwrap_or_default())))
+    }),
+    (&["apply request took too long", "apply entries took too long"], |m| m.lasting(Kind::SlowRequest, "took")),
+    (&["request \""], |m| {
+        let took = m.after.rsplit_once("took too long (")?.1;
+        Some(Fact::new(Kind::SlowRequest).value(m.duration("took", took)))
+    }),
+    (&["timed out waiting for read index response", "waiting for ReadIndex response took too long", "publish error: ",
+       "failed to publish local member", "etcdserver: request timed out"], |_| just(Kind::TimedOut)),
+    (&["starting to defragment the storage backend", "defragmenting"], |m| just(Kind::Defragmenting).filter(|_| !m.before.contains("finished"))),
+    (&["trace["], |_| None),
+    // Alarms.
+    (&["message exceeded backend quota"], |_| just(Kind::OverQuota)),
+    (&["alarm raised", "alarm NOSPACE raised", "alarm CORRUPT raised", "/health false due to an alarm", "/health error due to "], |m| {
+        let alarm = m.fields.get("alarm").unwrap_or(m.after);
+        just(if alarm.contains("CORRUPT") { Kind::Diverged } else { Kind::NoSpace })
+    }),
+    (&["alarm disarmed"], |_| just(Kind::Disarmed)),
+    (&["database space exceeded"], |_| just(Kind::NoSpace)),
+    (&["failed to apply request", "retrying of unary invoker failed"], |m| {
+        let error = m.fields.get("error").or(m.after.rsplit_once("err is ").map(|parts| parts.1))?;
+        let is_full = error.contains("etcdserver: no space") || error.contains("database space exceeded");
+        is_full.then(|| Fact::new(Kind::NoSpace))
+    }),
+    (&["the disk is nearly full", "no room on the disk"], |_| just(Kind::DiskFull)),
+    (&["found different hash values", "found hash mismatch", "mismatched hashes", "Detected compaction hash mismatch", "alarm CORRUPT raised by peer ",
+       "same compact revision then hashes must match", "failed compaction hash check", "raising a CORRUPT alarm", "etcdserver: corrupt cluster"],
+        |m| m.with_peer(Kind::Diverged)),
+    // Ends.
+    (&["has already been bootstrapped"], |m| Some(ended(Ending::Bootstrapped)?.own(m.before.trim_end().rsplit(' ').next().and_then(id)))),
+    (&["is out of range [lastIndex(", "is out of range [last_index "], |m| Some(ended(Ending::LogTooShort)?.value(number(m.after).map(u64::cast_signed)))),
+    (&["crc mismatch", "cannot be repaired", "failed to recover v3 backend from snapshot", "recovering backend from snapshot error",
+       "failed to find database snapshot file", "database file (", "freepages: failed to get all reachable pages", "invalid freelist page",
+       "state.commit ", "wal: file not found", "wal: snapshot not found", "wal: max entry size limit exceeded", "is damaged at offset", ": damaged: ",
+       "part of this member's data was removed", "found data inconsistency with peers", "checkInitialHashKV failed"], |_| ended(Ending::Damaged)),
+    (&["has been permanently removed from the cluster", "data-dir used by this member must be removed"], |_| ended(Ending::Removed)),
+    (&["member count is unequal", "error validating peerURLs", "couldn't find local name", "error verifying flags", "failed to verify flags",
+       "--initial-cluster must include", "--initial-cluster has ", "cannot fetch cluster info from peer urls", "cluster cannot be downgraded",
+       "invalid downgrade", "incompatible with current running cluster", "has previously registered with discovery", "error setting up initial cluster",
+       "conflicting environment variable", "cannot access data directory"], |_| ended(Ending::Configuration)),
+    // The system about a member.
+    (&[".service: Main process exited, code=killed", ".service: main process exited, code=killed"], |m| {
+        ended(Ending::Killed).filter(|_| is_about_member(m.before) && !m.after.contains("TERM"))
+    }),
+    (&["Killed process "], |m| ended(Ending::OutOfMemory).filter(|_| is_about_member(m.after))),
+];
+
+/// Phrases that other programs write too. They count only in a line that has the form of a member's.
+#[rustfmt::skip]
+const COMMON: &[(&[&str], Meaning)] = &[
+    (&["Running: "], |m| just(Kind::Boot).filter(|_| m.fields.get("args").is_some())),
+    (&["received signal; shutting down", "received signal while starting", " signal, shutting down"], |_| just(Kind::Stopping)),
+    (&["name = "], |m| about([Note::Name(word(m.after)?)]).filter(|_| m.before.is_empty() || m.before.ends_with(": "))),
+    (&["heartbeat = "], |m| m.setting("heartbeat-interval")),
+    (&["election = "], |m| m.setting("election-timeout")),
+    (&["snapshot count = "], |m| m.setting("snapshot-count")),
+    (&["initial cluster = "], |m| about(founders(m.after))),
+    (&["failed to read "], |m| m.failed(Kind::Unreachable, true).filter(|fact| fact.peer != 0 && m.after.contains(" on "))),
+    (&["failed to dial ", "failed to write ", "failed to heartbeat "],
+        |m| m.failed(Kind::Unreachable, false).filter(|fact| fact.peer != 0 && m.after.contains(" on "))),
+    (&["no space left on device", "No space left on device", "disk quota exceeded"], |_| just(Kind::DiskFull)),
+    (&["input/output error", "Input/output error", "read-only file system"], |_| ended(Ending::DiskError)),
+    (&["out of memory", "cannot allocate memory"], |_| ended(Ending::OutOfMemory)),
+    (&["address already in use", "cannot assign requested address", "permission denied", "no such file or directory", "flag provided but not defined"],
+        |_| ended(Ending::Configuration)),
+    (&["invalid database", "invalid page type", "Page expected to be", "already freed", "unexpected fault address", "bucket not found"],
+        |_| ended(Ending::Damaged)),
+];
+
+/// The fields that are shown after a message.
+const SHOWN_FIELDS: [&str; 12] = [
+    "took",
+    "stalled-ms",
+    "exceeded-duration",
+    "clock-drift",
+    "alarm",
+    "remote-peer-id",
+    "peer-id",
+    "remote-member-id",
+    "peer",
+    "added-peer-id",
+    "removed-remote-peer-id",
+    "error",
+];
+
+/// All phrases, and for each its meaning and whether it is sure.
+static SEARCH: LazyLock<(AhoCorasick, Vec<(Meaning, bool)>)> = LazyLock::new(|| {
+    let groups = SURE.iter().map(|group| (group, true)).chain(COMMON.iter().map(|group| (group, false)));
+    let (phrases, meanings): (Vec<&str>, _) = groups
+        .flat_map(|((phrases, meaning), is_sure)| phrases.iter().map(move |phrase| (*phrase, (*meaning, is_sure))))
+        .unzip();
+    let mut builder = AhoCorasick::builder();
+    builder.kind(Some(AhoCorasickKind::DFA)).match_kind(MatchKind::LeftmostLongest);
+    (builder.build(phrases).expect("the phrases are few"), meanings)
+});
+
+fn is_about_member(text: &str) -> bool {
+    ["etcd", "quorate", "k3s"].iter().any(|name| text.contains(name))
+}
+
+/// The text of all phrases and fields. It has no word of any user's.
+pub fn vocabulary() -> impl Iterator<Item = &'static str> {
+    SURE.iter().chain(COMMON).flat_map(|(phrases, _)| phrases.iter().copied()).chain(SHOWN_FIELDS)
+}
+
+/// What `line` says. `is_members` is true if its form shows that a member wrote it.
+pub fn fact_of(line: &Line<'_>, is_members: bool) -> Option<Fact> {
+    if line.writer == Writer::Other {
+        return None;
+    }
+    let search = |text| search(text, &line.fields, is_members, line.is_fatal);
+    let in_error = || line.fields.any(&["error", "reason"]).and_then(search);
+    let is_end = |fact: &Fact| matches!(fact.kind, Kind::Ended(_) | Kind::DiskFull);
+    let fact = if line.is_fatal {
+        let fact = in_error().filter(is_end).or_else(|| search(line.message).filter(is_end));
+        match fact {
+            Some(Fact { kind: Kind::DiskFull, .. }) => ended(Ending::DiskFull),
+            None if is_members => ended(Ending::Other),
+            fact => fact,
+        }
+    } else {
+        search(line.message).or_else(|| in_error().filter(is_end))
+    };
+    let mut fact = fact.or_else(|| is_members.then(|| Fact::new(Kind::Alive)))?;
+    if fact.own == 0 {
+        fact.own = line.fields.get("local-member-id").and_then(id).unwrap_or(0);
+    }
+    Some(fact)
+}
+
+fn search(text: &str, fields: &Fields<'_>, is_members: bool, is_fatal: bool) -> Option<Fact> {
+    let (phrases, meanings) = &*SEARCH;
+    for place in phrases.find_iter(text) {
+        let (meaning, is_sure) = meanings[place.pattern().as_usize()];
+        let fact = meaning(&Found { before: &text[..place.start()], after: &text[place.end()..], fields });
+        if is_sure {
+            return fact;
+        }
+        // An error of the system ends a member only if the line says so. journald does not show the level.
+        let ends = is_fatal || text.starts_with("listen ") || text.starts_with("cannot ");
+        if let Some(fact) = fact.filter(|fact| is_members && (ends || !matches!(fact.kind, Kind::Ended(_)))) {
+            return Some(fact);
+        }
+    }
+    None
+}
+
+/// The message of `line` with its important fields.
+pub fn text_of(line: &Line<'_>) -> Box<str> {
+    const LETTERS_MAX: usize = 300;
+    let short = |text: &str| harmless(&unescaped(&text[..text.floor_char_boundary(2 * LETTERS_MAX)]), LETTERS_MAX);
+    let mut text = short(line.message.trim_end());
+    for (name, value) in SHOWN_FIELDS.iter().filter_map(|name| Some((name, line.fields.get(name)?))) {
+        text.extend([" ", name, "=", &short(value)]);
+    }
+    text.truncate(text.floor_char_boundary(2 * LETTERS_MAX));
+    text.into()
+}

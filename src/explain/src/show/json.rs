@@ -1,0 +1,100 @@
+//! The night as JSON, for programs. docs/incidents.md lists the fields.
+
+use serde_json::{Value, json};
+
+use crate::causes::Finding;
+use crate::event::{Id, Micros};
+use crate::member::Standing;
+use crate::night::Night;
+use crate::order::Calendar;
+use crate::read::stamp::civil;
+
+fn seconds(time: Micros) -> f64 {
+    time as f64 / 1e6
+}
+
+fn hex(id: Id) -> Option<String> {
+    (id != 0).then(|| format!("{id:x}"))
+}
+
+impl Night {
+    /// The explanation as one JSON object.
+    pub fn json(&self) -> String {
+        let members = self.members.iter().filter(|member| member.standing != Standing::Mixed).map(|member| {
+            json!({
+                "name": member.name,
+                "id": hex(member.id),
+                "program": member.program(),
+                "has_log": member.has_log(),
+                "is_foreign": member.standing == Standing::Foreign,
+                "clock_offset_seconds": seconds(member.clock_offset),
+            })
+        });
+        let elections = self.elections.iter().map(|election| {
+            let leader = self.name(election.leader);
+            json!({"time": self.stamp(election.at), "term": election.term, "leader": leader, "planned": election.is_planned})
+        });
+        let outages = self
+            .outages
+            .iter()
+            .map(|(from, until)| json!({"from": self.stamp(*from), "seconds": seconds(until - from)}));
+        let story = self.story().into_iter().map(|row| json!({"time": self.stamp(row.at), "text": row.text}));
+        let files = self.files.iter().map(
+            |file| json!({"name": file.name, "lines": file.lines, "unplaced": file.unplaced, "error": file.error}),
+        );
+        let findings = |findings: &[Finding]| array(findings.iter().map(|finding| self.finding(*finding)));
+        // Written field by field: a tree of a long story would take many times the memory of its text.
+        let fields = [
+            ("cause", json!(self.verdict.cause.map(|finding| self.finding(finding))).to_string()),
+            ("also", findings(&self.verdict.also)),
+            ("not_to_blame", findings(&self.verdict.harmless)),
+            ("violations", findings(&Vec::from_iter(self.violations()))),
+            ("cannot_know", json!(self.unknowns()).to_string()),
+            ("remarks", json!(self.remarks).to_string()),
+            ("cluster", json!(self.cluster.and_then(hex)).to_string()),
+            ("from", self.stamp(self.begin).to_string()),
+            ("until", self.stamp(self.end).to_string()),
+            ("members", array(members)),
+            ("elections", array(elections)),
+            ("seconds_without_leader", json!(seconds(self.leaderless())).to_string()),
+            ("without_leader", array(outages)),
+            ("story", array(story)),
+            ("files", array(files)),
+        ];
+        format!("{{{}}}\n", fields.map(|(name, value)| format!("\"{name}\":{value}")).join(","))
+    }
+
+    /// A time of ISO 8601. It lacks the zone or the year if the logs do.
+    fn stamp(&self, at: Micros) -> Value {
+        let zone = if self.members.iter().any(|member| member.lacks_zone) { "" } else { "Z" };
+        match self.calendar {
+            Calendar::Full => json!(format!("{}{zone}", civil(at).strftime("%Y-%m-%dT%H:%M:%S%.3f"))),
+            Calendar::NoYear => json!(civil(at).strftime("--%m-%dT%H:%M:%S%.3f").to_string()),
+            Calendar::NoTimes => Value::Null,
+        }
+    }
+
+    fn finding(&self, finding: Finding) -> Value {
+        let trouble = &self.troubles[finding.worst];
+        let evidence = self.evidence(trouble, usize::MAX).into_iter().map(|proof| {
+            let event = self.event(proof);
+            let file = &self.files[event.file as usize].name;
+            json!({"file": file, "line": event.line, "member": self.name(proof.member), "time": self.stamp(event.at), "text": event.text})
+        });
+        json!({
+            "kind": trouble.cause.name(),
+            "members": Vec::from_iter(trouble.members.iter().map(|&member| self.name(member))),
+            "text": self.sentence(finding),
+            "advice": trouble.cause.advice(),
+            "from": self.stamp(trouble.from),
+            "until": if trouble.is_over { self.stamp(trouble.until) } else { Value::Null },
+            "times": finding.times,
+            "elections": finding.elections,
+            "evidence": Vec::from_iter(evidence),
+        })
+    }
+}
+
+fn array(values: impl Iterator<Item = Value>) -> String {
+    format!("[{}]", values.map(|value| value.to_string()).collect::<Vec<_>>().join(","))
+}

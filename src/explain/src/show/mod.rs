@@ -1,0 +1,165 @@
+//! The forms in which a night is shown: text, JSON, a page, and lines without names.
+
+mod anonymous;
+mod json;
+mod page;
+mod story;
+mod text;
+
+use std::collections::BTreeSet;
+
+use crate::causes::{Cause, Finding, Trouble};
+use crate::event::{Kind, Micros};
+use crate::member::{Proof, Standing};
+use crate::night::Night;
+use crate::order::Calendar;
+use crate::read::stamp::civil;
+use crate::words::{count, list, span};
+
+impl Night {
+    /// The trouble that is the likely cause.
+    pub fn cause(&self) -> Option<&Trouble> {
+        self.verdict.cause.map(|finding| &self.troubles[finding.worst])
+    }
+
+    /// The date and the time, as far as the logs have them.
+    fn date(&self, at: Micros) -> String {
+        match self.calendar {
+            Calendar::Full => civil(at).strftime("%Y-%m-%d %H:%M:%S").to_string(),
+            Calendar::NoYear => civil(at).strftime("%b %d %H:%M:%S").to_string(),
+            Calendar::NoTimes => String::new(),
+        }
+    }
+
+    /// The time of day, with the day if the logs cover several.
+    fn time(&self, at: Micros) -> String {
+        match self.calendar {
+            Calendar::NoTimes => String::new(),
+            _ if self.end - self.begin < 12 * 3_600_000_000 => civil(at).strftime("%H:%M:%S").to_string(),
+            _ => civil(at).strftime("%b %d %H:%M:%S").to_string(),
+        }
+    }
+
+    /// The file and the number of a line. The file has only as many directories as tell it from the others.
+    fn place(&self, proof: Proof) -> String {
+        let event = self.event(proof);
+        let path = &self.files[event.file as usize].name;
+        let ends = path.rmatch_indices('/').map(|(slash, _)| &path[slash..]);
+        let unique =
+            ends.into_iter().find(|end| self.files.iter().filter(|file| file.name.ends_with(end)).count() == 1);
+        format!("{}:{}", unique.map_or(path.as_str(), |end| &end[1..]), event.line)
+    }
+
+    /// At most `most` lines that prove a trouble, in the order of time.
+    fn evidence(&self, trouble: &Trouble, most: usize) -> Vec<Proof> {
+        let mut proofs: Vec<Proof> = trouble.proofs.iter().copied().take(most).collect();
+        proofs.sort_by_key(|proof| (self.event(*proof).at, *proof));
+        proofs
+    }
+
+    /// What a finding is, how often it happened, and what it did.
+    fn sentence(&self, finding: Finding) -> String {
+        let trouble = &self.troubles[finding.worst];
+        let mut text = trouble.what.clone();
+        if finding.times > 1 {
+            text += &format!(" The like happened {} times.", finding.times);
+        }
+        if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
+            text += &format!(" That cost {}.", count(finding.elections, "election"));
+        }
+        text
+    }
+
+    fn headline(&self) -> String {
+        match self.cause() {
+            Some(trouble) => format!("Likely cause: {}", trouble.cause.title()),
+            None => "These logs show no incident".to_owned(),
+        }
+    }
+
+    /// The cluster, the programs and the time that the logs cover.
+    fn overview(&self) -> String {
+        let cluster = self.cluster.map_or_else(|| "A cluster".to_owned(), |id| format!("Cluster {id:x}"));
+        let has_zones = self.members.iter().all(|member| !member.lacks_zone);
+        let time = match self.calendar {
+            Calendar::NoTimes => "in lines without times".to_owned(),
+            _ => format!(
+                "for {} from {}{}",
+                span(self.end - self.begin),
+                self.date(self.begin),
+                if has_zones { " UTC" } else { "" }
+            ),
+        };
+        format!("{cluster}, {time}")
+    }
+
+    /// The elections and the time without a leader.
+    fn totals(&self) -> String {
+        let unplanned = self.elections.iter().filter(|election| !election.is_planned).count();
+        let elections = format!("{}, {unplanned} unplanned.", count(self.elections.len(), "election"));
+        let longest = self.outages.iter().map(|(from, until)| until - from).max();
+        let is_open = self.outages.last().is_some_and(|(_, until)| *until == self.end)
+            && self.elections.last().is_none_or(|last| last.at < self.end);
+        let end = if is_open { "; none at the end" } else { "" };
+        match longest.filter(|_| self.calendar != Calendar::NoTimes) {
+            None => elections,
+            Some(longest) if self.outages.len() == 1 => format!("{elections} No leader for {}{end}.", span(longest)),
+            Some(longest) => format!(
+                "{elections} No leader for {}, at most {} at once{end}.",
+                span(self.leaderless()),
+                span(longest)
+            ),
+        }
+    }
+
+    /// The findings that are violations of Raft's rules.
+    fn violations(&self) -> impl Iterator<Item = Finding> {
+        let is_violation =
+            |finding: &Finding| matches!(self.troubles[finding.worst].cause, Cause::TwoLeaders | Cause::LostWrites);
+        self.verdict.cause.into_iter().chain(self.verdict.also.iter().copied()).filter(is_violation)
+    }
+
+    fn rules(&self) -> String {
+        let broken: BTreeSet<_> = self.violations().map(|finding| self.troubles[finding.worst].cause.title()).collect();
+        let restarts = self.members.iter().flat_map(|member| &member.downs).filter(|down| down.until.is_some()).count();
+        match (broken.is_empty(), self.elections.len()) {
+            (false, _) => format!("BROKEN: {}.", list(broken)),
+            (true, 0) => "not checked; the logs have no election.".to_owned(),
+            (true, terms) => format!("they hold in {} and over {}.", count(terms, "term"), count(restarts, "restart")),
+        }
+    }
+
+    /// What the logs cannot show.
+    fn unknowns(&self) -> Vec<String> {
+        let mut all = Vec::from_iter(self.cause().and_then(|trouble| trouble.doubt.clone()));
+        let is_missing = |member: &&crate::member::Member| !member.has_log() && member.left != Some(Micros::MIN);
+        let missing: Vec<&str> = self.members.iter().filter(is_missing).map(|member| member.name.as_str()).collect();
+        if !missing.is_empty() && !all.iter().any(|doubt| doubt.contains("missing")) {
+            all.push(format!("What {} saw: no log is given.", list(missing)));
+        } else if self.members.len() == 1
+            && !self.members[0].events.iter().any(|event| matches!(event.fact.kind, Kind::Added | Kind::Started(_)))
+        {
+            all.push("Whether the cluster has other members, and what they saw.".to_owned());
+        }
+        if self.members.iter().any(|member| member.standing == Standing::Mixed) {
+            all.push(
+                "Who wrote the lines without an id, in a file that mixes members. Give it one file for each."
+                    .to_owned(),
+            );
+        }
+        if self.calendar == Calendar::NoTimes {
+            all.push("How long anything took: the lines have no times.".to_owned());
+        }
+        let broken =
+            self.files.iter().filter_map(|file| Some(format!("The rest of {}: {}.", file.name, file.error.as_ref()?)));
+        all.extend(self.doubts.iter().cloned().chain(broken.take(3)));
+        all
+    }
+
+    /// How many lines were read.
+    fn reading(&self) -> String {
+        let (lines, unplaced) = self.files.iter().fold((0, 0), |sum, file| (sum.0 + file.lines, sum.1 + file.unplaced));
+        let read = format!("Read {} in {}", count(lines, "line"), count(self.files.len(), "file"));
+        if unplaced == 0 { read + "." } else { format!("{read}; {unplaced} not placed (--unplaced lists them).") }
+    }
+}

@@ -1,0 +1,169 @@
+//! The night as a page of `quorate-report`.
+
+use std::collections::BTreeSet;
+
+use quorate_report::{
+    Band, Body, Clock, Event, Kind as Mark, Lane, Moment, Page, Role as Shown, Section, Span, Timeline, Verdict,
+};
+
+use crate::causes::{Cause, Finding};
+use crate::event::{Kind, Micros, Role};
+use crate::member::{Proof, Standing};
+use crate::night::Night;
+use crate::order::Calendar;
+
+/// A page has at most this many lines, those nearest to the cause.
+const EVENTS_MAX: usize = 50_000;
+
+/// A table has at most this many rows.
+const ROWS_MAX: usize = 1000;
+
+impl Night {
+    /// The explanation as a page, with a lane for each member.
+    pub fn page(&self) -> Page {
+        let cause = self.cause();
+        let moment = cause.map(|cause| Moment {
+            from: cause.from.max(self.begin),
+            to: cause.until,
+            text: cause.cause.title().to_owned(),
+        });
+        let summary = [self.verdict.cause.map(|finding| self.sentence(finding)), Some(self.totals())];
+        let mut sections = Vec::new();
+        let mut add = |heading: &str, body| sections.push(Section { heading: heading.to_owned(), body });
+        if let Some(cause) = cause {
+            let line = |proof| {
+                format!("{} {} {}\n", self.place(proof), self.time(self.event(proof).at), self.event(proof).text)
+            };
+            add(
+                "The lines that prove it",
+                Body::Code(self.evidence(cause, usize::MAX).into_iter().map(line).collect()),
+            );
+            add("What to do", Body::Words(cause.cause.advice().to_owned()));
+        }
+        let sentences =
+            |findings: &[Finding]| findings.iter().map(|finding| self.sentence(*finding)).collect::<Vec<_>>();
+        let about_logs = [self.overview() + ".", format!("Raft's rules: {}", self.rules()), self.reading()];
+        for (heading, sentences) in [
+            ("Also", sentences(&self.verdict.also)),
+            ("Not to blame", sentences(&self.verdict.harmless)),
+            ("What the logs cannot show", self.unknowns()),
+            ("The logs", about_logs.into_iter().chain(self.remarks.iter().cloned()).collect()),
+        ] {
+            if !sentences.is_empty() {
+                add(heading, Body::Words(sentences.join("\n")));
+            }
+        }
+        let story = self.story();
+        let begin = cause.map_or(story.len(), |cause| story.partition_point(|row| row.at < cause.from));
+        let first = begin.saturating_sub(ROWS_MAX / 4).min(story.len().saturating_sub(ROWS_MAX));
+        let rows = story.into_iter().skip(first).take(ROWS_MAX).map(|row| vec![self.time(row.at), row.text]);
+        add(
+            "What happened",
+            Body::Table([vec!["time".to_owned(), "event".to_owned()]].into_iter().chain(rows).collect()),
+        );
+        Page {
+            title: self.overview(),
+            verdict: match cause.map(|cause| cause.cause) {
+                None => Verdict::Good,
+                Some(Cause::Unknown) => Verdict::Open,
+                Some(_) => Verdict::Bad,
+            },
+            headline: self.headline(),
+            summary: summary.into_iter().flatten().collect::<Vec<_>>().join("\n"),
+            timeline: Timeline {
+                clock: if self.calendar == Calendar::NoTimes { Clock::Run } else { Clock::Utc },
+                moment,
+                lanes: self.lanes(),
+            },
+            sections,
+        }
+    }
+
+    fn lanes(&self) -> Vec<Lane> {
+        let centre = self.cause().map_or(self.end, |cause| cause.from);
+        let mut distances: Vec<Micros> = self
+            .lines()
+            .filter(|(_, event)| !event.text.is_empty())
+            .map(|(_, event)| (event.at - centre).abs())
+            .collect();
+        distances.sort_unstable();
+        let reach = distances.get(EVENTS_MAX).copied().unwrap_or(Micros::MAX);
+        let proofs: BTreeSet<Proof> = self.cause().into_iter().flat_map(|cause| cause.proofs.iter().copied()).collect();
+        let mut lanes = Vec::new();
+        for (at, member) in self.members.iter().enumerate() {
+            let is_shown = |(proof, event): &(Proof, &crate::event::Event)| {
+                proofs.contains(proof) || (!event.text.is_empty() && (event.at - centre).abs() < reach)
+            };
+            let events = self.lines_of(at).filter(is_shown).map(|(proof, event)| {
+                let mark = match event.fact.kind {
+                    _ if proofs.contains(&proof) => Mark::Proof,
+                    Kind::Boot
+                    | Kind::Started(_)
+                    | Kind::Stopping
+                    | Kind::Added
+                    | Kind::Promoted
+                    | Kind::Removed
+                    | Kind::Transfer => Mark::Action,
+                    Kind::Ended(_) | Kind::SlowSync | Kind::QuorumLost | Kind::LostLeader | Kind::Diverged => {
+                        Mark::Warning
+                    }
+                    kind if kind.is_noise() => Mark::Warning,
+                    _ => Mark::Info,
+                };
+                let more = if event.count > 1 { format!(" (and {} like it)", event.count - 1) } else { String::new() };
+                Event::at(event.at, mark, format!("{}{more} [{}]", event.text, self.place(proof)))
+            });
+            let own = self.troubles.iter().filter(|trouble| {
+                trouble.members.contains(&at) && (trouble.matters() || trouble.cause == Cause::FrozenMember)
+            });
+            let spans = own.map(|trouble| Span {
+                from: trouble.from,
+                to: trouble.until,
+                text: trouble.cause.title().to_owned(),
+            });
+            let detail = match (member.standing, member.has_log()) {
+                (Standing::Foreign, _) => "another cluster".to_owned(),
+                (_, false) => "no log".to_owned(),
+                _ if member.id == 0 => String::new(),
+                _ => format!("{:x}", member.id),
+            };
+            lanes.push(Lane {
+                name: member.name.clone(),
+                detail,
+                bands: self.bands(at),
+                spans: spans.collect(),
+                events: events.collect(),
+                ..Lane::default()
+            });
+        }
+        let outages = self.outages.iter().map(|&(from, to)| Span { from, to, text: "no leader".to_owned() });
+        lanes.push(Lane { name: "cluster".to_owned(), spans: outages.collect(), ..Lane::default() });
+        lanes
+    }
+
+    fn bands(&self, member: usize) -> Vec<Band> {
+        let own = &self.members[member];
+        let mut changes: Vec<_> = own.downs.iter().map(|down| (down.from, Some(Shown::Down), None)).collect();
+        for event in own.events.iter().filter(|event| own.down_near(event.at, 0, -1).is_none()) {
+            let role = match event.fact.kind {
+                Kind::Boot | Kind::Started(_) => Some(Shown::Starting),
+                Kind::Became(Role::Leader) => Some(Shown::Leader),
+                Kind::Leader if event.fact.peer == own.id => Some(Shown::Leader),
+                Kind::Leader if own.learner_until.is_some_and(|until| event.at < until) => Some(Shown::Learner),
+                Kind::Leader => Some(Shown::Follower),
+                Kind::LostLeader | Kind::Became(Role::PreCandidate | Role::Candidate) => Some(Shown::Candidate),
+                Kind::Hole => None,
+                _ => continue,
+            };
+            changes.push((event.at, role, Some(event.fact.term).filter(|term| *term > 0)));
+        }
+        changes.sort_by_key(|(at, ..)| *at);
+        changes.dedup_by_key(|(_, role, term)| (*role, *term));
+        let ends = changes.iter().skip(1).map(|(at, ..)| *at).chain([self.end]);
+        changes
+            .iter()
+            .zip(ends)
+            .filter_map(|(&(from, role, term), to)| Some(Band { from, to, role: role?, term }))
+            .collect()
+    }
+}
