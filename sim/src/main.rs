@@ -14,8 +14,10 @@ type Entry = (fn() -> Command, fn(&ArgMatches) -> ExitCode);
 
 /// The commands, in the order of the help text.
 const COMMANDS: &[Entry] = &[
+    (commands::demo::command, commands::demo::execute),
     (commands::run::command, commands::run::execute),
     (commands::soak::command, commands::soak::execute),
+    (commands::merge::command, commands::merge::execute),
     (commands::bugs::command, commands::bugs::execute),
     (commands::scenario::command, commands::scenario::execute),
     (commands::check_history::command, commands::check_history::execute),

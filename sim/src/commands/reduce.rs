@@ -1,30 +1,55 @@
 //! Cuts down a failing run for a command, and prints what remains.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use indicatif::{ProgressBar, ProgressStyle};
+use quorate_report::Page;
 use quorate_sim::run::shrink::{ShrunkRun, shrink};
-use quorate_sim::run::{Options, Report};
+use quorate_sim::run::{Options, Report, page};
+use quorate_sim::scenario::Scenario;
 
-use super::arguments::number;
+use super::arguments::{number, number_of};
+use super::output::{self, path, path_of};
 
 /// Adds the options of [`reduce`].
 pub fn with_reducing(command: Command) -> Command {
-    command
-        .arg(
-            number("reduce-runs", "Cut a failing run down in at most this many runs. 0 does not cut it down")
-                .default_value("400"),
-        )
-        .arg(Arg::new("save").long("save").value_name("FILE").help("Save the rest of a failing run as a scenario"))
+    let runs = number("reduce-runs", "Cut a failing run down in at most this many runs. 0 does not cut it down");
+    command.arg(runs.default_value("400")).arg(path("save", "FILE", "Save the rest of a failing run as a scenario"))
 }
 
-/// Shrinks a failing run to a short scenario that still fails, and prints that scenario.
-pub fn reduce(options: &Options, report: &Report, matches: &ArgMatches) {
-    let runs_max: u64 = *matches.get_one("reduce-runs").expect("it has a default");
+/// Shrinks a failing run to a short scenario that still fails, prints that scenario, and saves it if that is asked for.
+pub fn reduce(options: &Options, report: &Report, matches: &ArgMatches) -> Result<Option<ShrunkRun>, String> {
+    let runs_max = number_of(matches, "reduce-runs");
     if runs_max == 0 {
-        return;
+        return Ok(None);
     }
+    let Some(shrunk) = shrink_with_progress(options, report, runs_max) else {
+        println!(
+            "The run does not fail again when its scenario is played. The failure depends on an exact moment that no line of a scenario can name."
+        );
+        return Ok(None);
+    };
+    let ShrunkRun { scenario, report: left, tried } = &shrunk;
+    println!(
+        "-- cut down in {tried} runs, from {} lines to {}\n{scenario}\n-- what happens then\n{left}",
+        report.deeds.len(),
+        scenario.lines.len()
+    );
+    match path_of(matches, "save") {
+        None => println!("To keep it, add --save scenarios/NAME.scenario, and describe the incident in that file."),
+        Some(file) => {
+            output::write(file, scenario.to_string())?;
+            println!("Saved as {}. Describe the incident there.", file.display());
+        }
+    }
+    Ok(Some(shrunk))
+}
+
+/// Shrinks a failing run, and shows the progress on a terminal.
+pub fn shrink_with_progress(options: &Options, report: &Report, runs_max: u64) -> Option<ShrunkRun> {
     let style = ProgressStyle::with_template("{elapsed_precise} cutting it down: run {pos} of {len}, {msg} lines");
     let bar = ProgressBar::new(runs_max).with_style(style.expect("the template is right"));
     bar.enable_steady_tick(Duration::from_millis(250));
@@ -33,26 +58,18 @@ pub fn reduce(options: &Options, report: &Report, matches: &ArgMatches) {
         bar.set_message(lines.to_string());
     });
     bar.finish_and_clear();
-    let Some(ShrunkRun { scenario, report: left, tried }) = shrunk else {
-        println!(
-            "The run does not fail again when its scenario is played. The failure depends on an exact moment that no line of a scenario can name."
-        );
-        return;
-    };
-    println!(
-        "-- cut down in {tried} runs, from {} lines to {}\n{scenario}\n-- what happens then\n{left}",
-        report.deeds.len(),
-        scenario.lines.len()
-    );
-    match matches.get_one::<String>("save") {
-        None => println!("To keep it, add --save scenarios/NAME.scenario, and describe the incident in that file."),
-        Some(file) =>
-        {
-            #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
-            match std::fs::write(file, scenario.to_string()) {
-                Ok(()) => println!("Saved as {file}. Describe the incident there."),
-                Err(error) => eprintln!("cannot write {file}: {error}"),
-            }
-        }
-    }
+    shrunk
+}
+
+/// The options that play what remains of a run with `options`. `file` is where its scenario was saved.
+pub fn options_of(shrunk: &ShrunkRun, options: &Options, file: Option<&Path>) -> Options {
+    let path = file.map_or_else(|| shrunk.scenario.path.clone(), |file| file.display().to_string());
+    let scenario = Arc::new(Scenario { path, ..Scenario::clone(&shrunk.scenario) });
+    Options { bug: options.bug, ..Options::of_scenario(scenario, shrunk.scenario.seed) }
+}
+
+/// The page of what remains of a run with `options`.
+pub fn page_of(shrunk: &ShrunkRun, options: &Options, matches: &ArgMatches) -> Page {
+    let title = format!("Simulated run, seed {}, cut down to what its failure needs", options.seed);
+    Page { title, ..page::play(&options_of(shrunk, options, path_of(matches, "save"))) }
 }

@@ -1,13 +1,15 @@
 //! The command `run`: plays one seed.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
-use quorate_sim::run::{Options, run};
+use quorate_sim::run::{Options, page, run, run_observed};
 
 use super::arguments::{number, number_of, options, switch, with_choices};
-use super::exit_code;
-use super::reduce::{reduce, with_reducing};
+use super::finish;
+use super::output::{self, path, path_of};
+use super::reduce::{page_of, reduce, with_reducing};
 
 pub fn command() -> Command {
     with_reducing(with_choices(
@@ -22,10 +24,23 @@ pub fn command() -> Command {
             .value_name("FILE")
             .help("Write a line for each event to FILE.1, FILE.2 and so on, one file for each repetition"),
     )
+    .arg(
+        Arg::new("trace-format")
+            .long("trace-format")
+            .value_name("FORMAT")
+            .value_parser(["lines", "perfetto"])
+            .requires("trace")
+            .help("`perfetto` writes roles, faults, log lines and calls to FILE, as JSON [default: lines]"),
+    )
+    .arg(path("report", "FILE", "Write a page that shows the run, or what remains after it is cut down"))
     .arg(switch("plan", "Print what the seed decides before the run"))
 }
 
 pub fn execute(matches: &ArgMatches) -> ExitCode {
+    finish(play(matches))
+}
+
+fn play(matches: &ArgMatches) -> Result<bool, String> {
     let options = options(matches, number_of(matches, "seed"));
     if matches.get_flag("plan") {
         let plan = quorate_sim::run::Plan::draw(&options);
@@ -35,9 +50,19 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
     }
     let repeat: u64 = *matches.get_one("repeat").expect("it has a default");
     let trace: Option<&String> = matches.get_one("trace");
+    let is_perfetto = matches.get_one::<String>("trace-format").is_some_and(|format| format == "perfetto");
+    let (perfetto, trace) = (trace.filter(|_| is_perfetto), trace.filter(|_| !is_perfetto));
+    let options = Options { keep_trace: trace.is_some(), ..options };
+    let page_file = path_of(matches, "report");
     let mut good = true;
     for repetition in 1..=repeat {
-        let report = run(&Options { keep_trace: trace.is_some(), ..options.clone() });
+        let (report, page) = if repetition == 1 && (page_file.is_some() || perfetto.is_some()) {
+            let (report, observed) = run_observed(&options);
+            let page = page::of(&options, &report, &observed);
+            (report, Some(page))
+        } else {
+            (run(&options), None)
+        };
         print!("{report}");
         if matches.get_flag("story") {
             for (at, sentence) in &report.story {
@@ -49,17 +74,21 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
             println!("{:#?}\n{:#?}\nevents {}\n{:#?}", report.disk, report.net, report.events, report.log_counts);
         }
         if let Some(trace) = trace {
-            #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
-            let written = std::fs::write(format!("{trace}.{repetition}"), report.trace_lines.join("\n"));
-            if let Err(error) = written {
-                eprintln!("cannot write {trace}.{repetition}: {error}");
-                return ExitCode::FAILURE;
-            }
+            output::write(Path::new(&format!("{trace}.{repetition}")), report.trace_lines.join("\n"))?;
+        }
+        if let Some((file, page)) = perfetto.zip(page.as_ref()) {
+            output::write(Path::new(file), quorate_report::perfetto(&page.timeline))?;
+        }
+        // Shrinking may take minutes. The page of the whole run can be read meanwhile.
+        if let Some((file, page)) = page_file.zip(page) {
+            output::write_page(file, &page)?;
         }
         if good && !report.is_good() {
             good = false;
-            reduce(&options, &report, matches);
+            if let Some((shrunk, file)) = reduce(&options, &report, matches)?.zip(page_file) {
+                output::write_page(file, &page_of(&shrunk, &options, matches))?;
+            }
         }
     }
-    exit_code(good)
+    Ok(good)
 }

@@ -1,21 +1,29 @@
 //! The command `scenario`: plays scenario files.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use indicatif::ProgressBar;
 use quorate_sim::bugs;
-use quorate_sim::run::Options;
-use quorate_sim::run::soak::soak;
+use quorate_sim::run::soak::{Tally, soak};
+use quorate_sim::run::{Options, page};
+use quorate_sim::scenario::Scenario;
 
-use super::arguments::{bug, chosen_bug, jobs, number, switch};
-use super::exit_code;
+use super::arguments::{bug, chosen_bug, jobs, number, number_of, switch};
+use super::output::{self, path, path_of};
+use super::results::{self, Case, Results, with_results};
+use super::{finish, what_if};
 use crate::files;
 
+const COLUMNS: [&str; 9] =
+    ["scenario", "source", "whole", "seeds", "passed", "simulated s", "bug", "caught by", "at seed"];
+
 pub fn command() -> Command {
-    Command::new("scenario")
+    with_results(Command::new("scenario"))
         .about("Plays scenario files on many seeds, and then with the bugs that they name")
         .arg(
             Arg::new("files")
@@ -25,17 +33,17 @@ pub fn command() -> Command {
                 .help("Files, or directories of *.scenario"),
         )
         .arg(number("seed", "The first seed [default: as the file says, or 0]"))
-        .arg(number("seeds", "Number of seeds").default_value("1"))
+        .arg(number("seeds", "Number of seeds; 5 with --option").default_value("1"))
         .arg(jobs())
         .arg(bug("Switch on this bug, without demanding that it is caught").conflicts_with("bug-seeds"))
         .arg(number("bug-seeds", "Then hunt each of its bugs on at most this many seeds").default_value("0"))
         .arg(switch("story", "Print the story also if nothing fails"))
+        .arg(path("report", "FILE", "Write a page that shows the first run that fails, or else the first run"))
+        .arg(what_if::option())
 }
 
 /// Plays the files one after the other, and prints a row for each.
 pub fn execute(matches: &ArgMatches) -> ExitCode {
-    let number = |name: &str| *matches.get_one::<u64>(name).expect("it has a default");
-    let (seeds, jobs) = (number("seeds"), number("jobs") as usize);
     let files = matches.get_many::<String>("files").expect("it is required").map(String::as_str);
     let scenarios = match files::read_all(files) {
         Ok(scenarios) => scenarios,
@@ -44,45 +52,96 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut good = true;
-    println!("| scenario | source | whole | seeds | passed | simulated s | bug | caught by | at seed |");
-    println!("|---|---|---|---|---|---|---|---|---|");
-    for scenario in scenarios.into_iter().map(Arc::new) {
+    if matches.contains_id("option") {
+        return finish(what_if::compare(&scenarios, matches));
+    }
+    finish(play_all(scenarios, matches))
+}
+
+fn play_all(scenarios: Vec<Scenario>, matches: &ArgMatches) -> Result<bool, String> {
+    results::prepare(matches)?;
+    let mut results = Results { title: "Scenarios".to_owned(), cases: Vec::new(), figures: Vec::new() };
+    add_row(&mut results, COLUMNS.map(str::to_owned).into());
+    println!("{}|", "|---".repeat(COLUMNS.len()));
+    let (mut first_run, mut first_failure) = (None, None);
+    for (number, scenario) in scenarios.into_iter().map(Arc::new).enumerate() {
         let first = matches.get_one("seed").copied().unwrap_or(scenario.seed);
         let options = Options { bug: chosen_bug(matches), ..Options::of_scenario(Arc::clone(&scenario), first) };
-        let bar = ProgressBar::new(seeds).with_message(scenario.path.clone());
-        let tally = soak(first..first + seeds, jobs, &options, |report| {
-            if !report.is_good() || matches.get_flag("story") {
-                bar.suspend(|| print!("{report}"));
+        let (tally, mut cases) = play(&scenario, &options, matches);
+        if let Some(failed) = tally.failed.first() {
+            let options = Options { seed: failed.seed, ..options.clone() };
+            if let Some(directory) = path_of(matches, "reports") {
+                // Files of different directories may have the same name.
+                let stem = Path::new(&scenario.path).file_stem().unwrap_or_default().to_string_lossy();
+                let file = format!("{}-{stem}-seed-{}.html", number + 1, failed.seed);
+                output::write_page(&directory.join(&file), &page::play(&options))?;
+                cases.entry(failed.seed).and_modify(|case| case.link(file));
             }
-            if report.is_good() && matches.get_flag("story") {
-                report.story.iter().for_each(|(at, sentence)| println!("   {at} {sentence}"));
-            }
-            bar.inc(1);
-            ControlFlow::Continue(())
-        });
-        bar.finish_and_clear();
-        good &= tally.failed.is_empty();
-        let hunted = if number("bug-seeds") > 0 { &scenario.bugs[..] } else { &[] };
-        let mut hunts = hunted.iter().map(|bug| {
-            let hunt = bugs::hunt_in(&scenario, bug, number("bug-seeds"), jobs, |_| {});
-            good &= hunt.caught.is_some();
-            match hunt.caught {
-                Some(report) => format!("{} | {} | {}", bug.name, bug.caught_by, report.seed),
-                None => format!("{} | **not caught** by {} | ", bug.name, bug.caught_by),
-            }
-        });
-        println!(
-            "| {} | {} | {} | {seeds} | {} | {:.0} | {} |",
-            scenario.title,
-            scenario.source.lines().next().unwrap_or_default(),
-            if scenario.is_partial() { "partial" } else { "yes" },
-            seeds - tally.failed.len() as u64,
-            tally.seconds,
-            hunts.next().unwrap_or_else(|| "| | ".to_owned()),
-        );
+            first_failure.get_or_insert(options);
+        }
+        first_run.get_or_insert(options);
+        results.cases.extend(cases.into_values());
+        let mut row = vec![
+            scenario.title.clone(),
+            scenario.source.lines().next().unwrap_or_default().to_owned(),
+            (if scenario.is_partial() { "partial" } else { "yes" }).to_owned(),
+            tally.runs.to_string(),
+            (tally.runs - tally.failed.len() as u64).to_string(),
+            format!("{:.0}", tally.seconds),
+        ];
+        let mut hunts = hunt(&scenario, matches, &mut results.cases).into_iter();
+        row.extend(hunts.next().unwrap_or_default());
+        add_row(&mut results, row);
         // Each further bug of the scenario has a row of its own.
-        hunts.for_each(|hunt| println!("| | | | | | | {hunt} |"));
+        for hunt in hunts {
+            add_row(&mut results, [vec![String::new(); COLUMNS.len() - hunt.len()], hunt.into()].concat());
+        }
     }
-    exit_code(good)
+    if let Some((file, options)) = path_of(matches, "report").zip(first_failure.or(first_run)) {
+        output::write_page(file, &page::play(&options))?;
+    }
+    results.write(matches)?;
+    Ok(results.is_good())
+}
+
+fn add_row(results: &mut Results, row: Vec<String>) {
+    let cells: String =
+        row.iter().map(|cell| if cell.is_empty() { " |".to_owned() } else { format!(" {cell} |") }).collect();
+    println!("|{cells}");
+    results.figures.push(row);
+}
+
+/// Plays a scenario on its seeds. Returns the sum, and the test of each seed.
+fn play(scenario: &Scenario, options: &Options, matches: &ArgMatches) -> (Tally, BTreeMap<u64, Case>) {
+    let (seeds, jobs) = (number_of(matches, "seeds"), number_of(matches, "jobs") as usize);
+    let bar = ProgressBar::new(seeds).with_message(scenario.path.clone());
+    let cases = Mutex::new(BTreeMap::new());
+    let tally = soak(options.seed..options.seed.saturating_add(seeds), jobs, options, |report| {
+        if !report.is_good() || matches.get_flag("story") {
+            bar.suspend(|| print!("{report}"));
+        }
+        if report.is_good() && matches.get_flag("story") {
+            report.story.iter().for_each(|(at, sentence)| println!("   {at} {sentence}"));
+        }
+        cases.lock().expect("nothing panics here").insert(report.seed, Case::of_run(&scenario.path, report));
+        bar.inc(1);
+        ControlFlow::Continue(())
+    });
+    bar.finish_and_clear();
+    (tally, cases.into_inner().expect("nothing panics here"))
+}
+
+/// Hunts the bugs of a scenario, if that is asked for. Adds a test for each, and returns the last cells of its row.
+fn hunt(scenario: &Arc<Scenario>, matches: &ArgMatches, cases: &mut Vec<Case>) -> Vec<[String; 3]> {
+    let (seeds, jobs) = (number_of(matches, "bug-seeds"), number_of(matches, "jobs") as usize);
+    let rows = scenario.bugs.iter().filter(|_| seeds > 0).map(|bug| {
+        let caught = bugs::hunt_in(scenario, bug, seeds, jobs, |_| {}).caught;
+        let complaint = caught.is_none().then(|| format!("not caught by {} on {seeds} seeds", bug.caught_by));
+        cases.push(Case::of_complaints(&scenario.path, &format!("catches {}", bug.name), complaint.as_slice()));
+        match caught {
+            Some(report) => [bug.name.to_owned(), bug.caught_by.clone(), report.seed.to_string()],
+            None => [bug.name.to_owned(), format!("**not caught** by {}", bug.caught_by), String::new()],
+        }
+    });
+    rows.collect()
 }

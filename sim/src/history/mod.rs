@@ -16,6 +16,7 @@ pub mod lock;
 pub mod operator;
 mod ops;
 pub mod queue;
+pub mod shown;
 pub mod v2;
 pub mod watch;
 

@@ -31,11 +31,22 @@ struct CollectorState {
     lines: VecDeque<(Option<MachineId>, String)>,
     /// Older lines were dropped.
     has_dropped: bool,
+    /// Every line, if [`LogCollector::keep_all`] was called.
+    all: Option<Vec<LogLine>>,
     counts: BTreeMap<String, u64>,
     auto_compactions: Vec<MemberCompaction>,
     decisions: Vec<Decision>,
     /// When the removal of each member was first applied, and its peer URLs.
     removals: BTreeMap<String, (SimTime, String)>,
+}
+
+/// A line of a member's log.
+#[derive(Clone, Debug)]
+pub(super) struct LogLine {
+    pub at: SimTime,
+    pub machine: Option<MachineId>,
+    pub is_warning: bool,
+    pub text: String,
 }
 
 /// A member logs this before it compacts by itself.
@@ -51,6 +62,15 @@ const DECISIONS: [&str; 2] =
     ["setting up initial cluster version using v3 API", "updating cluster version using v3 API"];
 
 impl LogCollector {
+    /// From now on keeps every line for [`Self::take_all`].
+    pub(super) fn keep_all(&self) {
+        lock(&self.state).all = Some(Vec::new());
+    }
+
+    pub(super) fn take_all(&self) -> Vec<LogLine> {
+        lock(&self.state).all.take().unwrap_or_default()
+    }
+
     /// The last lines, oldest first.
     pub fn lines(&self) -> Vec<String> {
         let name = |machine: Option<MachineId>| machine.map_or_else(String::new, machine_name);
@@ -131,6 +151,10 @@ impl Subscriber for LogCollector {
         if state.lines.len() == KEPT_LINES {
             state.lines.pop_front();
             state.has_dropped = true;
+        }
+        if let Some(all) = &mut state.all {
+            let (is_warning, text) = (*level <= Level::WARN, format!("{}{}", line.message, line.fields));
+            all.push(LogLine { at: clock::now(), machine: whose::machine(), is_warning, text });
         }
         let line = format!("{} {level} {}{}", clock::now(), line.message, line.fields);
         state.lines.push_back((whose::machine(), line));

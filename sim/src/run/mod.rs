@@ -10,12 +10,17 @@
 pub mod coverage;
 pub mod demands;
 mod log;
+mod observer;
+pub mod page;
 mod panics;
 mod plan;
 mod report;
+pub mod shards;
 pub mod shrink;
 pub mod soak;
 mod tellings;
+mod thread;
+pub mod what_if;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,6 +28,7 @@ use std::time::Duration;
 use quorate_runtime::{bug, mark, witness};
 use quorate_types::LogIndex;
 
+use self::observer::Observer;
 use crate::checkers::{self, Evidence, MemberHash, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{Stage, membership, versions};
@@ -37,10 +43,11 @@ use crate::world::clock::{self, ClockErrors, SimTime};
 use crate::world::cluster::{Cluster, client_machine, client_runtime};
 use crate::world::disk::{Death, DiskCounters, DiskKnobs};
 use crate::world::net::NetKnobs;
-use crate::world::{World, lock, restored};
+use crate::world::{World, restored};
 
 pub use crate::world::in_world;
 pub use log::LogCollector;
+pub use observer::Observed;
 pub use plan::{Options, Plan};
 pub use report::Report;
 
@@ -66,56 +73,23 @@ const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
 pub fn run(options: &Options) -> Report {
-    #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
-    let begin = std::time::Instant::now();
-    let log = LogCollector::default();
-    let world_slot: Arc<Mutex<Option<Arc<World>>>> = Arc::default();
-    let (thread_options, thread_log, thread_slot) = (options.clone(), log.clone(), Arc::clone(&world_slot));
-    let deeds = DeedLog::default();
-    let thread_deeds = deeds.clone();
-    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
-    let thread = std::thread::spawn(move || {
-        let log = thread_log.clone();
-        let _logging = tracing::subscriber::set_default(thread_log);
-        panics::collect_here();
-        let seed = thread_options.seed;
-        let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
-        let world_slot = thread_slot;
-        runtime.block_on(async move {
-            let world = World::new(seed);
-            *lock(&world_slot) = Some(Arc::clone(&world));
-            if thread_options.keep_trace {
-                world.trace.keep_lines();
-            }
-            let report = play(&thread_options, Arc::clone(&world), &log, thread_deeds).await;
-            Report { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
-        })
-    });
-    let mut report = match thread.join() {
-        Ok(report) => report,
-        Err(panic) => {
-            let world = lock(&world_slot);
-            let story = world.as_ref().map(|world| world.story()).unwrap_or_default();
-            Report {
-                seconds: story.last().map_or(0.0, |(at, _)| at.as_nanos() as f64 / 1e9),
-                violations: vec![Violation { checker: NO_PANIC, what: panics::text(&*panic) }],
-                story,
-                ..Report::default()
-            }
-        }
-    };
-    report.took = begin.elapsed();
-    report.deeds = deeds.all();
-    report.seed = options.seed;
-    report.replay_command = options.replay_command();
-    report.log_counts = log.counts();
-    if !report.violations.is_empty() {
-        report.log_lines = log.lines();
-    }
-    report
+    thread::run(options, None)
 }
 
-async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: DeedLog) -> Report {
+/// Plays one seed as [`run`] does, with the same trace hash, and also returns what its [`page`] shows.
+pub fn run_observed(options: &Options) -> (Report, Observed) {
+    let observer = Observer::default();
+    let report = thread::run(options, Some(observer.clone()));
+    (report, observer.finish())
+}
+
+async fn play(
+    options: &Options,
+    world: Arc<World>,
+    log: &LogCollector,
+    deeds: DeedLog,
+    observer: Option<Observer>,
+) -> Report {
     let plan = Plan::draw(options);
     let leaves_alarms_to_clients = options.scenario.is_none() && plan.leaves_alarms_to_clients();
     bug::switch_to(options.bug);
@@ -133,6 +107,9 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
     let auditor_number = client_count;
     let machines = (0..client_count).map(client_machine).collect();
     let recorder = Recorder::new(world.trace.clone());
+    if let Some(observer) = observer {
+        observer.watch(&cluster, &recorder, log);
+    }
     let stage = Stage::new(Arc::clone(&world), Arc::clone(&cluster), machines, recorder.clone(), deeds);
     let knowledge = Arc::new(Mutex::new(Knowledge::new(options.flip_value)));
     let client_of = |number, recorder: &Recorder| {

@@ -78,10 +78,10 @@ impl Options {
 
     /// The command line that repeats a run with these options.
     pub fn replay_command(&self) -> String {
-        let program = "cargo run --release -p quorate-sim --features sim --";
+        let program = super::report::program();
         if let Some(scenario) = &self.scenario {
             let bug = self.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
-            return format!("{program} scenario {} --seed {}{bug}", scenario.path, self.seed);
+            return format!("{program} scenario {} --seed {}{bug}", super::report::quoted(&scenario.path), self.seed);
         }
         let defaults = Self::new(self.seed);
         let mut command = format!("{program} run --seed {}", self.seed);

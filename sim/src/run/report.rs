@@ -1,5 +1,4 @@
-//! The report of a run: one line, and for a failed run also its story and the command that replays it. `run` returns
-//! it, `soak` adds reports up, and `quorate-sim` prints them.
+//! The report of a run: one line, and for a failed run also its story and the command that replays it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -66,6 +65,23 @@ pub struct Report {
 
 /// The mark that is reached when a recovery cuts a torn tail off the log.
 const CUT_TAIL: &str = "wal_torn_tail_cut";
+
+/// The command that starts the simulator: as this process was started, or by cargo if this process is a test.
+pub(super) fn program() -> String {
+    let started_as = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
+    match started_as.ends_with("quorate-sim") {
+        true => quoted(&started_as.to_string_lossy()),
+        false => "cargo run --release -p quorate-sim --features sim --".to_owned(),
+    }
+}
+
+/// `word` as one word of a shell.
+pub(super) fn quoted(word: &str) -> String {
+    match word.chars().all(|letter| letter.is_alphanumeric() || "/._-+".contains(letter)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
 
 impl Report {
     /// The number of recoveries that cut a torn tail off the log.

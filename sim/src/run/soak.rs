@@ -1,10 +1,9 @@
-//! Plays many seeds on several threads, and adds up their reports. `quorate-sim`, the hunt for seeded bugs (`bugs`) and
-//! the tests in `sim/tests` use it.
+//! Plays many seeds on several threads, and adds up their reports.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::coverage::{self, FaultAndWorkload};
 use super::{Options, Report, run};
@@ -111,6 +110,13 @@ impl Tally {
 
     /// The table at the end of a soak.
     pub fn table(&self) -> String {
+        let rows = self.rows();
+        let width = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0).min(72);
+        rows.iter().map(|(name, value)| format!("{name:<width$}  {value}\n")).collect()
+    }
+
+    /// The names and values in [`Self::table`].
+    pub fn rows(&self) -> Vec<(String, String)> {
         let mut rows = vec![
             ("runs".to_owned(), self.runs.to_string()),
             ("simulated seconds".to_owned(), format!("{:.0}", self.seconds)),
@@ -136,8 +142,7 @@ impl Tally {
         rows.extend(loud.map(|(text, count)| (format!("log {text}"), count.to_string())));
         rows.push(("hash over the trace hashes".to_owned(), format!("{:016x}", self.hash())));
         rows.push(("failed".to_owned(), self.failed.len().to_string()));
-        let width = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0).min(72);
-        rows.iter().map(|(name, value)| format!("{name:<width$}  {value}\n")).collect()
+        rows
     }
 }
 
@@ -154,23 +159,20 @@ fn kind_of(mark: &str) -> &'static str {
 /// Plays `options` with each of `seeds` on `jobs` threads, and passes each report to `take`. Seeds are begun in order.
 /// When `take` returns `Break`, no further seed is begun, but the runs under way are finished and passed on.
 pub fn each(
-    seeds: std::ops::Range<u64>,
+    seeds: impl Iterator<Item = u64> + Send,
     jobs: usize,
     options: &Options,
     take: impl Fn(Report) -> ControlFlow<()> + Sync,
 ) {
-    let (next, end) = (AtomicU64::new(seeds.start), AtomicU64::new(seeds.end));
+    let (seeds, is_over) = (Mutex::new(seeds), AtomicBool::new(false));
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end.load(Ordering::Relaxed) {
-                        return;
-                    }
+                while !is_over.load(Ordering::Relaxed) {
+                    let Some(seed) = lock(&seeds).next() else { return };
                     if take(run(&Options { seed, ..options.clone() })).is_break() {
-                        end.store(0, Ordering::Relaxed);
+                        is_over.store(true, Ordering::Relaxed);
                     }
                 }
             });
@@ -181,7 +183,7 @@ pub fn each(
 /// Plays `options` with each of `seeds` on `jobs` threads until `on_report` returns `Break`. `on_report` gets each
 /// report as soon as a run ends, in any order.
 pub fn soak(
-    seeds: std::ops::Range<u64>,
+    seeds: impl Iterator<Item = u64> + Send,
     jobs: usize,
     options: &Options,
     on_report: impl Fn(&Report) -> ControlFlow<()> + Sync,

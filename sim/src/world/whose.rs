@@ -1,7 +1,7 @@
-//! Tells on which machine the currently polled task runs. The log collector (`run::log`) and `thresholds` need the
-//! machine, but the product does not pass it to them. So the runtime (`runtime`) wraps each task with its machine.
+//! Tells on which machine the currently polled task runs. The product does not pass that on, so the runtime wraps each
+//! task with its machine.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -11,6 +11,12 @@ use crate::world::net::MachineId;
 
 thread_local! {
     static MACHINE: Cell<Option<MachineId>> = const { Cell::new(None) };
+    static AFTER_POLL: OnceCell<Box<dyn Fn(MachineId)>> = const { OnceCell::new() };
+}
+
+/// Calls `look` after each poll of a task in this simulation. A task or a timer for that would change the run.
+pub fn after_each_poll(look: impl Fn(MachineId) + 'static) {
+    AFTER_POLL.with(|slot| assert!(slot.set(Box::new(look)).is_ok(), "a simulation has one observer"));
 }
 
 /// The machine of the process whose task is polled now. `None` outside of such tasks.
@@ -35,6 +41,7 @@ impl Future for MachineTask {
         MACHINE.set(Some(self.machine));
         let poll = self.task.as_mut().poll(context);
         MACHINE.set(None);
+        AFTER_POLL.with(|slot| slot.get().map(|look| look(self.machine)));
         poll
     }
 }

@@ -5,8 +5,9 @@ use crate::data::{Body, Page, Section, Timeline, Verdict};
 const STYLE: &str = include_str!("../page/style.css");
 const TIMELINE: &str = include_str!("../page/timeline.html");
 
-/// The scripts share one scope, and the last one starts the page.
-const SCRIPTS: [&str; 1] = [include_str!("../page/main.js")];
+/// The modules of the script. Each uses only those before it.
+const MODULES: [&str; 3] =
+    [include_str!("../page/model.js"), include_str!("../page/chart.js"), include_str!("../page/main.js")];
 
 /// The browser must load nothing, whatever the page contains.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; base-uri 'none'";
@@ -37,7 +38,12 @@ pub fn html(page: &Page) -> String {
 fn scripts(timeline: &Timeline) -> String {
     // Without a `<`, no text can end the element or open a comment in it.
     let data = serde_json::to_string(timeline).expect("it has only texts and numbers").replace('<', "\\u003c");
-    format!("<script type=\"application/json\" id=\"data\">{data}</script>\n<script>\n{}</script>\n", SCRIPTS.concat())
+    // A module in a page cannot import another one. So they become one module, and their imports are dropped.
+    let lines = MODULES.iter().flat_map(|module| module.split_inclusive('\n'));
+    let script: String = lines.filter(|line| !line.starts_with("import ")).collect();
+    format!(
+        "<script type=\"application/json\" id=\"data\">{data}</script>\n<script type=\"module\">\n{script}</script>\n"
+    )
 }
 
 fn section(section: &Section) -> String {

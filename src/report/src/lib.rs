@@ -5,6 +5,8 @@
 
 mod data;
 mod html;
+mod perfetto;
 
 pub use data::{Band, Body, Clock, Event, Kind, Lane, Micros, Moment, Page, Role, Section, Span, Timeline, Verdict};
 pub use html::{escaped, html};
+pub use perfetto::perfetto;

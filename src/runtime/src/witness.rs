@@ -353,6 +353,11 @@ mod simulated {
         });
     }
 
+    /// The number of contradictions so far.
+    pub fn contradiction_count() -> usize {
+        STATE.with_borrow(|state| state.contradictions.len())
+    }
+
     /// Forgets everything, and returns the contradictions that were found.
     pub fn take() -> Vec<String> {
         STATE.take().contradictions
@@ -463,6 +468,6 @@ pub type Held = StateReport;
 pub use plain::{applies, applies_v2, asks, confirms, holds, ignore_all, leads, makes, note, recovers, votes};
 #[cfg(feature = "simulation")]
 pub use simulated::{
-    StateReport, V2Applied, applies, applies_v2, asks, confirms, forget, held, holds, ignore_all, leaders_since, leads,
-    makes, note, recovers, requests, set_apart, take, v2_requests, votes,
+    StateReport, V2Applied, applies, applies_v2, asks, confirms, contradiction_count, forget, held, holds, ignore_all,
+    leaders_since, leads, makes, note, recovers, requests, set_apart, take, v2_requests, votes,
 };

@@ -1,0 +1,112 @@
+//! Watches a run for its page. It only reads, and has no task and no timer, so the run is the same without it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use quorate_report::Role;
+use quorate_runtime::witness;
+
+use super::log::{LogCollector, LogLine};
+use crate::history::Recorder;
+use crate::history::shown::ShownCall;
+use crate::world::clock::{self, SimTime};
+use crate::world::cluster::{Cluster, MemberMachine};
+use crate::world::net::MachineId;
+use crate::world::{lock, whose};
+
+/// What an observer has seen in a run.
+#[derive(Debug, Default)]
+pub struct Observed {
+    /// The machines on which a process has run.
+    pub(super) members: BTreeMap<MachineId, MemberCourse>,
+    pub(super) calls: Vec<ShownCall>,
+    pub(super) log: Vec<LogLine>,
+    /// When the first report of a member contradicted Raft's rules, and on which machine.
+    pub(super) contradiction: Option<(SimTime, MachineId)>,
+}
+
+/// The changes of the members on one machine, each with its time.
+#[derive(Debug, Default)]
+pub(super) struct MemberCourse {
+    /// The ids of its members, in order.
+    pub ids: Vec<u64>,
+    /// Roles with their terms. The end of a process that was killed is missing, because no task runs then.
+    pub roles: Vec<(SimTime, (Role, Option<u64>))>,
+    pub commit: Vec<(SimTime, u64)>,
+    pub applied: Vec<(SimTime, u64)>,
+    /// The number of the newest process.
+    process: u64,
+}
+
+/// Clones share what was seen, so it outlasts a panic of the run.
+#[derive(Clone, Default)]
+pub(super) struct Observer(Arc<Mutex<ObserverState>>);
+
+#[derive(Default)]
+struct ObserverState {
+    seen: Observed,
+    records: Option<(Recorder, LogCollector)>,
+}
+
+impl Observer {
+    /// Begins to watch. Call it inside the simulation, before a member's task has run.
+    pub fn watch(self, cluster: &Arc<Cluster>, recorder: &Recorder, log: &LogCollector) {
+        log.keep_all();
+        lock(&self.0).records = Some((recorder.clone(), log.clone()));
+        // The thread keeps the closure until it ends, and the cluster must be dropped inside the simulation.
+        let cluster = Arc::downgrade(cluster);
+        whose::after_each_poll(move |number| {
+            let Some(cluster) = cluster.upgrade() else { return };
+            let Some(machine) = cluster.machines.iter().find(|machine| machine.machine == number) else { return };
+            let seen = &mut lock(&self.0).seen;
+            seen.members.entry(number).or_default().look_at(machine);
+            // A declared loss withdraws earlier contradictions.
+            let first = seen.contradiction.unwrap_or((clock::now(), number));
+            seen.contradiction = (witness::contradiction_count() > 0).then_some(first);
+        });
+    }
+
+    /// Returns what was seen, after the run.
+    pub fn finish(self) -> Observed {
+        let ObserverState { seen, records } = std::mem::take(&mut *lock(&self.0));
+        match records {
+            Some((recorder, log)) => Observed { calls: recorder.shown(), log: log.take_all(), ..seen },
+            None => seen,
+        }
+    }
+}
+
+impl MemberCourse {
+    fn look_at(&mut self, machine: &MemberMachine) {
+        let role = match machine.member() {
+            _ if !machine.is_running() || machine.last_words().is_some() => (Role::Down, None),
+            None => (Role::Starting, None),
+            Some(member) => {
+                let status = member.raft_status();
+                if self.ids.last() != Some(&member.id().0) {
+                    self.ids.push(member.id().0);
+                }
+                note(&mut self.commit, status.committed.0);
+                note(&mut self.applied, status.applied.0);
+                let role = match status.leader {
+                    None => Role::Candidate,
+                    Some(leader) if leader == member.id() => Role::Leader,
+                    Some(_) if status.is_learner => Role::Learner,
+                    Some(_) => Role::Follower,
+                };
+                (role, Some(status.term.0))
+            }
+        };
+        // A process may begin in the role in which the one before was killed.
+        if std::mem::replace(&mut self.process, machine.starts()) != self.process {
+            self.roles.push((clock::now(), role));
+        }
+        note(&mut self.roles, role);
+    }
+}
+
+fn note<T: PartialEq>(changes: &mut Vec<(SimTime, T)>, value: T) {
+    if changes.last().is_none_or(|(_, last)| *last != value) {
+        changes.push((clock::now(), value));
+    }
+}

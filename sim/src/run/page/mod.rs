@@ -1,0 +1,75 @@
+//! The page of a run: what went wrong in words, and a lane for each member and client.
+
+mod finding;
+mod lanes;
+mod troubles;
+
+use quorate_report::{Body, Clock, Micros, Page, Section, Timeline, Verdict};
+
+use self::finding::Finding;
+pub use self::finding::headline;
+use super::{Observed, Options, Report, run_observed};
+use crate::bugs;
+use crate::world::clock::SimTime;
+
+/// Plays a run and returns its page. A seed always gives the same run, so a run that has failed can be played again for
+/// its page.
+pub fn play(options: &Options) -> Page {
+    let (report, observed) = run_observed(options);
+    of(options, &report, &observed)
+}
+
+/// The page of a run that had these `options`.
+pub fn of(options: &Options, report: &Report, observed: &Observed) -> Page {
+    let finding = report.violations.first().map(|violation| Finding::of(violation, report, observed));
+    let lanes = lanes::all(report, observed, finding.as_ref());
+    let title = match &options.scenario {
+        Some(scenario) => format!("{} (simulated, seed {})", scenario.title, report.seed),
+        None => format!("Simulated run, seed {}", report.seed),
+    };
+    let mut page = match finding {
+        Some(Finding { headline, words, moment, .. }) => Page {
+            verdict: Verdict::Bad,
+            headline: headline.to_owned(),
+            summary: words,
+            timeline: Timeline { clock: Clock::Run, moment, lanes },
+            ..Page::default()
+        },
+        None => Page {
+            verdict: Verdict::Good,
+            headline: "The cluster kept all its promises.".to_owned(),
+            summary: format!(
+                "In {:.0} simulated seconds {} calls were answered, {} were refused, and {} got no answer. No checker found a violation.",
+                report.seconds, report.acked, report.refused, report.unknown
+            ),
+            timeline: Timeline { clock: Clock::Run, moment: None, lanes },
+            ..Page::default()
+        },
+    };
+    page.title = title;
+    if let Some(bug) = options.bug.and_then(bugs::named) {
+        page.summary += &format!("\nA bug was switched on for this run ({}): {}.", bug.name, bug.what);
+    }
+    let mut section =
+        |heading: &str, text| page.sections.push(Section { heading: heading.to_owned(), body: Body::Code(text) });
+    if let Some(scenario) = &options.scenario {
+        section(&format!("The scenario {}", scenario.path), scenario.to_string());
+    }
+    section("To play this run again", report.replay_command.clone());
+    for violation in &report.violations {
+        section(&format!("The whole report of the check “{}”", violation.checker), violation.what.clone());
+    }
+    if !report.panics.is_empty() {
+        section("Panics", report.panics.join("\n"));
+    }
+    page
+}
+
+fn micros(time: SimTime) -> Micros {
+    (time.as_nanos() / 1000) as Micros
+}
+
+/// When the faults ended.
+pub(super) fn healed_at(report: &Report) -> SimTime {
+    SimTime::from_nanos((report.seconds * 1e9).round() as u64)
+}
