@@ -13,6 +13,7 @@ mod leaving;
 mod members;
 mod plans;
 mod proxies;
+mod reports;
 mod scenario_language;
 mod scenarios;
 mod shrinking;
