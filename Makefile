@@ -26,18 +26,25 @@ SIMULATOR := $(TARGET)/debug/quorate-sim
 
 # What `make install` and the packages contain. BINARY=path replaces the release build by another program.
 PROGRAM := $(or $(BINARY),$(TARGET)/release/quorate)
+# The simulator in the packages. SIM_BINARY=path replaces its release build. With an empty SIM_BINARY, or with BINARY alone,
+# the packages have no simulator.
+SIM_RELEASE := $(TARGET)/release/quorate-sim
+SIM_BINARY ?= $(if $(BINARY),,$(SIM_RELEASE))
 PACKAGES := $(TARGET)/packages
 VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 
 # Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
 # that keep a core busy.
 SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
-CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration moves take-over chaos flaws
+CLUSTERS := browser sim-manual soak-job v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration moves take-over chaos flaws
 
-.PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak coverage mutants same-trace nightly clean
+.PHONY: help demo run cluster install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak coverage mutants same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
+
+demo: sim-binary ## let the simulator find a seeded bug, cut it down to a few lines, and write its report
+	@$(SIMULATOR:$(CURDIR)/%=%) demo --report $(TARGET:$(CURDIR)/%=%)/demo.html
 
 # A build for trying things out: quick to make, without profiles of the process, and a little slower.
 run: ## build and run one member on 127.0.0.1:2379, data in default.etcd
@@ -51,36 +58,45 @@ cluster: ## build and run three members, clients on 127.0.0.1:2379, :22379 and :
 program:
 	@[ -n "$(BINARY)" ] || $(CARGO) build --release --locked -p quorate
 
+# A build of its own. Cargo would give the server the simulator's hooks if one command built both.
+sim-program:
+	@[ "$(SIM_BINARY)" != "$(SIM_RELEASE)" ] || $(CARGO) build --release --locked -p quorate-sim --features sim
+
 install: ## install the release build with its service (PREFIX=/usr/local, DESTDIR=, ETCD_NAMES=yes for the names of etcd)
 	@[ -x $(PROGRAM) ] || $(MAKE) program
 	@packaging/install.sh $(PROGRAM)
 
-packages: dist deb rpm image ## all of the following packages, in target/packages with their checksums
+packages: dist deb rpm image $(if $(SIM_BINARY),sim-image) ## all of the following packages, in target/packages with their checksums
 
 # Equal sources make equal packages: all times in them are the time of the last commit.
-dist deb rpm image: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
-dist deb rpm image: export VERSION := $(VERSION)
+dist deb rpm image sim-image: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
+dist deb rpm image sim-image: export VERSION := $(VERSION)
 CHECKSUMS = @cd $(PACKAGES) && sha256sum quorate[-_]* >SHA256SUMS
 
-dist: program ## a tarball
+dist: program sim-program ## a tarball
 	@mkdir -p $(PACKAGES)
-	@packaging/dist.sh $(PROGRAM) $(PACKAGES)
+	@packaging/dist.sh $(PROGRAM) $(PACKAGES) $(SIM_BINARY)
 	$(CHECKSUMS)
 
-deb: program ## Debian packages
+deb: program sim-program ## Debian packages
 	@mkdir -p $(PACKAGES)
-	@packaging/deb.sh $(PROGRAM) $(PACKAGES)
+	@packaging/deb.sh $(PROGRAM) $(PACKAGES) $(SIM_BINARY)
 	$(CHECKSUMS)
 
-rpm: program ## rpm packages
+rpm: program sim-program ## rpm packages
 	@mkdir -p $(PACKAGES)
 	@command -v rpmbuild >/dev/null || { apt-get update && apt-get install -y rpm; }
-	@packaging/rpm.sh $(PROGRAM) $(PACKAGES)
+	@packaging/rpm.sh $(PROGRAM) $(PACKAGES) $(SIM_BINARY)
 	$(CHECKSUMS)
 
 image: program ## a container image in OCI layout
 	@mkdir -p $(PACKAGES)
 	@packaging/image.py $(PROGRAM) $(PACKAGES)
+	$(CHECKSUMS)
+
+sim-image: sim-program ## a container image of the simulator, for a soak on Kubernetes
+	@mkdir -p $(PACKAGES)
+	@packaging/image.py --simulator $(SIM_BINARY) $(PACKAGES)
 	$(CHECKSUMS)
 
 reference: program ## write docs/flags.md from the help text of the program
@@ -116,10 +132,11 @@ $(TOOLS)/installed: packaging/tools.txt
 	$(TOOLS)/bin/pip install --quiet --disable-pip-version-check --require-hashes --only-binary :all: --requirement $<
 	touch $@
 
-lint: $(TOOLS)/installed ## linters for Python, Go and shell, and a search for import cycles in the crates
+lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a search for import cycles in the crates
 	$(STEP) "ruff" $(TOOLS)/bin/ruff check --no-cache interop packaging
 	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run packaging/*.sh packaging/quorate.init packaging/service/*.sh packaging/service/prepare packaging/service/quorate-take-over packaging/deb/*inst packaging/deb/*rm interop/machine/*.sh
 	$(STEP) "gofmt and go vet" packaging/vet.sh
+	$(STEP) "tsc and oxlint" python3 interop/browser.py
 	$(STEP) "import cycles" python3 packaging/circles.py src/*/src sim/src
 
 deny: $(TOOLS)/installed ## dependencies: licences, sources, banned crates, unused entries

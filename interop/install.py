@@ -126,11 +126,25 @@ def old_etcd(version):
             environment = {**os.environ, "GOTOOLCHAIN": "go1.21.13", "GOFLAGS": "-mod=mod", "GOBIN": str(program.parent)}
             run([go(), "install", f"github.com/coreos/etcd@v{version}+incompatible"], f"building etcd {version}", env=environment)
             return program
-        micromamba = shutil.which("micromamba")
-        if not micromamba:
-            raise Problem(f"`micromamba` is missing, which installs etcd {version}: install it (https://mamba.readthedocs.io) and put it on the PATH")
-        run([micromamba, "create", "-y", "-q", "-p", str(target), "-c", "conda-forge", f"etcd={version}"], f"installing etcd {version}")
+        from_conda_forge(f"etcd={version}", target)
     return program
+
+
+def from_conda_forge(package: str, target: Path) -> None:
+    micromamba = shutil.which("micromamba")
+    if not micromamba:
+        raise Problem(f"`micromamba` is missing, which installs {package}: install it (https://mamba.readthedocs.io) and put it on the PATH")
+    run([micromamba, "create", "-y", "-q", "-p", str(target), "-c", "conda-forge", package], f"installing {package}")
+
+
+def kubernetes_server() -> Path:
+    """Returns the folder with kube-apiserver and kube-controller-manager."""
+    target = cache_dir() / "kubernetes-server"
+    with alone:
+        if not (target / "bin" / "kube-apiserver").exists():
+            print("-- installing kubernetes-server", flush=True)
+            from_conda_forge("kubernetes-server>=1.33", target)
+    return target / "bin"
 
 
 def etcdctl():

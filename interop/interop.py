@@ -24,6 +24,7 @@ from pathlib import Path
 
 import bolt
 import bootstrap
+import browser
 import chaos
 import clients
 import cluster
@@ -44,6 +45,8 @@ import packages
 import postgres
 import procfile
 import proxies
+import sim_manual
+import soak_job
 import syscalls
 import take_over
 import tls
@@ -79,6 +82,9 @@ GROUPS = {
     "v2": ("the v2 API: every answer compared", v2.check),
     "v2-clients": ("clients of the v2 API: python-etcd, node-etcd and Go's client", clients.check_v2),
     "v2-guides": ("the steps of the guides for etcd 2", v2_guides.check),
+    "browser": ("reports, clicked through in Chromium", browser.check),
+    "sim-manual": ("the simulator's packages, and the examples of its manual", sim_manual.check),
+    "soak-job": ("a soak as an Indexed Job of Kubernetes", soak_job.check),
     "patroni": ("Patroni elects a PostgreSQL server with the v2 API", postgres.check),
     "tls": ("TLS with etcdctl, curl and a member of etcd", tls.check),
     "logins": ("client libraries log in over TLS", logins.check),
@@ -133,7 +139,7 @@ def main():
     signal.signal(signal.SIGINT, signal.default_int_handler)
     options = parse_options()
     # Some programs are needed by one group only.
-    needed = {"sim": ["chaos"], "ctl": ["ctl", "ctl2"], "utl": ["utl", "moves"], "server_with_bugs": ["flaws"]}
+    needed = {"sim": ["browser", "sim-manual", "soak-job", "chaos"], "ctl": ["ctl", "ctl2"], "utl": ["utl", "moves"], "server_with_bugs": ["flaws"]}
     needed = [name for name, groups in needed.items() if set(groups) & set(options.only)]
     for name in ["server", "wal_dump", "bolt_copy", "snapshot_copy", "many_calls", *needed]:
         # The tools are links to the server, which acts by their names. So links stay.

@@ -17,6 +17,7 @@ def main() -> None:
         tool()
     for client in ("etcd3", "kubernetes"):
         install.python_with(client)
+    install.node_with("playwright-core", "browser")
     mixed = install.HERE / "mixed"
     install.go_build("etcd37", mixed)
     install.go_build("etcd36", mixed / "etcd36", ".")

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Packs the program into a tarball: with its links, its service, its documentation, and the script that installs them.
+# Packs the program into a tarball: with its links, its service, its documentation, the simulator, and the script that
+# installs them.
 #
-#   VERSION=1.2.3 packaging/dist.sh BINARY OUT
+#   VERSION=1.2.3 packaging/dist.sh BINARY OUT [SIMULATOR]
 set -euo pipefail
 umask 022
 here=$(cd "$(dirname "$0")" && pwd)
@@ -26,8 +27,13 @@ install -m 0755 "$here"/{install.sh,quorate.init} "$stage/$name"
 install -m 0644 "$here"/{quorate.service,quorate.conf} "$here"/../{LICENSE,README.md} "$stage/$name"
 install -D -m 0755 -t "$stage/$name/service" "$here"/service/{prepare,quorate-take-over}
 install -m 0644 "$here"/service/{etcd.sh,settings.awk} "$stage/$name/service"
-"$here/licences.py" >"$stage/$name/LICENSES-OF-LIBRARIES"
-install -m 0644 "$here"/../docs/*.md "$stage/$name/docs"
+if [ -n "${3:-}" ]; then
+    install -m 0755 "$3" "$stage/$name/quorate-sim"
+    strip --strip-debug "$stage/$name/quorate-sim"
+    install -D -m 0644 -t "$stage/$name/scenarios" "$here"/../scenarios/*.{scenario,md}
+fi
+"$here/licences.py" quorate ${3:+quorate-sim} >"$stage/$name/LICENSES-OF-LIBRARIES"
+install -m 0644 "$here"/../docs/*.{md,png} "$stage/$name/docs"
 # Equal files make equal tarballs: the names are sorted, and the times and owners are fixed.
 tar --create --directory "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@${SOURCE_DATE_EPOCH:-0}" "$name" |
     gzip --no-name >"$out/$name.tar.gz"

@@ -3,6 +3,7 @@
 
     VERSION=1.2.3 packaging/image.py BINARY OUT       writes OUT/quorate-1.2.3-image.tar, an OCI layout. `podman load`,
                                                       `docker load` and `skopeo copy oci-archive:…` read it
+    VERSION=1.2.3 packaging/image.py --simulator BINARY OUT       writes OUT/quorate-sim-1.2.3-image.tar, with the simulator
     packaging/image.py --root BINARY FOLDER           writes the files of the image to a folder; the Dockerfile uses it
 
 The image has the program, the libraries that it needs, and certificates, but no shell. The libraries come from the Debian
@@ -98,6 +99,17 @@ def write_program(root: Path, binary: Path) -> None:
     licences.write_text(output_of(str(HERE / "licences.py")))
 
 
+def write_simulator(root: Path, binary: Path) -> None:
+    subprocess.run([HERE / "install-sim.sh", binary, root], check=True)
+
+
+# For each image: what writes its program, and the settings that only it has.
+IMAGES = {
+    "quorate": (write_program, {"ExposedPorts": {port: {} for port in PORTS}, "Cmd": COMMAND, "Volumes": {f"/{HOME}": {}}}),
+    "quorate-sim": (write_simulator, {"Cmd": ["quorate-sim", "--help"]}),
+}
+
+
 def owner_of(name: str) -> int:
     return USER_ID if name == HOME else 0
 
@@ -144,11 +156,12 @@ class Layout:
                 tar.addfile(entry, io.BytesIO(data))
 
 
-def write_image(binary: Path, out: Path, version: str, seconds: int) -> Path:
+def write_image(name: str, binary: Path, out: Path, version: str, seconds: int) -> Path:
+    write_own, settings = IMAGES[name]
     layout = Layout(seconds)
     layers, contents, history = [], [], []
     # The program has a layer of its own. So an upgrade downloads only this layer.
-    for step, write in (("libraries, certificates and the user", write_base), ("the program", write_program)):
+    for step, write in (("libraries, certificates and the user", write_base), ("the program", write_own)):
         with tempfile.TemporaryDirectory() as folder:
             write(Path(folder), binary)
             content = pack(Path(folder), seconds)
@@ -161,14 +174,12 @@ def write_image(binary: Path, out: Path, version: str, seconds: int) -> Path:
         "os": "linux",
         "config": {
             "User": f"{USER_ID}:{USER_ID}",
-            "ExposedPorts": {port: {} for port in PORTS},
+            **settings,
             "Env": ["PATH=/usr/local/bin:/usr/bin"],
-            "Cmd": COMMAND,
             # The default data directory is below the working directory.
             "WorkingDir": f"/{HOME}",
-            "Volumes": {f"/{HOME}": {}},
             "Labels": {
-                "org.opencontainers.image.title": "quorate",
+                "org.opencontainers.image.title": name,
                 "org.opencontainers.image.version": version,
                 "org.opencontainers.image.licenses": "Apache-2.0",
             },
@@ -179,14 +190,14 @@ def write_image(binary: Path, out: Path, version: str, seconds: int) -> Path:
     manifest_type = "application/vnd.oci.image.manifest.v1+json"
     manifest = layout.add_json({"schemaVersion": 2, "mediaType": manifest_type, "config": config, "layers": layers}, manifest_type)
     manifest["platform"] = {"architecture": architecture, "os": "linux"}
-    manifest["annotations"] = {"org.opencontainers.image.ref.name": f"quorate:{version}"}
+    manifest["annotations"] = {"org.opencontainers.image.ref.name": f"{name}:{version}"}
     layout.files["oci-layout"] = b'{"imageLayoutVersion": "1.0.0"}'
     layout.files["index.json"] = json.dumps({"schemaVersion": 2, "manifests": [manifest]}, indent=1).encode()
     # Docker before version 25 reads this file instead of index.json.
     path_of = {part["digest"]: f"blobs/sha256/{part['digest'].removeprefix('sha256:')}" for part in (config, *layers)}
-    older = {"Config": path_of[config["digest"]], "RepoTags": [f"quorate:{version}"], "Layers": [path_of[each["digest"]] for each in layers]}
+    older = {"Config": path_of[config["digest"]], "RepoTags": [f"{name}:{version}"], "Layers": [path_of[each["digest"]] for each in layers]}
     layout.files["manifest.json"] = json.dumps([older]).encode()
-    file = out / f"quorate-{version}-image.tar"
+    file = out / f"{name}-{version}-image.tar"
     layout.write(file)
     return file
 
@@ -199,9 +210,10 @@ def main() -> None:
         write_base(root, binary)
         write_program(root, binary)
         os.chown(root / HOME, USER_ID, USER_ID)
-    elif len(arguments) == 2 and "VERSION" in os.environ:
-        binary, out = map(Path, arguments)
-        print(write_image(binary, out, os.environ["VERSION"], int(os.environ.get("SOURCE_DATE_EPOCH", "0"))))
+    elif len(arguments) >= 2 and arguments[:-2] in ([], ["--simulator"]) and not arguments[-2].startswith("--") and "VERSION" in os.environ:
+        name = "quorate-sim" if arguments[:-2] else "quorate"
+        binary, out = map(Path, arguments[-2:])
+        print(write_image(name, binary, out, os.environ["VERSION"], int(os.environ.get("SOURCE_DATE_EPOCH", "0"))))
     else:
         sys.exit(__doc__)
 

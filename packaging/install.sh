@@ -2,7 +2,7 @@
 # Installs the program with its links, the service and the settings file. `make install` calls it, and so do the scripts
 # that build packages. It is also part of the tarball.
 #
-#   install.sh [BINARY]        the default is the file quorate beside this script
+#   install.sh [BINARY]        the default is the file quorate beside this script. Then a quorate-sim there is installed, too
 #
 #   PREFIX=/usr/local          the folder of bin/, lib/, libexec/ and share/
 #   DESTDIR=                   a folder in which the root of the target system is built, for packages
@@ -50,6 +50,7 @@ install -m 0755 "$binary" "$bin/quorate.new"
 mv -f "$bin/quorate.new" "$bin/quorate"
 ln -sf quorate "$bin/quoratectl"
 ln -sf quorate "$bin/quorateutl"
+if [ $# = 0 ] && [ -f "$here/quorate-sim" ]; then install -m 0755 "$here/quorate-sim" "$bin"; fi
 
 for program in quoratectl quorateutl; do
     install -d "$share"/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}

@@ -2,7 +2,7 @@
 """Prints the licences of Quorate and of all libraries in the program. Each package contains this text, because most of these
 licences require it.
 
-    packaging/licences.py
+    packaging/licences.py [PROGRAM…]      quorate (the default), quorate-sim, or both
 """
 
 import json
@@ -18,13 +18,14 @@ NAMES = ("licen", "copying", "copyright", "notice", "unlicense")
 RULE = "\n" + "-" * 80 + "\n"
 
 
-def libraries() -> list[dict[str, Any]]:
-    """The packages that are linked into the program, without our own. Build scripts and tests do not count."""
+def libraries(programs: list[str]) -> list[dict[str, Any]]:
+    """The packages that are linked into the programs, without our own. Build scripts and tests do not count."""
     host = next(line.split()[1] for line in output_of("rustc", "-vV").splitlines() if line.startswith("host:"))
-    metadata = json.loads(output_of("cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", host))
+    features = ["--features", "quorate-sim/sim"] if "quorate-sim" in programs else []
+    metadata = json.loads(output_of("cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", host, *features))
     packages = {package["id"]: package for package in metadata["packages"]}
     nodes = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
-    waiting = [id for id, package in packages.items() if package["name"] == "quorate"]
+    waiting = [id for id, package in packages.items() if package["name"] in programs]
     found = set(waiting)
     while waiting:
         for needed in nodes[waiting.pop()]:
@@ -56,13 +57,14 @@ def licence_files(files: Iterable[Path]) -> list[Path]:
 
 
 def main() -> None:
-    if len(sys.argv) != 1:
+    programs = sys.argv[1:] or ["quorate"]
+    if not set(programs) <= {"quorate", "quorate-sim"}:
         sys.exit(__doc__)
     print("Quorate is licensed under the Apache License, Version 2.0:\n")
     print((ROOT / "LICENSE").read_text().strip("\n"))
     print(f"{RULE}\nThe program contains these libraries:\n")
     users = defaultdict(list)
-    for package in libraries():
+    for package in libraries(programs):
         name = f"{package['name']} {package['version']}"
         print(f"  {name}: {package['license'] or 'see below'}")
         for text in texts(package):

@@ -4,6 +4,7 @@
 # The program keeps the names of its functions, for its profiles.
 %global __strip /bin/true
 %global __brp_strip %{nil}
+%bcond_with simulator
 
 Name: quorate
 Version: %{version}
@@ -27,6 +28,15 @@ Conflicts: etcd
 %description etcd
 This package adds the commands etcd, etcdctl and etcdutl, and the service etcd,
 which also reads the settings of /etc/etcd/etcd.conf.
+
+%if %{with simulator}
+%package sim
+Summary: Deterministic simulator of Quorate clusters
+
+%description sim
+It plays incidents and random faults on Quorate's real code, checks what the
+clients saw, and writes JUnit XML and a report of each failure.
+%endif
 
 %install
 cp -a %{stage}/. %{buildroot}
@@ -77,3 +87,11 @@ if [ "$1" != 0 ] && [ -d /run/systemd/system ]; then timeout 60 systemctl try-re
 /usr/bin/etcdutl
 /usr/lib/systemd/system/etcd.service
 %dir /etc/etcd
+
+%if %{with simulator}
+%files sim
+/usr/bin/quorate-sim
+/usr/share/quorate-sim
+%dir /usr/share/doc/quorate-sim
+%license /usr/share/doc/quorate-sim/copyright
+%endif
