@@ -9,7 +9,7 @@
 
 mod hunt;
 
-pub use hunt::{Hunt, hunt, hunt_in};
+pub use hunt::{Hunt, hunt, hunt_in, hunt_in_world};
 
 use crate::run::{EXPECT, NO_PANIC};
 
@@ -323,6 +323,13 @@ pub const ALL: &[Bug] = &[
         name: "founder-counts-itself-only",
         source: "F-10",
         what: "a founder counts the members that it has seen: itself",
+        checker: EXPECT,
+        membership: false,
+    },
+    Bug {
+        name: "advertised-urls-unchecked",
+        source: "F-12",
+        what: "a founder starts although its advertised peer URL is not the one in the list of members",
         checker: EXPECT,
         membership: false,
     },

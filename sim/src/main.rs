@@ -4,6 +4,7 @@
 mod commands;
 mod files;
 mod interrupt;
+mod real;
 
 use std::process::ExitCode;
 

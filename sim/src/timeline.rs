@@ -255,6 +255,8 @@ pub enum WantedResult {
 pub enum Quantity {
     /// Raft's term.
     Term,
+    /// The number of files in the data directory. Only real processes have it.
+    Files,
     /// The store's revision.
     Revision,
     /// The last applied index.

@@ -28,7 +28,8 @@ fn scenarios() -> Vec<(String, Scenario)> {
 fn every_scenario_holds() {
     let scenarios = scenarios();
     assert!(scenarios.len() >= 16, "there are only {}", scenarios.len());
-    for (_, scenario) in scenarios {
+    // The group `player` of interop plays those that need real processes.
+    for (_, scenario) in scenarios.into_iter().filter(|(_, scenario)| !scenario.needs_real_processes()) {
         let options = Options::of_scenario(Arc::new(scenario), 0);
         let tally = soak(0..SEEDS, 2, &options, |_| ControlFlow::Continue(()));
         let failed: String = tally.failed.iter().map(|report| report.to_string()).collect();

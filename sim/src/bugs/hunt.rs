@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Bug;
 use crate::checkers::Violation;
-use crate::run::{EXPECT, Options, Report, soak};
+use crate::run::{EXPECT, Options, OtherWorld, Report, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::world::lock;
 
@@ -42,7 +42,19 @@ pub fn hunt_in(
     jobs: usize,
     on_report: impl Fn(&Report) + Sync,
 ) -> Hunt {
-    let options = Options { bug: Some(bug.name), ..Options::of_scenario(Arc::clone(scenario), scenario.seed) };
+    hunt_in_world(None, scenario, bug, seeds_max, jobs, on_report)
+}
+
+/// Hunts as [`hunt_in`] does, but lets `world` play the runs, if there is one.
+pub fn hunt_in_world(
+    world: Option<OtherWorld>,
+    scenario: &Arc<Scenario>,
+    bug: &SeededBug,
+    seeds_max: u64,
+    jobs: usize,
+    on_report: impl Fn(&Report) + Sync,
+) -> Hunt {
+    let options = Options { bug: Some(bug.name), world, ..Options::of_scenario(Arc::clone(scenario), scenario.seed) };
     hunt_with(&options, seeds_max, jobs, |report| {
         on_report(report);
         let notices = |violation: &Violation| {

@@ -86,6 +86,7 @@ pub fn options(matches: &ArgMatches, seed: u64) -> Options {
         depth: matches.get_one::<String>("depth").and_then(|name| Depth::named(name)),
         flip_value: matches.get_one("flip-value").copied(),
         fault: matches.get_one::<String>("fault").and_then(|name| faults::named(name)),
+        world: None,
         keep_trace: false,
         bug: chosen_bug(matches),
         scenario: None,

@@ -12,6 +12,7 @@ use quorate_sim::scenario::Scenario;
 use super::arguments::{bug, jobs, number};
 use super::exit_code;
 use crate::files;
+use crate::real::{self, Worlds};
 
 pub fn command() -> Command {
     Command::new("bugs")
@@ -26,6 +27,7 @@ pub fn command() -> Command {
         )
         .arg(number("seeds", "Give up on a bug after this many seeds").default_value("2000"))
         .arg(jobs())
+        .args(real::arguments())
 }
 
 /// Hunts the seeded bugs, and prints a row for each when it is caught or the search ends.
@@ -34,16 +36,22 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
     let jobs: u64 = *matches.get_one("jobs").expect("it has a default");
     let only: Option<&String> = matches.get_one("bug");
     let directory: &String = matches.get_one("scenarios").expect("it has a default");
-    let scenarios: Vec<_> = match files::read_all([directory.as_str()].into_iter()) {
-        Ok(scenarios) => scenarios.into_iter().map(Arc::new).collect(),
+    let all = files::read_all([directory.as_str()].into_iter());
+    let (scenarios, worlds): (Vec<_>, _) = match all.and_then(|all| Worlds::of(matches, all, true)) {
+        Ok((scenarios, worlds)) => (scenarios.into_iter().map(Arc::new).collect(), worlds),
         Err(error) => {
             eprintln!("{error}");
             return ExitCode::FAILURE;
         }
     };
-    let mut good = true;
+    let mut good = worlds.is_complete;
     println!("| bug | source | what | caught by | seeds | seconds |\n|---|---|---|---|---|---|");
     for bug in bugs::ALL.iter().filter(|bug| only.is_none_or(|only| only == bug.name)) {
+        if worlds.has_left_out(bug.name) {
+            println!("| `{}` | {} | {} | not hunted: its scenario is left out | | |", bug.name, bug.source, bug.what);
+            good &= only.is_none();
+            continue;
+        }
         let style = ProgressStyle::with_template("{elapsed_precise} {msg}, seed {pos}");
         // Without a terminal the bar draws nothing.
         let bar = ProgressBar::no_length().with_style(style.expect("the template is right")).with_message(bug.name);
@@ -53,7 +61,11 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
         };
         let scenario = scenarios.iter().find_map(named);
         let hunt = match &scenario {
-            Some((scenario, seeded)) => bugs::hunt_in(scenario, seeded, seeds, jobs as usize, |_| bar.inc(1)),
+            Some((scenario, seeded)) => {
+                bugs::hunt_in_world(worlds.for_scenario(scenario), scenario, seeded, seeds, jobs as usize, |_| {
+                    bar.inc(1)
+                })
+            }
             None => bugs::hunt(bug, seeds, jobs as usize, |_| bar.inc(1)),
         };
         let elapsed = bar.elapsed();

@@ -41,13 +41,13 @@ use crate::world::{World, lock, restored};
 
 pub use crate::world::in_world;
 pub use log::LogCollector;
-pub use plan::{Options, Plan};
+pub use plan::{Options, OtherWorld, Plan};
 pub use report::Report;
 
 /// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
 const WATCH_LIMIT: Duration = Duration::from_secs(20);
 /// The healed cluster must serve every client within this time.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+pub const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// This percentage of the runs ends with a restart of all members. They must then give the same answers as before.
 const STARTS_OF_ALL_PERCENT: u64 = 25;
@@ -66,6 +66,9 @@ const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
 pub fn run(options: &Options) -> Report {
+    if let Some(world) = &options.world {
+        return (world.0)(options);
+    }
     #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
     let begin = std::time::Instant::now();
     let log = LogCollector::default();
@@ -358,7 +361,8 @@ async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: D
     }
 }
 
-async fn complained(cluster: &Cluster) {
+/// Completes once a member has misbehaved.
+pub async fn complained(cluster: &Cluster) {
     while cluster.complaints().is_empty() {
         clock::sleep(Duration::from_millis(100)).await;
     }
@@ -406,7 +410,7 @@ fn heal(world: &World, cluster: &Arc<Cluster>) {
 }
 
 /// The result of `work`, or `None` if it is not done by `deadline`. Then `work` is dropped.
-async fn by<T>(deadline: SimTime, work: impl Future<Output = T>) -> Option<T> {
+pub async fn by<T>(deadline: SimTime, work: impl Future<Output = T>) -> Option<T> {
     quorate_runtime::select! {
         biased;
         result = work => Some(result),
@@ -441,7 +445,7 @@ async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
 }
 
 /// Repeats a put and a read until both were answered. The caller must set a time limit.
-async fn farewell(client: &mut SimClient) {
+pub async fn farewell(client: &mut SimClient) {
     let (mut wrote, mut read) = (false, false);
     while !(wrote && read) {
         let key = client.key();
@@ -460,7 +464,7 @@ async fn watch_with_leader(client: &mut SimClient) {
 /// Reads the changes of every revision that no answer claims, and the final state, both linearizably and serializably.
 /// There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only when it has also
 /// explained the newest revision in its own answers. Returns a time before which no newer revision was made.
-async fn audit(client: &mut SimClient) -> SimTime {
+pub async fn audit(client: &mut SimClient) -> SimTime {
     farewell(client).await;
     let mut explained = 0;
     loop {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_member::{AutoCompaction, MemberConfig, TokenKind};
 use quorate_store::watch::WatchLimits;
 
+use super::report::Report;
 use crate::faults::{self, Fault, full_disk, membership, quorum_lost};
 use crate::scenario::{self, Scenario};
 use crate::thresholds::{self, ThresholdOverride};
@@ -46,9 +47,29 @@ pub struct Options {
     pub keep_trace: bool,
     /// The seeded bug that is switched on: see [`crate::bugs`].
     pub bug: Option<&'static str>,
+    /// The world that plays the scenario. `None`: the simulator.
+    pub world: Option<OtherWorld>,
     /// The scenario to play. `None`: the seed draws the plan.
     pub scenario: Option<Arc<Scenario>>,
 }
+
+/// A function that plays a run in the place of the simulator, such as on real processes.
+#[derive(Clone)]
+pub struct OtherWorld(pub Arc<dyn Fn(&Options) -> Report + Send + Sync>);
+
+impl std::fmt::Debug for OtherWorld {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("another world")
+    }
+}
+
+impl PartialEq for OtherWorld {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for OtherWorld {}
 
 impl Options {
     /// The default options for a seed.
@@ -66,6 +87,7 @@ impl Options {
             unsafe_no_fsync: false,
             flip_value: None,
             keep_trace: false,
+            world: None,
             bug: None,
             scenario: None,
         }

@@ -20,12 +20,15 @@ use quorate_runtime::Rt;
 use quorate_runtime::sync::oneshot;
 use quorate_types::Error;
 
+use super::processes::Processes;
+use super::simulated::Simulated;
 use super::{PermissionKind, TimelineCall, UserChange};
 use crate::faults::Stage;
 use crate::history::access::KeyRange;
 use crate::history::auth::AuthRequest;
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::{KvAnswer, KvRequest, Outcome};
+use crate::run::LogCollector;
 use crate::workloads::SimClient;
 use crate::workloads::connection::Connection;
 use crate::workloads::users::{self, UserLogin};
@@ -56,6 +59,7 @@ const UNIQUE: &str = " #";
 /// Makes the calls of a timeline.
 pub struct TimelineCaller {
     stage: Arc<Stage>,
+    pub(super) processes: Arc<dyn Processes>,
     rt: Rt,
     /// A client whose calls are recorded.
     client: SimClient,
@@ -70,7 +74,8 @@ impl TimelineCaller {
     /// Makes a caller whose operator works on the machine of `rt`. `client` and `outsider` make the calls to the KV
     /// service; only those of `client` are recorded.
     pub fn new(stage: &Arc<Stage>, rt: Rt, client: SimClient, outsider: SimClient) -> Self {
-        Self { stage: Arc::clone(stage), rt, client, outsider, users: BTreeMap::new(), last_backup: None }
+        let processes = Arc::new(Simulated { stage: Arc::clone(stage), log: LogCollector::default() });
+        Self { stage: Arc::clone(stage), processes, rt, client, outsider, users: BTreeMap::new(), last_backup: None }
     }
 
     /// The last backup that the timeline has made.
@@ -231,7 +236,8 @@ impl TimelineCaller {
             }
             TimelineCall::UpdatePeerUrl(_) => {
                 let about = about.expect("it is about a member");
-                let id = about.member().ok_or_else(|| format!("{} does not run", about.name))?.id().0;
+                let view = self.processes.raft(about.machine).await;
+                let id = view.ok_or_else(|| format!("{} does not run", about.name))?.id;
                 let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![about.peer_url.clone()] };
                 answered(self.cluster(at).await?.member_update(request).await).map(drop)
             }
@@ -239,11 +245,10 @@ impl TimelineCaller {
             TimelineCall::MoveLeader(_) => {
                 let about = about.expect("it is about a member");
                 let target_id = self.id_of(&about, at).await?;
-                if self.leads(&about) {
+                if self.leads(&about).await {
                     return Ok(());
                 }
-                let leader = self.stage.cluster.machines.iter().find(|machine| self.leads(machine));
-                let leader = leader.map(|machine| machine.machine).ok_or("no member leads")?;
+                let leader = self.first_who_leads().await.ok_or("no member leads")?;
                 let connection = self.connect(Some(leader)).await?;
                 let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
                 answered(maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await).map(drop)
@@ -414,7 +419,7 @@ impl TimelineCaller {
             let mut cluster = self.cluster(at).await?;
             members = answered(cluster.member_add(request).await)?.members;
         }
-        self.stage.cluster.assign(machine, members.into_iter().map(|member| member.peer_ur_ls).collect());
+        self.processes.assign(machine.machine, members.into_iter().map(|member| member.peer_ur_ls).collect()).await;
         Ok(())
     }
 
@@ -428,8 +433,17 @@ impl TimelineCaller {
         Ok(())
     }
 
-    fn leads(&self, machine: &MemberMachine) -> bool {
-        machine.member().is_some_and(|member| member.raft_status().leader == Some(member.id()))
+    async fn leads(&self, machine: &MemberMachine) -> bool {
+        self.processes.raft(machine.machine).await.is_some_and(|view| view.leads())
+    }
+
+    async fn first_who_leads(&self) -> Option<MachineId> {
+        for machine in &self.stage.cluster.machines {
+            if self.leads(machine).await {
+                return Some(machine.machine);
+            }
+        }
+        None
     }
 
     async fn id_of(&mut self, machine: &MemberMachine, at: Option<MachineId>) -> Result<u64, String> {

@@ -31,8 +31,10 @@ mod etcd_peer;
 mod parse;
 pub mod play;
 mod print;
+pub mod processes;
 mod read;
-mod rot;
+pub mod rot;
+mod simulated;
 
 use std::time::Duration;
 
@@ -159,6 +161,32 @@ fn must_wait(line: &TimelineLine) -> bool {
 }
 
 impl Scenario {
+    /// All lines of the timeline in the order of the file, also those inside blocks.
+    pub fn all_lines(&self) -> Vec<&TimelineLine> {
+        let (mut all, mut left): (_, Vec<_>) = (Vec::new(), self.lines.iter().rev().collect());
+        while let Some(line) = left.pop() {
+            all.push(line);
+            match &line.deed {
+                Deed::Repeat(_, inner) => left.extend(inner.iter().rev()),
+                Deed::OneOf(lists) => left.extend(lists.iter().flatten().rev()),
+                _ => {}
+            }
+        }
+        all
+    }
+
+    /// True if the simulator cannot play this scenario, because it is about the program's own flags or files.
+    pub fn needs_real_processes(&self) -> bool {
+        self.all_lines().iter().any(|line| match &line.deed {
+            Deed::Call { call: TimelineCall::Start(_, flags), .. } => flags.iter().any(Setting::is_verbatim),
+            Deed::LetNumber(_, quantity, _)
+            | Deed::Expect(Condition::Number(quantity, ..) | Condition::Same(quantity, _), _) => {
+                *quantity == Quantity::Files
+            }
+            _ => false,
+        })
+    }
+
     /// True if some lines are not played: they need a feature that the product lacks, or are only described in words
     /// (`later`).
     pub fn is_partial(&self) -> bool {

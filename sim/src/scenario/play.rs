@@ -5,32 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use madsim::task::JoinHandle;
-use prost::Message as _;
-use quorate_member::Member;
-use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::witness;
+use futures_util::future::join_all;
+use quorate_runtime::{BoxFuture, witness};
 
 use super::calls::TimelineCaller;
 use super::etcd_peer::EtcdPeer;
+use super::processes::{Processes, RaftView};
+use super::simulated::Simulated;
 use super::{
-    Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, Quantity, TimelineCall, TimelineLine,
-    WantedResult, WatchedEvents, When, must_wait,
+    Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, TimelineCall, TimelineLine, WantedResult,
+    WatchedEvents, When, must_wait,
 };
 use crate::actions::Action;
 use crate::faults::Stage;
-use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::run::LogCollector;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::net::MachineId;
-
-/// The time between two checks of a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// How long a line waits for a leader if it needs one.
 const LEADER_WAIT: Duration = Duration::from_secs(20);
@@ -41,12 +34,12 @@ const END_WAIT: Duration = Duration::from_secs(30);
 /// Plays the lines of a timeline.
 pub struct Player {
     stage: Arc<Stage>,
-    log: LogCollector,
+    processes: Arc<dyn Processes>,
     dice: Dice,
     caller: TimelineCaller,
     machines: BTreeMap<String, Vec<MachineId>>,
     numbers: BTreeMap<String, u64>,
-    fuses: Vec<JoinHandle<FuseOutcome>>,
+    fuses: Vec<BoxFuture<'static, ()>>,
 }
 
 /// The result of playing a line. The error says why the line failed.
@@ -57,7 +50,7 @@ impl Player {
     pub fn new(stage: &Arc<Stage>, log: LogCollector, dice: Dice, caller: TimelineCaller) -> Self {
         Self {
             stage: Arc::clone(stage),
-            log,
+            processes: Arc::new(Simulated { stage: Arc::clone(stage), log }),
             dice,
             caller,
             machines: BTreeMap::new(),
@@ -66,11 +59,17 @@ impl Player {
         }
     }
 
+    /// Lets the player act on `processes`, instead of the simulated ones.
+    pub fn on(mut self, processes: Arc<dyn Processes>) -> Self {
+        self.caller.processes = Arc::clone(&processes);
+        Self { processes, ..self }
+    }
+
     /// Plays the lines until one fails. Returns that line and the reason, or `None` if no line fails.
     pub async fn play(mut self, lines: &[TimelineLine]) -> Option<String> {
         let failure = self.play_all(lines).await.err();
         for fuse in self.fuses {
-            fuse.await.expect("the task of a fuse runs to its end");
+            fuse.await;
         }
         failure
     }
@@ -133,40 +132,40 @@ impl Player {
             }
             Deed::LetNumber(name, quantity, who) => {
                 let machine = self.one(who).await?;
-                let number = self.number(quantity, machine)?;
+                let number = self.processes.number(quantity, machine).await?;
                 self.stage.world.tell(format!("{name} is {number}"));
                 self.numbers.insert(name.clone(), number);
             }
             Deed::Act(action) => self.perform(action).await?,
             Deed::Partition { who, from, one_way } => {
                 let (these, those) = (self.which(who).await?, self.which(from).await?);
-                self.part(&these, &those, *one_way);
+                self.part(&these, &those, *one_way).await?;
             }
             Deed::Isolate(who) => {
                 let these = self.which(who).await?;
                 let all = self.stage.cluster.machines.iter().map(|machine| machine.machine);
                 let those: Vec<_> = all.filter(|machine| !these.contains(machine)).collect();
-                self.part(&these, &those, false);
+                self.part(&these, &those, false).await?;
             }
             Deed::CrashInCall(who, calls) => {
                 for machine in self.which(who).await? {
-                    self.crash_in_call(machine, *calls).await;
+                    self.crash_in_call(machine, *calls).await?;
                 }
             }
             Deed::Stop(who) => {
                 for machine in self.machines_of(who).await? {
-                    self.stage.cluster.stop(&machine).await;
+                    self.processes.stop(machine.machine).await;
                 }
             }
             Deed::Lose(who) => {
                 for machine in self.machines_of(who).await? {
-                    self.stage.cluster.wipe(&machine, Death::PowerFailure);
+                    self.processes.wipe(machine.machine, Death::PowerFailure).await;
                     self.stage.cluster.retire(&machine);
                 }
             }
             Deed::Wipe(who) => {
                 for machine in self.machines_of(who).await? {
-                    self.stage.cluster.wipe(&machine, Death::PowerFailure);
+                    self.processes.wipe(machine.machine, Death::PowerFailure).await;
                 }
             }
             Deed::RestoreBackup(who) => {
@@ -181,14 +180,14 @@ impl Player {
             Deed::SetApart(who) => {
                 for machine in self.machines_of(who).await? {
                     self.stage.cluster.retire(&machine);
-                    let member = machine.member().ok_or_else(|| format!("{} does not run", machine.name))?;
-                    witness::set_apart(member.id().0);
+                    let view = self.processes.raft(machine.machine).await;
+                    witness::set_apart(view.ok_or_else(|| format!("{} does not run", machine.name))?.id);
                 }
             }
             Deed::DeclareLost(who) => {
                 let survivor = self.one(who).await?;
                 let survivor = self.stage.cluster.machine(survivor);
-                let kept = survivor.kept_when_forced();
+                let kept = self.processes.kept_when_forced(survivor.machine);
                 let kept = kept.ok_or_else(|| format!("{} was not started with --force-new-cluster", survivor.name))?;
                 // From here on, the survivor's history differs from that of the lost members.
                 witness::forget();
@@ -196,7 +195,7 @@ impl Player {
             }
             Deed::FlipBit(who) => {
                 for machine in self.machines_of(who).await? {
-                    let flipped = super::rot::flip_a_bit(&machine, &mut self.dice);
+                    let flipped = self.processes.flip_a_bit(machine.machine, &mut self.dice);
                     self.stage.world.tell(flipped.map_err(|error| error.to_string())?);
                 }
             }
@@ -221,12 +220,15 @@ impl Player {
             let aimed = action.aimed(|_| machines.next().expect("as many as were asked for"));
             match aimed {
                 // An operator may also start a member that was removed.
-                Action::Start(machine) => {
-                    self.stage.cluster.start_with(self.stage.cluster.machine(machine), Vec::new(), false);
+                Action::Start(machine) => self.processes.start(machine, &[], false).await?,
+                // The timeline does not wait for the disk call in which the power fails.
+                fuse @ Action::CrashAfter(machine, _) => {
+                    if self.processes.act(&fuse).await? {
+                        self.fuses.push(self.processes.burn_down_meanwhile(machine));
+                    }
                 }
-                fuse @ Action::CrashAfter(machine, _) => self.light_fuse(&fuse, machine),
                 other => {
-                    self.stage.act(&other);
+                    self.processes.act(&other).await?;
                 }
             }
         }
@@ -251,33 +253,25 @@ impl Player {
         Ok(())
     }
 
-    fn part(&self, these: &[MachineId], those: &[MachineId], one_way: bool) {
+    async fn part(&self, these: &[MachineId], those: &[MachineId], one_way: bool) -> LineResult {
         for &from in these {
             for &to in those {
-                self.stage.act(&Action::Cut { from, to });
+                self.processes.act(&Action::Cut { from, to }).await?;
                 if !one_way {
-                    self.stage.act(&Action::Cut { from: to, to: from });
+                    self.processes.act(&Action::Cut { from: to, to: from }).await?;
                 }
             }
         }
+        Ok(())
     }
 
     /// Cuts the power inside a disk call. If no such call comes for a while, it cuts the power anyway.
-    async fn crash_in_call(&mut self, number: MachineId, calls: u64) {
-        let machine = Arc::clone(self.stage.cluster.machine(number));
+    async fn crash_in_call(&mut self, number: MachineId, calls: u64) -> LineResult {
         let fuse = Action::CrashAfter(number, self.dice.below(calls.max(1)));
-        if self.stage.act(&fuse) && burn_down(&self.stage, &machine).await == FuseOutcome::Never {
-            self.stage.act(&Action::Crash(number));
+        if self.processes.act(&fuse).await? && !self.processes.burn_down(number).await {
+            self.processes.act(&Action::Crash(number)).await?;
         }
-    }
-
-    /// Lights a fuse, which cuts the power inside a later disk call (see `world::disk`). Does not wait for that call.
-    fn light_fuse(&mut self, fuse: &Action, number: MachineId) {
-        if self.stage.act(fuse) {
-            let (stage, machine) = (Arc::clone(&self.stage), Arc::clone(self.stage.cluster.machine(number)));
-            let node = self.stage.world.new_node("fuse");
-            self.fuses.push(node.spawn(async move { burn_down(&stage, &machine).await }));
-        }
+        Ok(())
     }
 
     async fn call(
@@ -293,10 +287,10 @@ impl Player {
         };
         if let TimelineCall::Start(who, flags) = call {
             for machine in self.machines_of(who).await? {
-                self.stage.cluster.start_with(&machine, flags.clone(), *wanted != WantedResult::Success);
+                self.processes.start(machine.machine, flags, *wanted != WantedResult::Success).await?;
                 if let WantedResult::Failure(words) = wanted {
                     self.has_ended(&machine, words.as_deref()).await?;
-                    self.stage.cluster.kill(&machine, Death::Exit);
+                    self.processes.forget(machine.machine);
                 }
             }
             return Ok(());
@@ -325,7 +319,7 @@ impl Player {
     async fn has_ended(&self, machine: &MemberMachine, words: Option<&str>) -> LineResult {
         let deadline = clock::now().plus(END_WAIT);
         loop {
-            if let Some(last_words) = machine.last_words() {
+            if let Some(last_words) = self.processes.last_words(machine.machine, words) {
                 return match words {
                     Some(words) if !last_words.contains(words) => Err(format!("it said \"{last_words}\"")),
                     _ => Ok(()),
@@ -334,7 +328,7 @@ impl Player {
             if clock::now() >= deadline {
                 return Err(format!("{} has not ended after {END_WAIT:?}", machine.name));
             }
-            clock::sleep(LOOK_EVERY).await;
+            clock::sleep(self.processes.look_every()).await;
         }
     }
 
@@ -348,7 +342,7 @@ impl Player {
                     if held.is_ok() || clock::now() >= deadline {
                         return held;
                     }
-                    clock::sleep(LOOK_EVERY).await;
+                    clock::sleep(self.processes.look_every()).await;
                 }
             }
             Patience::During(percent, time) => {
@@ -363,7 +357,7 @@ impl Player {
                     if percent == 100 && held < looks {
                         return Err(last);
                     }
-                    clock::sleep(LOOK_EVERY).await;
+                    clock::sleep(self.processes.look_every()).await;
                 }
                 if held * 100 >= looks * percent {
                     return Ok(());
@@ -375,14 +369,14 @@ impl Player {
 
     async fn holds(&mut self, condition: &Condition) -> LineResult {
         match condition {
-            Condition::SomeLeader => self.stage.cluster.leader().map(drop).ok_or_else(|| "no member leads".to_owned()),
+            Condition::SomeLeader => self.leader().await.map(drop).ok_or_else(|| "no member leads".to_owned()),
             Condition::NoLeader => {
-                let known = self.running().find_map(|machine| machine.member()?.raft_status().leader);
-                known.map_or(Ok(()), |leader| Err(format!("{leader} leads")))
+                let known = self.raft_views().await.into_iter().find_map(|(_, view)| view.leader);
+                known.map_or(Ok(()), |leader| Err(format!("{leader:x} leads")))
             }
             Condition::Leads(who) => {
                 let number = self.one(who).await?;
-                match self.stage.cluster.leader() {
+                match self.leader().await {
                     Some(leader) if leader == number => Ok(()),
                     Some(leader) => Err(format!("{} leads", machine_name(leader))),
                     None => Err("no member leads".to_owned()),
@@ -397,7 +391,8 @@ impl Player {
             }
             Condition::Ended(who, words) => {
                 for machine in self.machines_of(who).await? {
-                    let last_words = machine.last_words().ok_or_else(|| format!("{} has not ended", machine.name))?;
+                    let last_words = self.processes.last_words(machine.machine, words.as_deref());
+                    let last_words = last_words.ok_or_else(|| format!("{} has not ended", machine.name))?;
                     if !words.as_ref().is_none_or(|words| last_words.contains(words.as_str())) {
                         return Err(format!("{} said \"{last_words}\"", machine.name));
                     }
@@ -406,7 +401,7 @@ impl Player {
             }
             Condition::Logged(who, words, wanted) => {
                 for machine in self.which(who).await? {
-                    let how = match self.log.has(machine, words) {
+                    let how = match self.processes.has_logged(machine, words) {
                         Some(found) if found == *wanted => continue,
                         Some(true) => "has it",
                         Some(false) => "lacks it",
@@ -419,7 +414,7 @@ impl Player {
             Condition::Number(quantity, who, comparison, figure) => {
                 let other = self.value(figure)?;
                 for machine in self.which(who).await? {
-                    let number = self.number(quantity, machine)?;
+                    let number = self.processes.number(quantity, machine).await?;
                     let holds = match comparison {
                         Comparison::Is => number == other,
                         Comparison::AtLeast => number >= other,
@@ -463,9 +458,10 @@ impl Player {
                 Ok(())
             }
             Condition::Same(quantity, who) => {
-                let machines = self.which(who).await?;
-                let numbers =
-                    machines.iter().map(|&machine| self.number(quantity, machine)).collect::<Result<Vec<_>, _>>()?;
+                let mut numbers = Vec::new();
+                for machine in self.which(who).await? {
+                    numbers.push(self.processes.number(quantity, machine).await?);
+                }
                 if numbers.windows(2).all(|pair| pair[0] == pair[1]) {
                     Ok(())
                 } else {
@@ -473,24 +469,6 @@ impl Player {
                 }
             }
         }
-    }
-
-    fn number(&self, quantity: &Quantity, machine: MachineId) -> Result<u64, String> {
-        let machine = self.stage.cluster.machine(machine);
-        let member = machine.member().ok_or_else(|| format!("{} does not run", machine.name))?;
-        Ok(match quantity {
-            Quantity::Term => member.raft_status().term.0,
-            Quantity::Revision => member.view().revision().0 as u64,
-            Quantity::Applied => member.raft_status().applied.0,
-            Quantity::Members => member.view().members().len() as u64,
-            Quantity::Learners => member.view().members().iter().filter(|member| member.is_learner).count() as u64,
-            Quantity::Leases => member.leases().len() as u64,
-            Quantity::LeasedKeys => leased_keys(&member)?,
-            Quantity::AuthRevision => member.view().auth().revision(),
-            Quantity::Users => member.view().auth().users().len() as u64,
-            Quantity::V2Index => member.v2_index(),
-            Quantity::Roles => member.view().auth().roles().len() as u64,
-        })
     }
 
     fn value(&self, figure: &NumberExpression) -> Result<u64, String> {
@@ -503,6 +481,19 @@ impl Player {
 
     fn running(&self) -> impl Iterator<Item = &Arc<MemberMachine>> {
         self.stage.cluster.machines.iter().filter(|machine| !machine.is_spare())
+    }
+
+    /// What each running member of the cluster knows about leadership.
+    async fn raft_views(&self) -> Vec<(MachineId, RaftView)> {
+        let ask =
+            async |machine: &Arc<MemberMachine>| Some((machine.machine, self.processes.raft(machine.machine).await?));
+        join_all(self.running().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// The machine of the leader. If several members lead, the highest term counts.
+    async fn leader(&self) -> Option<MachineId> {
+        let leading = self.raft_views().await.into_iter().filter(|(_, view)| view.leads());
+        leading.map(|(machine, view)| (view.term, machine)).max().map(|(_, machine)| machine)
     }
 
     async fn one(&mut self, who: &MachineSelector) -> Result<MachineId, String> {
@@ -528,7 +519,7 @@ impl Player {
             MachineSelector::Leader => vec![self.some_leader().await?],
             MachineSelector::Follower => {
                 let leader = self.some_leader().await?;
-                let all = self.running().filter(|machine| machine.member().is_some()).map(|machine| machine.machine);
+                let all = self.raft_views().await.into_iter().map(|(machine, _)| machine);
                 let followers: Vec<_> = all.filter(|&machine| machine != leader).collect();
                 if followers.is_empty() {
                     return Err("there is no follower".to_owned());
@@ -555,22 +546,13 @@ impl Player {
     async fn some_leader(&self) -> Result<MachineId, String> {
         let deadline = clock::now().plus(LEADER_WAIT);
         loop {
-            if let Some(leader) = self.stage.cluster.leader() {
+            if let Some(leader) = self.leader().await {
                 return Ok(leader);
             }
             if clock::now() >= deadline {
                 return Err(format!("no member has led for {LEADER_WAIT:?}"));
             }
-            clock::sleep(LOOK_EVERY).await;
+            clock::sleep(self.processes.look_every()).await;
         }
     }
-}
-
-/// The number of keys in this member's store that are attached to leases.
-fn leased_keys(member: &Member) -> Result<u64, String> {
-    let zero = Bytes::from_static(b"\0");
-    let all = RangeRequest { key: zero.clone(), range_end: zero, ..Default::default() };
-    let rows = member.view().range(&all).map_err(|error| error.to_string())?.kvs;
-    let is_leased = |row: &&Bytes| KeyValue::decode((*row).clone()).is_ok_and(|row| row.lease != 0);
-    Ok(rows.iter().filter(is_leased).count() as u64)
 }

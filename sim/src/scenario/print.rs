@@ -267,7 +267,10 @@ impl Display for TimelineCall {
             TimelineCall::Users(change) => write!(f, "{change}"),
             TimelineCall::Start(who, settings) => {
                 write!(f, "start {who}{}", if settings.is_empty() { "" } else { " with" })?;
-                settings.iter().try_for_each(|setting| write!(f, " --{}={}", setting.name, setting.value))
+                settings.iter().try_for_each(|setting| match setting.is_verbatim() {
+                    true => write!(f, " {}", QuotedText(&setting.value)),
+                    false => write!(f, " --{}={}", setting.name, setting.value),
+                })
             }
         }
     }
@@ -302,6 +305,7 @@ impl Display for UserChange {
 impl Display for Quantity {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Quantity::Files => "files",
             Quantity::Term => "term",
             Quantity::Revision => "revision",
             Quantity::Applied => "applied-index",

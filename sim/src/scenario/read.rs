@@ -112,6 +112,11 @@ impl LineWords {
         self.words.get(self.next).map(|word| word.text.as_str())
     }
 
+    /// True if the next word is in quotes.
+    pub fn is_quoted(&self) -> bool {
+        self.words.get(self.next).is_some_and(|word| word.is_quoted)
+    }
+
     /// True if all words were taken.
     pub fn is_empty(&self) -> bool {
         self.next >= self.words.len()

@@ -1,8 +1,8 @@
 //! Flips a bit in the log of a stopped member, to simulate bit rot. It leaves the end of the log alone, where damage
-//! would look like a torn write. The player of scenarios (`play`) calls it for the line `flip a bit in the log of`.
+//! would look like a torn write.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_runtime::disk::{Disk, OpenMode};
@@ -18,18 +18,25 @@ const END_BYTES: usize = 1024;
 /// The records at the beginning of every segment lie within this many bytes.
 const HEAD_BYTES: usize = 128;
 
-/// Flips a bit in the log of `machine`, in the newest segment that is long enough: other records must follow the
-/// damaged record. No process may run on the machine. Returns a sentence for the story.
+/// Flips a bit in the log of `machine`. No process may run on the machine. Returns a sentence for the story.
 pub fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::Result<String> {
-    let disk = machine.disk.begin_process();
-    let mut segments: Vec<_> =
-        disk.list_dir(&machine.wal_path())?.into_iter().filter(|name| name.ends_with(".wal")).collect();
+    let chosen = choose_a_bit(&machine.disk.begin_process(), &machine.wal_path(), dice);
+    machine.disk.end_process(Death::Exit, clock::now());
+    let (path, offset, bit) = chosen?;
+    machine.disk.rot(&path, offset, bit)?;
+    Ok(format!("bit {bit} of byte {offset} of {} on {} flips", path.display(), machine.name))
+}
+
+/// Chooses a file, a byte and a bit of the log in the directory `wal`. The file is the newest segment that is long
+/// enough: other records must follow the damaged record.
+pub fn choose_a_bit(disk: &dyn Disk, wal: &Path, dice: &mut Dice) -> io::Result<(PathBuf, u64, u8)> {
+    let mut segments: Vec<_> = disk.list_dir(wal)?.into_iter().filter(|name| name.ends_with(".wal")).collect();
     segments.sort();
     let mut found: Option<(PathBuf, Vec<usize>)> = None;
     while let Some(name) = segments.pop()
         && found.is_none()
     {
-        let path = machine.wal_path().join(name);
+        let path = wal.join(name);
         let len_bytes = disk.metadata(&path)?.len_bytes as usize;
         let mut bytes = vec![0; len_bytes];
         disk.open(&path, OpenMode::ReadOnly)?.read_exact_at(&mut bytes, 0)?;
@@ -39,9 +46,6 @@ pub fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::Result<S
             (HEAD_BYTES..end.saturating_sub(END_BYTES)).filter(|&offset| bytes[offset] != 0).collect();
         found = (!candidates.is_empty()).then_some((path, candidates));
     }
-    machine.disk.end_process(Death::Exit, clock::now());
     let (path, candidates) = found.ok_or_else(|| io::Error::other("the log is too short"))?;
-    let (offset, bit) = (*dice.pick(&candidates) as u64, dice.below(8) as u8);
-    machine.disk.rot(&path, offset, bit)?;
-    Ok(format!("bit {bit} of byte {offset} of {} on {} flips", path.display(), machine.name))
+    Ok((path, *dice.pick(&candidates) as u64, dice.below(8) as u8))
 }

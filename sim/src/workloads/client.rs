@@ -153,6 +153,11 @@ impl SimClient {
         self.is_free_to_go = true;
     }
 
+    /// From now on the client compresses no call. etcd refuses compressed calls.
+    pub fn stop_packing(&mut self) {
+        self.packs = false;
+    }
+
     /// From now on the client calls as this user. Returns the client's previous user.
     pub fn act_as(&mut self, login: UserLogin) -> UserLogin {
         self.token.set(login.token());

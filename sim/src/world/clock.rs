@@ -14,6 +14,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use madsim::time::TimeHandle;
+use quorate_runtime::Rt;
 use quorate_runtime::clock::{MonoTime, WallTime};
 
 use crate::world::{lock, wakes};
@@ -61,23 +62,48 @@ impl std::fmt::Display for SimTime {
 thread_local! {
     // A simulation has a thread of its own, and asks for the time more often than for anything else.
     static TIME: OnceCell<TimeHandle> = const { OnceCell::new() };
+    // The runtime of `follow`, and its time then.
+    static FOLLOWED: OnceCell<(Rt, MonoTime)> = const { OnceCell::new() };
 }
 
-/// The true time, or zero outside a simulation.
+/// Takes the true time of this thread from `rt`, beginning with zero. The thread must have no simulation. Clients and
+/// timelines then work with real processes.
+pub fn follow(rt: &Rt) {
+    FOLLOWED.with(|followed| assert!(followed.set((rt.clone(), rt.mono_now())).is_ok(), "a thread has one run"));
+}
+
+#[cold]
+fn followed_now() -> SimTime {
+    FOLLOWED.with(|followed| SimTime(followed.get().map_or(0, |(rt, zero)| (rt.mono_now() - *zero).as_nanos() as u64)))
+}
+
+#[cold]
+fn wake_by_followed(at: SimTime, waker: Waker) {
+    FOLLOWED.with(|followed| {
+        let (rt, zero) = followed.get().expect("a sleep needs a simulation, or a runtime to follow");
+        let sleep = rt.sleep_until(*zero + Duration::from_nanos(at.0));
+        rt.spawn(Box::pin(async move {
+            sleep.await;
+            waker.wake();
+        }));
+    });
+}
+
+/// The true time. It is zero on a thread that has no simulation and does not [`follow`] a runtime.
 pub fn now() -> SimTime {
     TIME.with(|known| {
         let time = known.get().or_else(|| {
             let current = TimeHandle::try_current()?;
             Some(known.get_or_init(|| current))
         });
-        time.map_or(SimTime(0), |time| SimTime(time.elapsed().as_nanos() as u64))
+        time.map_or_else(followed_now, |time| SimTime(time.elapsed().as_nanos() as u64))
     })
 }
 
 /// Wakes `waker` when the true time is `at`, or at once if that has passed. This cannot be cancelled, so `waker` must
 /// tolerate a wake-up that is no longer needed.
 pub fn wake_at(at: SimTime, waker: &Waker) {
-    let time = TimeHandle::current();
+    let Some(time) = TimeHandle::try_current() else { return wake_by_followed(at, waker.clone()) };
     let deadline = time.now_instant() + at.since(now());
     // madsim makes a new sleep at least a millisecond long. `reset` sets the exact deadline.
     let mut sleep = pin!(time.sleep_until(deadline));

@@ -224,6 +224,18 @@ const OTHER_PEER_PORT: u16 = 2381;
 impl Cluster {
     /// Makes the machines of `count` founders and `spare` more machines. No member is started yet.
     pub fn new(world: &Arc<World>, count: u64, spare: u64, limits: &Limits) -> Arc<Self> {
+        let addresses = |number| [CLIENT_PORT, PEER_PORT].map(|port| SocketAddr::new(member_ip(number), port));
+        Self::at(world, count, spare, limits, &addresses)
+    }
+
+    /// Makes machines as [`Cluster::new`] does. `addresses` gives each the address for clients and that for peers.
+    pub fn at(
+        world: &Arc<World>,
+        count: u64,
+        spare: u64,
+        limits: &Limits,
+        addresses: &dyn Fn(MachineId) -> [SocketAddr; 2],
+    ) -> Arc<Self> {
         if limits.has_tls {
             world.use_tls();
         }
@@ -232,14 +244,14 @@ impl Cluster {
         }
         let name = machine_name;
         let scheme = limits.scheme();
-        let peer_url = |number| format!("{scheme}://{}:{PEER_PORT}", member_ip(number));
+        let peer_url = |number| format!("{scheme}://{}", addresses(number)[1]);
         let founders: Vec<_> = (1..=count).map(|number| (name(number), vec![peer_url(number)])).collect();
         let machines = (1..=count + spare).map(|number| {
             let (name, ip) = (name(number), member_ip(number));
             world.net.add_machine(number, &name, ip);
             let mut dice = world.dice(&format!("machine {name}"));
             let clock = Arc::new(MachineClock::new(Duration::from_nanos(dice.between(1, 1_000_000_000_000))));
-            let address = SocketAddr::new(ip, CLIENT_PORT);
+            let [address, peer_address] = addresses(number);
             let mut limits = limits.clone();
             let config = MemberConfig::single(
                 &name,
@@ -261,7 +273,7 @@ impl Cluster {
                 clock,
                 name,
                 address,
-                peer_address: SocketAddr::new(ip, PEER_PORT),
+                peer_address,
                 peer_url: peer_url(number),
                 state: Mutex::new(MachineState {
                     role: if number <= count { MachineRole::Founder } else { MachineRole::Spare },
@@ -397,7 +409,7 @@ impl Cluster {
     /// Returns the settings for the next start of the member on `machine`. A joining member is told the current
     /// members, as an operator would do it. If the newest view of the running members does not list it, it is told the
     /// members in the answer to its addition.
-    fn settings(&self, machine: &MemberMachine, flags: &[Setting]) -> MemberConfig {
+    pub fn settings(&self, machine: &MemberMachine, flags: &[Setting]) -> MemberConfig {
         let mut settings = machine.limits.settings.clone();
         let role = {
             let state = lock(&machine.state);

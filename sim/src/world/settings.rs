@@ -12,6 +12,9 @@ use crate::world::units::Span;
 /// The name of the setting that decides which release a member claims to be.
 pub const SERVER_VERSION: &str = "server-version";
 
+/// The name of a setting whose value is a whole flag of a real program.
+const VERBATIM: &str = "verbatim";
+
 /// One setting with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -172,6 +175,16 @@ impl Setting {
         let mut config = defaults();
         set(&mut config, value)?;
         Some(Self { name, value: value.to_owned() })
+    }
+
+    /// A flag that a real program gets as it is written. A simulated member cannot take it.
+    pub fn verbatim(flag: String) -> Self {
+        Self { name: VERBATIM, value: flag }
+    }
+
+    /// True if [`Setting::verbatim`] has made this setting.
+    pub fn is_verbatim(&self) -> bool {
+        self.name == VERBATIM
     }
 
     /// Writes this setting into `config`.

@@ -141,6 +141,9 @@ pub(super) fn call(words: &mut LineWords) -> Result<Option<TimelineCall>, Scenar
 }
 
 pub(super) fn flag(words: &mut LineWords) -> Result<Setting, ScenarioError> {
+    if words.is_quoted() {
+        return words.text("a flag").map(Setting::verbatim);
+    }
     let read = |word: &str| {
         let flag = word.strip_prefix("--")?;
         let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));

@@ -138,5 +138,5 @@ pub(super) fn quantity(words: &mut LineWords) -> Option<Quantity> {
         Applied, AuthRevision, Learners, LeasedKeys, Leases, Members, Revision, Roles, Term, Users, V2Index,
     };
     let all = [Term, Revision, Applied, Members, Learners, Leases, LeasedKeys, AuthRevision, Users, Roles, V2Index];
-    all.into_iter().find(|quantity| words.take(&quantity.to_string()))
+    all.into_iter().chain([Quantity::Files]).find(|quantity| words.take(&quantity.to_string()))
 }

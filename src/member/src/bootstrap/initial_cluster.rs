@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, bug};
 
 use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
@@ -27,6 +27,9 @@ pub fn check_no_duplicates(config: &MemberConfig) -> Result<(), StartError> {
 /// Checks that `--initial-advertise-peer-urls` and `--initial-cluster` give this member the same peer URLs.
 pub async fn check_advertised(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
     let listed = own_urls(config)?;
+    if bug!("advertised-urls-unchecked") {
+        return Ok(());
+    }
     let advertised = &config.advertise_peer_urls;
     let deadline = rt.mono_now() + RESOLVE_LIMIT;
     let Err(why) = peer_urls::compare(rt, advertised, listed, deadline).await else { return Ok(()) };

@@ -1,0 +1,147 @@
+//! Finds out, before anything starts, which parts of a scenario real processes cannot play, and which they play in a
+//! weaker form. A word that is not listed here cannot be played.
+
+use std::collections::BTreeSet;
+
+use quorate_sim::actions::Action;
+use quorate_sim::scenario::{Condition, Deed, MachineSelector, Quantity, Scenario, TimelineCall};
+use quorate_sim::world::cluster::machine_name;
+
+use super::program::{Program, Programs};
+use super::wall_clock;
+
+/// The workloads whose clients and checkers need no view into a member.
+const WORKLOADS: [&str; 13] = [
+    "register",
+    "ranges",
+    "txns",
+    "batches",
+    "compaction",
+    "refusals",
+    "watch",
+    "lists",
+    "leases",
+    "elections",
+    "locks",
+    "bursts",
+    "auth",
+];
+
+/// What real processes cannot do of a scenario, in sentences.
+#[derive(Default)]
+pub struct Limits {
+    /// The reasons why the scenario cannot be played.
+    pub impossible: Vec<String>,
+    /// What is played, but differs from the simulator.
+    pub weaker: BTreeSet<String>,
+}
+
+/// Compares `scenario` with the abilities of `programs`.
+pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
+    let mut limits = Limits::default();
+    let machines = 1..=scenario.founders + scenario.spares;
+    let used: Vec<_> = machines.clone().map(|machine| programs.of(machine)).collect();
+    for machine in programs.named_machines().filter(|machine| !machines.contains(machine)) {
+        limits.impossible.push(format!("--real names {}, and there is no such machine", machine_name(machine)));
+    }
+    if let Some(old) = used.iter().find(|program| program.minor < 5)
+        && used.iter().any(|program| program.is_quorate)
+    {
+        limits.impossible.push(format!("{} is older than etcd 3.5, so quorate refuses it as a peer", old.path));
+    }
+    if scenario.has_tls {
+        limits.impossible.push("real processes are started without TLS".to_owned());
+    }
+    for workload in scenario.load.clients.iter().flatten().collect::<BTreeSet<_>>() {
+        if !WORKLOADS.contains(workload) {
+            limits.impossible.push(format!("the workload `{workload}` needs simulated members"));
+        } else if let Some(old) = used.iter().find(|program| *workload == "ranges" && program.minor < 7) {
+            limits.impossible.push(format!("the workload `ranges` calls RangeStream, which {} lacks", old.path));
+        }
+    }
+    for setting in &scenario.settings {
+        for program in used.iter().filter(|program| program.flag_for(setting).is_none()) {
+            limits
+                .weaker
+                .insert(format!("`option: {setting}` is left out for {}, which has no such flag", program.path));
+        }
+    }
+    if !scenario.thresholds.is_empty() || scenario.busy_percent > 0 {
+        limits.weaker.insert("`limit:` and `percent busy` are left out: only simulated members have them".to_owned());
+    }
+    for line in scenario.all_lines() {
+        if let Deed::Act(Action::Crash(_) | Action::CrashAfter(..)) | Deed::CrashInCall(..) = line.deed {
+            limits.weaker.insert("`crash` is a `kill`: data that was written and not synced is kept".to_owned());
+        }
+        if !can_play(&line.deed, &used) {
+            limits.impossible.push(format!("line {}: these real processes cannot play `{}`", line.number, line.deed));
+        }
+    }
+    limits
+}
+
+/// True if the scenario slows a disk, or crashes a member in a disk call.
+pub fn needs_disk_calls(scenario: &Scenario) -> bool {
+    let needs =
+        |deed: &Deed| matches!(deed, Deed::Act(Action::DiskSpeed(..) | Action::CrashAfter(..)) | Deed::CrashInCall(..));
+    scenario.all_lines().iter().any(|line| needs(&line.deed))
+}
+
+/// True if the scenario cuts a link.
+pub fn cuts_links(scenario: &Scenario) -> bool {
+    let cuts = |deed: &Deed| matches!(deed, Deed::Act(Action::Cut { .. }) | Deed::Isolate(_) | Deed::Partition { .. });
+    scenario.all_lines().iter().any(|line| cuts(&line.deed))
+}
+
+fn can_play(deed: &Deed, programs: &[&Program]) -> bool {
+    match deed {
+        Deed::Wait | Deed::Later(_) | Deed::Repeat(..) | Deed::OneOf(_) | Deed::LetWho(..) => true,
+        Deed::Partition { .. } | Deed::Isolate(_) | Deed::CrashInCall(..) | Deed::FlipBit(_) => true,
+        Deed::Stop(_) | Deed::Lose(_) | Deed::Wipe(_) | Deed::SetApart(_) | Deed::DeclareLost(_) => true,
+        Deed::LetNumber(_, quantity, _) => can_read(quantity, programs),
+        Deed::Act(action) => can_perform(action),
+        Deed::Call { call, .. } => can_call(call, programs),
+        Deed::Expect(condition, _) => can_check(condition, programs),
+        _ => false,
+    }
+}
+
+fn can_perform(action: &Action<MachineSelector>) -> bool {
+    match action {
+        Action::Start(_) | Action::Kill(_) | Action::Pause(_) | Action::Resume(_) => true,
+        Action::Crash(_) | Action::CrashAfter(..) | Action::DiskSpeed(..) | Action::MendDisk(_) => true,
+        Action::Cut { .. } | Action::MendAll | Action::Network(_) | Action::ResetConnection(_) => true,
+        Action::ClockJump(..) => wall_clock::CAN_MOVE,
+        _ => false,
+    }
+}
+
+fn can_call(call: &TimelineCall, programs: &[&Program]) -> bool {
+    use TimelineCall::*;
+    match call {
+        Put(..) | PutMany(_) | Grant(..) | Get { .. } | Delete(_) | Compact | Defragment(_) | Users(_) => true,
+        Add(..) | Remove(_) | Promote(_) | UpdatePeerUrl(_) | MoveLeader(_) => true,
+        Start(_, flags) => flags.iter().all(|flag| programs.iter().all(|program| program.flag_for(flag).is_some())),
+        _ => false,
+    }
+}
+
+fn can_check(condition: &Condition, programs: &[&Program]) -> bool {
+    use Condition::*;
+    if let Number(quantity, ..) | Same(quantity, _) = condition {
+        return can_read(quantity, programs);
+    }
+    matches!(
+        condition,
+        SomeLeader | NoLeader | Leads(_) | Serves(_) | Ended(..) | Logged(..) | Watch { .. } | Token(..)
+    )
+}
+
+fn can_read(quantity: &Quantity, programs: &[&Program]) -> bool {
+    use Quantity::*;
+    match quantity {
+        Term | Revision | Applied | Members | Learners | Leases | LeasedKeys | Users | Roles | Files => true,
+        AuthRevision => programs.iter().all(|program| program.minor >= 5),
+        _ => false,
+    }
+}

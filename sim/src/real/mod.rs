@@ -1,0 +1,109 @@
+//! Plays scenarios on real processes of `quorate` or `etcd`, on the loopback interface. This is *outside* code: it uses
+//! real clocks, sockets and files, and a run cannot be repeated exactly. So it is a part of the program, and not of the
+//! simulator's library.
+//!
+//! The timeline, the clients and the checkers are those of the simulator. Only the members differ ([`members`]). madsim
+//! is linked too, but it takes over the clock only on a thread that runs a simulation, and no thread here does.
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
+
+mod abilities;
+mod disk;
+mod links;
+mod machine;
+mod members;
+mod observer;
+mod process;
+mod program;
+mod run;
+mod wall_clock;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use quorate_sim::run::OtherWorld;
+use quorate_sim::scenario::Scenario;
+
+use program::Programs;
+
+/// The options of a command that plays scenarios.
+pub fn arguments() -> [Arg; 3] {
+    [
+        Arg::new("real").long("real").value_name("[MACHINE=]PATH").action(ArgAction::Append).help(
+            "Play on real processes of this quorate or etcd. Repeat it as in m3=/usr/bin/etcd for a mixed cluster",
+        ),
+        Arg::new("server")
+            .long("server")
+            .value_name("PATH")
+            .conflicts_with("real")
+            .help("Play the scenarios that need real processes on this quorate [default: they are left out]"),
+        Arg::new("logs")
+            .long("logs")
+            .value_name("DIR")
+            .value_parser(value_parser!(PathBuf))
+            .help("Keep the logs of real processes below this directory [default: the one for temporary files]"),
+    ]
+}
+
+/// The world of each scenario, as the command line has chosen it.
+pub struct Worlds {
+    real: Option<OtherWorld>,
+    plays_all: bool,
+    left_out: Vec<Scenario>,
+    /// False if a scenario was asked for on real processes, and they cannot play it.
+    pub is_complete: bool,
+}
+
+impl Worlds {
+    /// Examines the programs, and says on stderr what they cannot do. Returns the scenarios that can be played. With
+    /// `needs_bugs` a program must have seeded bugs. The error is a complete message for the user.
+    pub fn of(matches: &ArgMatches, all: Vec<Scenario>, needs_bugs: bool) -> Result<(Vec<Scenario>, Self), String> {
+        let plays_all = matches.contains_id("real");
+        let named = ["real", "server"].into_iter().filter_map(|option| matches.get_many::<String>(option)).flatten();
+        let programs = Programs::examine(named.map(String::as_str))?;
+        let (mut is_complete, mut is_used) = (true, false);
+        let (scenarios, left_out): (Vec<_>, _) = all.into_iter().partition(|scenario| {
+            if !plays_all && !scenario.needs_real_processes() {
+                return true;
+            }
+            let path = &scenario.path;
+            let Some(programs) = &programs else {
+                eprintln!("{path} is left out: it needs real processes. Name a program with --server or --real");
+                return false;
+            };
+            let limits = abilities::limits(scenario, programs);
+            limits.impossible.iter().for_each(|what| eprintln!("{path} is not played: {what}"));
+            let is_possible = limits.impossible.is_empty();
+            limits.weaker.iter().filter(|_| is_possible).for_each(|what| eprintln!("{path}: note: {what}"));
+            is_complete &= is_possible;
+            is_used |= is_possible;
+            is_possible
+        });
+        if scenarios.is_empty() {
+            return Err("no scenario is left to play".to_owned());
+        }
+        if is_used && needs_bugs && programs.as_ref().is_some_and(|programs| !programs.have_seeded_bugs()) {
+            return Err("no program has seeded bugs: `make server-with-bugs` builds one".to_owned());
+        }
+        let logs = matches.get_one::<PathBuf>("logs").cloned();
+        let real = programs.map(|programs| {
+            let setup = Arc::new(run::Setup { programs: Arc::new(programs), logs });
+            OtherWorld(Arc::new(move |options| run::run(&setup, options)))
+        });
+        Ok((scenarios, Self { real, plays_all, left_out, is_complete }))
+    }
+
+    /// True if a scenario that is not played names this bug.
+    pub fn has_left_out(&self, bug: &str) -> bool {
+        self.left_out.iter().flat_map(|scenario| &scenario.bugs).any(|seeded| seeded.name == bug)
+    }
+
+    /// The world that plays `scenario`. `None` is the simulator.
+    pub fn for_scenario(&self, scenario: &Scenario) -> Option<OtherWorld> {
+        self.real.clone().filter(|_| self.plays_all || scenario.needs_real_processes())
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

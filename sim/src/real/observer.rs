@@ -1,0 +1,139 @@
+//! Asks a real member about its state. The questions go past the proxies, so no fault of the network delays them, and
+//! they are not a part of the history that the checkers judge.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_client::Connection;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::mvccpb::KeyValue;
+use quorate_runtime::net::Address;
+use quorate_runtime::{BoxFuture, Rt};
+use quorate_sim::history::revision_of;
+use quorate_sim::scenario::Quantity;
+use quorate_sim::workloads::users::{ROOT, UserLogin};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::{Response, Status};
+
+use super::links::Ports;
+use super::lock;
+
+/// How long a member may take for an answer. An etcd answers nothing until its cluster has had a leader.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Asks the member of one machine.
+pub struct Observer {
+    rt: Rt,
+    ports: Ports,
+    connection: Mutex<Option<Connection>>,
+}
+
+/// Makes the call `$method` of `$client`, and returns its answer.
+macro_rules! ask {
+    ($observer:expr, $client:ident . $method:ident ($request:expr)) => {
+        $observer.ask(&|connection| {
+            let (origin, request) = (connection.origin(), $request);
+            let mut client = $client::with_origin(connection, origin).max_decoding_message_size(usize::MAX);
+            Box::pin(async move { client.$method(request).await.map(Response::into_inner) })
+        })
+    };
+}
+
+type Question<'a, T> = &'a (dyn Fn(Connection) -> BoxFuture<'static, Result<T, Status>> + Sync);
+
+impl Observer {
+    pub fn new(rt: Rt, ports: Ports) -> Self {
+        Self { rt, ports, connection: Mutex::default() }
+    }
+
+    pub async fn status(&self) -> Result<pb::StatusResponse, String> {
+        ask!(self, MaintenanceClient.status(pb::StatusRequest {})).await
+    }
+
+    pub async fn hash(&self, revision: i64) -> Result<pb::HashKvResponse, String> {
+        ask!(self, MaintenanceClient.hash_kv(pb::HashKvRequest { revision })).await
+    }
+
+    pub async fn number(&self, quantity: &Quantity) -> Result<u64, String> {
+        Ok(match quantity {
+            Quantity::Term => self.status().await?.raft_term,
+            Quantity::Revision => revision_of(self.status().await?.header.as_ref()) as u64,
+            Quantity::Applied => self.status().await?.raft_applied_index,
+            Quantity::Members => self.members().await?.len() as u64,
+            Quantity::Learners => self.members().await?.iter().filter(|it| it["isLearner"] == true).count() as u64,
+            Quantity::Leases => {
+                ask!(self, LeaseClient.lease_leases(pb::LeaseLeasesRequest {})).await?.leases.len() as u64
+            }
+            Quantity::LeasedKeys => {
+                let rows = ask!(self, KvClient.range(everything())).await?.kvs.into_iter();
+                rows.filter(|row| KeyValue::decode(row.clone()).is_ok_and(|row| row.lease != 0)).count() as u64
+            }
+            Quantity::AuthRevision => ask!(self, AuthClient.auth_status(pb::AuthStatusRequest {})).await?.auth_revision,
+            Quantity::Users => ask!(self, AuthClient.user_list(pb::AuthUserListRequest {})).await?.users.len() as u64,
+            Quantity::Roles => ask!(self, AuthClient.role_list(pb::AuthRoleListRequest {})).await?.roles.len() as u64,
+            other => return Err(format!("a real member does not tell its {other}")),
+        })
+    }
+
+    /// The members, as this one tells them to its peers. A learner would refuse a client's question for them.
+    pub async fn members(&self) -> Result<Vec<serde_json::Value>, String> {
+        let asking = async {
+            let mut stream = TcpStream::connect(self.ports.peers.listening).await?;
+            stream.write_all(b"GET /members HTTP/1.0\r\n\r\n").await?;
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).await.map(|_| answer)
+        };
+        let answer = timeout(PATIENCE, asking).await.map_err(|_| NO_ANSWER)?.map_err(|error| error.to_string())?;
+        let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+        serde_json::from_str(body).map_err(|_| format!("its list of members is {answer:?}"))
+    }
+
+    /// Asks `question`, and logs in as `root` if the member demands it.
+    async fn ask<T>(&self, question: Question<'_, T>) -> Result<T, String> {
+        let asking = async {
+            let connection = self.connect().await?;
+            match question(connection.clone()).await {
+                Err(status) if needs_login(&status) => {
+                    let connection = connection.log_in(ROOT, ROOT).await?;
+                    *lock(&self.connection) = Some(connection.clone());
+                    question(connection).await
+                }
+                answer => answer,
+            }
+        };
+        let answer = timeout(PATIENCE, asking).await.map_err(|_| NO_ANSWER.to_owned());
+        let answer = answer.and_then(|answer| answer.map_err(|status| status.message().to_owned()));
+        answer.inspect_err(|_| *lock(&self.connection) = None)
+    }
+
+    async fn connect(&self) -> Result<Connection, Status> {
+        if let Some(connection) = lock(&self.connection).clone().filter(|connection| !connection.is_closed()) {
+            return Ok(connection);
+        }
+        let connection = Connection::connect(&self.rt, Address::Tcp(self.ports.clients.listening)).await;
+        let connection = connection.map_err(|error| Status::unavailable(error.to_string()))?;
+        *lock(&self.connection) = Some(connection.clone());
+        Ok(connection)
+    }
+}
+
+const NO_ANSWER: &str = "no answer in time";
+
+fn needs_login(status: &Status) -> bool {
+    let mut login = UserLogin::shared(ROOT);
+    login.heard(status.message());
+    login.must_renew()
+}
+
+fn everything() -> pb::RangeRequest {
+    let zero = Bytes::from_static(b"\0");
+    pb::RangeRequest { key: zero.clone(), range_end: zero, serializable: true, ..Default::default() }
+}

@@ -1,0 +1,241 @@
+//! One run of a scenario on real processes: the timeline, the repair of all faults, and the checkers' verdict.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, SystemTime};
+
+use futures_util::future::join_all;
+use quorate_runtime::Rt;
+use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
+use quorate_sim::checkers::{self, Evidence, MemberHash, Violation};
+use quorate_sim::faults::Stage;
+use quorate_sim::history::{Outcome, Recorder, revision_of};
+use quorate_sim::run::{
+    EXPECT, LogCollector, NO_PANIC, Options, Plan, RECOVERY_LIMIT, Report, audit, by, complained, farewell,
+};
+use quorate_sim::scenario::play::Player;
+use quorate_sim::scenario::processes::Processes;
+use quorate_sim::scenario::{Scenario, TimelineCaller};
+use quorate_sim::timeline::DeedLog;
+use quorate_sim::workloads::{Knowledge, SimClient, auth};
+use quorate_sim::world::clock;
+use quorate_sim::world::cluster::{Cluster, Depth, Limits};
+use quorate_sim::world::{World, in_world};
+
+use super::links::Ports;
+use super::lock;
+use super::machine::{DATA, Machine};
+use super::members::Members;
+use super::program::Programs;
+
+/// The name under which a run is reported that could not be set up.
+const SETUP: &str = "setup";
+
+/// A failed run shows this many of the last lines of all logs together.
+const LOG_LINES: usize = 39;
+
+/// What all runs share.
+pub struct Setup {
+    pub programs: Arc<Programs>,
+    /// The directory for the folders of runs. `None` means the one for temporary files.
+    pub logs: Option<PathBuf>,
+}
+
+/// Plays the scenario of `options`. The logs stay in a new folder, and after a failure the data directories too.
+pub fn run(setup: &Setup, options: &Options) -> Report {
+    let (begin, scenario) = (Instant::now(), options.scenario.as_ref().expect("only scenarios are played"));
+    let failed = |checker, what| Report { violations: vec![Violation { checker, what }], ..Report::default() };
+    let playing = || {
+        let folder = new_folder(setup, scenario, options.seed)?;
+        eprintln!("{}: seed {}: the logs are in {}", scenario.path, options.seed, folder.display());
+        // Clients need a world for their dice and their story. Its simulation has ended when `in_world` returns.
+        let world = in_world(options.seed, async |world| world);
+        let runtime = RuntimeOptions { reactors: 1, ..RuntimeOptions::default() };
+        let report = TokioRuntime::try_run(runtime, |rt| Box::pin(play(rt, world, setup, options, &folder)))??;
+        if report.is_good() && folder.join(DATA).exists() {
+            fs::remove_dir_all(folder.join(DATA))?;
+        }
+        io::Result::Ok(report)
+    };
+    // The true time belongs to a thread, so each run needs a new one.
+    let report = match std::thread::scope(|scope| scope.spawn(playing).join()) {
+        Ok(Ok(report)) => report,
+        Ok(Err(error)) => failed(SETUP, error.to_string()),
+        Err(_) => failed(NO_PANIC, "the player has panicked: see its message above".to_owned()),
+    };
+    let replay_command = options.replay_command() + &setup.programs.options();
+    Report { seed: options.seed, depth: Some(Depth::Full), took: begin.elapsed(), replay_command, ..report }
+}
+
+/// Makes a folder that did not exist, so that a run never changes a file of the user.
+fn new_folder(setup: &Setup, scenario: &Scenario, seed: u64) -> io::Result<PathBuf> {
+    let name = Path::new(&scenario.path).file_stem().unwrap_or_default().to_string_lossy();
+    let (parent, prefix) = setup.logs.clone().map_or_else(|| (std::env::temp_dir(), "quorate-"), |logs| (logs, ""));
+    let failed = |error| io::Error::other(format!("cannot make a folder in {}: {error}. See --logs", parent.display()));
+    fs::create_dir_all(&parent).map_err(failed)?;
+    for attempt in 1.. {
+        let suffix = if attempt == 1 { String::new() } else { format!(".{attempt}") };
+        let folder = parent.join(format!("{prefix}{name}-{seed}{suffix}"));
+        match DirBuilder::new().mode(0o700).create(&folder) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            made => return made.map(|()| folder).map_err(failed),
+        }
+    }
+    unreachable!("a directory has a finite number of entries")
+}
+
+/// Chooses the addresses of `count` machines. Each run has its own network 127.x.y.0/24.
+fn addresses(rt: &Rt, count: u64) -> io::Result<Vec<Ports>> {
+    let [x, y, ..] = rt.random_u64().to_le_bytes();
+    let of = |number: u64| Ports::free_at(Ipv4Addr::new(127, 1 + x % 254, y, number as u8));
+    let all: io::Result<_> = (1..=count).map(of).collect();
+    all.map_err(|error| io::Error::other(format!("cannot listen on the loopback interface: {error}")))
+}
+
+async fn play(rt: Rt, world: Arc<World>, setup: &Setup, options: &Options, folder: &Path) -> io::Result<Report> {
+    let (scenario, plan) = (options.scenario.as_ref().expect("only scenarios are played"), Plan::draw(options));
+    let ports = addresses(&rt, plan.members + plan.spares)?;
+    let advertised = |number: u64| {
+        [ports[number as usize - 1].clients, ports[number as usize - 1].peers].map(|port| port.advertised)
+    };
+    let limits = Limits { depth: Depth::Full, busy_percent: 0, ..plan.limits };
+    let cluster = Cluster::at(&world, plan.members, plan.spares, &limits, &advertised);
+    let recorder = Recorder::new(world.trace.clone());
+    let stage = Stage::new(Arc::clone(&world), Arc::clone(&cluster), Vec::new(), recorder.clone(), DeedLog::default());
+    let machines =
+        cluster.machines.iter().zip(&ports).map(|(known, ports)| Machine::new(&rt, &known.name, *ports, folder));
+    let members = Members::new(&rt, &stage, scenario, &setup.programs, options.bug, machines.collect());
+    let knowledge = Arc::new(Mutex::new(Knowledge::new(None)));
+    let client_of = |number, recorder: &Recorder| {
+        let (stage, knowledge, manners) = (Arc::clone(&stage), Arc::clone(&knowledge), plan.client_options.clone());
+        let mut client = SimClient::new(number, rt.clone(), stage, recorder.clone(), knowledge, manners);
+        client.stop_packing();
+        client
+    };
+
+    clock::follow(&rt);
+    let began = SystemTime::now();
+    for machine in cluster.members().iter().filter(|_| plan.starts) {
+        members.start(machine.machine, &[], false).await.map_err(io::Error::other)?;
+    }
+    // The clients after those of the workloads have the same numbers as in the simulator.
+    let auditor_number = plan.clients.len() as u64;
+    let (mut numbers, mut playing) = (vec![auditor_number], Vec::new());
+    for (number, workload) in (0..).zip(plan.clients).filter_map(|(number, workload)| Some((number, workload?))) {
+        let mut client = client_of(number, &recorder);
+        numbers.push(number);
+        playing.push(tokio::spawn(async move {
+            workload.run(&mut client).await;
+            farewell(&mut client).await;
+        }));
+    }
+    if plan.has_users {
+        let mut founder = client_of(auditor_number + 4, &recorder);
+        playing.push(tokio::spawn(async move { auth::found(&mut founder).await }));
+    }
+    let outsider = client_of(auditor_number + 2, &Recorder::new(world.trace.clone()));
+    let caller = TimelineCaller::new(&stage, rt.clone(), client_of(auditor_number + 1, &recorder), outsider);
+    let player = Player::new(&stage, LogCollector::default(), world.dice("scenario"), caller).on(members.clone());
+    let unmet_line = quorate_runtime::select! {
+        biased;
+        unmet = Box::pin(player.play(&scenario.lines)) => unmet,
+        () = complained(&cluster) => None,
+    };
+    let acked = recorder.answered();
+
+    members.heal().await;
+    stage.end();
+    let healed_at = clock::now();
+    world.tell("all faults are over");
+    let mut auditor = client_of(auditor_number, &recorder);
+    let ending = Box::pin(async {
+        join_all(playing).await.into_iter().for_each(|ended| ended.expect("a client runs to its end"));
+        audit(&mut auditor).await;
+        hashes(&members, &cluster).await
+    });
+    let hashes = quorate_runtime::select! {
+        biased;
+        hashes = by(healed_at.plus(RECOVERY_LIMIT), ending) => hashes,
+        () = complained(&cluster) => None,
+    };
+    members.kill_all();
+
+    let evidence = Evidence {
+        operations: recorder.operations(),
+        watches: recorder.watches(),
+        leases: recorder.leases(),
+        locks: recorder.locks(),
+        elections: recorder.elections(),
+        observations: recorder.observations(),
+        alarms: recorder.alarms(),
+        auth: recorder.auth(),
+        accesses: recorder.accesses(),
+        watchers: recorder.watchers(),
+        losses: recorder.losses(),
+        taps: recorder.taps(),
+        election_timeout_ms: limits.settings.election_ms,
+        crashes: lock(&members.crashes).clone(),
+        healed_at,
+        recovery_limit_ns: RECOVERY_LIMIT.as_nanos() as u64,
+        clients: numbers,
+        complaints: cluster.complaints(),
+        straggling: hashes.is_none() && cluster.complaints().is_empty(),
+        hashes: hashes.unwrap_or_default(),
+        ..Evidence::default()
+    };
+    let unmet_line = unmet_line.map(|what| Violation { checker: EXPECT, what });
+    let violations: Vec<_> = unmet_line.into_iter().chain(checkers::judge(&evidence)).collect();
+    let count = |is: fn(&Outcome) -> bool| evidence.operations.iter().filter(|call| is(&call.outcome)).count() as u64;
+    let report = Report {
+        seconds: healed_at.as_nanos() as f64 / 1e9,
+        acked,
+        unknown: count(|outcome| *outcome == Outcome::Unknown),
+        refused: count(|outcome| matches!(outcome, Outcome::Refused { .. })),
+        deeds: stage.deeds.all(),
+        story: world.story(),
+        log_lines: if violations.is_empty() { Vec::new() } else { last_lines(&members.machines) },
+        violations,
+        ..Report::default()
+    };
+    write_story(folder, began, &report)?;
+    Ok(report)
+}
+
+/// The hash of each member, once all have the same revision. Waits for that without limit.
+async fn hashes(members: &Members, cluster: &Cluster) -> Vec<MemberHash> {
+    let hash = async |machine: &Machine| {
+        let revision = revision_of(machine.observer.status().await.ok()?.header.as_ref());
+        let answer = machine.observer.hash(revision).await.ok()?;
+        let (member, compact_revision) = (machine.name.clone(), answer.compact_revision);
+        Some(MemberHash { member, revision, compact_revision, hash: answer.hash })
+    };
+    loop {
+        let all = join_all(cluster.members().iter().map(|known| hash(members.machine(known.machine)))).await;
+        match all.into_iter().collect::<Option<Vec<_>>>() {
+            Some(all) if all.windows(2).all(|pair| pair[0].revision == pair[1].revision) => return all,
+            _ => clock::sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+fn last_lines(machines: &[Machine]) -> Vec<String> {
+    let of = |machine: &Machine| {
+        let log = machine.log_from(0);
+        let skipped = log.lines().count().saturating_sub(LOG_LINES / machines.len());
+        log.lines().skip(skipped).map(|line| format!("{} {line:.400}", machine.name)).collect::<Vec<_>>()
+    };
+    machines.iter().flat_map(of).collect()
+}
+
+/// Writes what was done and when, so that a reader can compare it with the logs.
+fn write_story(folder: &Path, began: SystemTime, report: &Report) -> io::Result<()> {
+    let began = jiff::Timestamp::try_from(began).map_err(io::Error::other)?;
+    let line = |(at, sentence): &(clock::SimTime, String)| {
+        format!("{:.3} {at} {sentence}\n", began + Duration::from_nanos(at.as_nanos()))
+    };
+    fs::write(folder.join("story.txt"), report.story.iter().map(line).collect::<String>())
+}
