@@ -118,6 +118,39 @@ pub enum Deed {
     FlipBit(MachineSelector),
     /// Replaces the data of a machine by the last backup.
     RestoreBackup(MachineSelector),
+    /// Replaces the data of machines by the last backup, with `quorateutl snapshot restore`. Members go on as this
+    /// cluster. Spare machines form another one, which the checkers do not judge.
+    RestoreSnapshot {
+        /// The machines that get the data.
+        on: MachineSelector,
+        /// The members of the restored cluster. `None` means those in `on`.
+        among: Option<MachineSelector>,
+        /// How much the revision rises.
+        bump: u64,
+        /// True if the end of the file is missing.
+        is_cut_short: bool,
+    },
+    /// Copies files of a stopped member to another place on its disk.
+    CopyFiles(MemberFiles, MachineSelector),
+    /// Lets files of a stopped member and their copy change places. Without a copy the files are missing afterwards.
+    SwapFiles(MemberFiles, MachineSelector),
+    /// Opens a watch that stays open, so that later lines can look at it.
+    OpenWatch {
+        /// The name of the watch.
+        name: String,
+        /// The watched key, or a range as in `b..d` or `b..`. `None` means all keys.
+        key: Option<String>,
+        /// The revision from which it starts. `None` stands for -1.
+        from: Option<NumberExpression>,
+        /// The member that is asked.
+        at: MachineSelector,
+        /// True if the member must end the stream when it has no leader.
+        requires_leader: bool,
+    },
+    /// Begins a [`Deed::Call`] by a client of its own. Does not wait.
+    Meanwhile(Box<Deed>),
+    /// Waits for the calls that [`Deed::Meanwhile`] has begun, and demands their results.
+    WaitForCalls,
     /// Removes the data directory of a running member.
     EraseFiles(MachineSelector),
     /// Plays an etcd with this minor version in the place of a stopped member, for this time. Does not wait.
@@ -137,11 +170,39 @@ pub enum Deed {
     Expect(Condition, Patience),
 }
 
+/// A part of a member's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberFiles {
+    /// The file of the database.
+    Database,
+    /// The directory of the log.
+    Log,
+}
+
+/// What a put has besides its key and its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PutExtra {
+    /// The value is filled up to this many bytes.
+    Padding(u64),
+    /// The put is a transaction that fails unless the client still owns this lock.
+    Owning(String),
+    /// The put is a transaction that also reads the key at this revision.
+    Reading(u64),
+}
+
 /// A call of an operator or a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimelineCall {
     /// Puts a key and a value.
     Put(String, String),
+    /// Puts a key and a value in a special way.
+    PutWith(String, String, PutExtra),
+    /// Waits for a lock, with a new lease of this many seconds that is never renewed.
+    Lock(String, u64),
+    /// Lists the alarms.
+    ListAlarms,
+    /// Takes back all alarms.
+    DisarmAlarms,
     /// Puts this many keys of the workloads' key space.
     PutMany(u64),
     /// Grants this many leases for this many seconds, and attaches a key of its own to each.
@@ -275,6 +336,10 @@ pub enum Quantity {
     Roles,
     /// The index of the last change of a v2 key.
     V2Index,
+    /// The number of alarms.
+    Alarms,
+    /// The number of alarms that name this member.
+    OwnAlarms,
 }
 
 /// A number, a name that `let` has given to a number, or their sum.
@@ -338,6 +403,8 @@ pub enum Condition {
         /// The events that the watch must deliver until it has caught up.
         sees: WatchedEvents,
     },
+    /// The watch that [`Deed::OpenWatch`] has opened under this name has delivered certain events so far.
+    OpenWatch(String, WatchedEvents),
     /// The quantity has the same value on all these members.
     Same(Quantity, MachineSelector),
     /// These members accept the last token of this user. If the `bool` is false, they must refuse it.

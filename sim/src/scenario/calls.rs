@@ -1,7 +1,12 @@
-//! Makes the calls of a timeline: a client's puts and gets, and an operator's changes of members. The player of
-//! scenarios (`play`) calls it for each line that needs an answer of a member.
+//! Makes the calls of a timeline: a client's puts and gets, and an operator's changes of members.
 //!
 //! Calls to a member outside the cluster are not recorded, because its answers belong to another history.
+
+mod members;
+mod watches;
+mod writes;
+
+pub use watches::{OpenWatch, ToldEvents};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +14,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_client::WatchStream;
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::Rt;
 use quorate_runtime::sync::oneshot;
 use quorate_types::Error;
@@ -24,14 +27,13 @@ use super::{PermissionKind, TimelineCall, UserChange};
 use crate::faults::Stage;
 use crate::history::access::KeyRange;
 use crate::history::auth::AuthRequest;
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::workloads::SimClient;
 use crate::workloads::connection::Connection;
 use crate::workloads::users::{self, UserLogin};
 use crate::world::backup::KeptBackup;
 use crate::world::clock;
-use crate::world::cluster::MemberMachine;
+use crate::world::cluster::{MemberMachine, client_runtime};
 use crate::world::net::MachineId;
 
 /// A call that must succeed is tried again for this long.
@@ -50,6 +52,9 @@ const IS_DONE: [Error; 6] = [
     Error::PermissionNotGranted,
 ];
 
+/// The numbers of the clients that call beside the timeline. Workloads and operators have lower ones.
+const HELPERS: std::ops::Range<u64> = 60..250;
+
 /// Separates the value in the scenario from the suffix that makes each written value unique.
 const UNIQUE: &str = " #";
 
@@ -64,13 +69,30 @@ pub struct TimelineCaller {
     /// The users whom the timeline has added, with their passwords and tokens.
     users: BTreeMap<String, UserLogin>,
     last_backup: Option<KeptBackup>,
+    /// For each lock that this caller has got, its key in the queue.
+    locks: BTreeMap<String, Bytes>,
+    helpers: std::ops::Range<u64>,
 }
 
 impl TimelineCaller {
     /// Makes a caller whose operator works on the machine of `rt`. `client` and `outsider` make the calls to the KV
     /// service; only those of `client` are recorded.
     pub fn new(stage: &Arc<Stage>, rt: Rt, client: SimClient, outsider: SimClient) -> Self {
-        Self { stage: Arc::clone(stage), rt, client, outsider, users: BTreeMap::new(), last_backup: None }
+        let (stage, users, locks) = (Arc::clone(stage), BTreeMap::new(), BTreeMap::new());
+        Self { stage, rt, client, outsider, users, last_backup: None, locks, helpers: HELPERS }
+    }
+
+    /// Makes a caller on a new machine, which can call while this one does.
+    pub fn helper(&mut self) -> Result<Self, String> {
+        let too_many = || format!("a run has at most {} lines with `meanwhile`", HELPERS.count());
+        let number = self.helpers.next().ok_or_else(too_many)?;
+        let rt = client_runtime(&self.stage.world, number);
+        let like = |client: &SimClient| {
+            let (stage, knowledge) = (Arc::clone(&self.stage), Arc::clone(&client.knowledge));
+            SimClient::new(number, rt.clone(), stage, client.recorder.clone(), knowledge, client.options.clone())
+        };
+        let (client, outsider) = (like(&self.client), like(&self.outsider));
+        Ok(Self { users: self.users.clone(), ..Self::new(&self.stage, rt, client, outsider) })
     }
 
     /// The last backup that the timeline has made.
@@ -168,11 +190,16 @@ impl TimelineCaller {
     ) -> Result<(), String> {
         let about = about.map(|machine| Arc::clone(self.stage.cluster.machine(machine)));
         match call {
-            TimelineCall::Put(key, value) => {
-                let mark = self.client.mark();
-                let value = format!("{value}{UNIQUE}{mark}").into();
-                let put = pb::PutRequest { key: Bytes::from(key.clone()), value, ..Default::default() };
-                self.kv(KvRequest::Put(put), at).await.map(drop)
+            TimelineCall::Put(key, value) => self.put(key, value, None, at).await,
+            TimelineCall::PutWith(key, value, extra) => self.put(key, value, Some(extra), at).await,
+            TimelineCall::Lock(name, secs) => self.lock(name, *secs, at).await,
+            TimelineCall::ListAlarms => self.alarm(pb::AlarmRequest::default(), at).await.map(drop),
+            TimelineCall::DisarmAlarms => {
+                for pb::AlarmMember { member_id, alarm } in self.alarm(pb::AlarmRequest::default(), at).await? {
+                    let action = AlarmAction::Deactivate.into();
+                    self.alarm(pb::AlarmRequest { action, member_id, alarm }, at).await?;
+                }
+                Ok(())
             }
             TimelineCall::PutMany(count) => {
                 for _ in 0..*count {
@@ -210,7 +237,7 @@ impl TimelineCaller {
                 self.kv(KvRequest::Delete(delete), at).await.map(drop)
             }
             TimelineCall::Compact => {
-                let revision = self.client.newest_revision();
+                let revision = self.client_for(at).newest_revision();
                 let compact = pb::CompactionRequest { revision, physical: true };
                 self.kv(KvRequest::Compact(compact), at).await.map(drop)
             }
@@ -236,18 +263,7 @@ impl TimelineCaller {
                 answered(self.cluster(at).await?.member_update(request).await).map(drop)
             }
             TimelineCall::BackUp(_) => self.back_up(&about.expect("it is about a member")).await,
-            TimelineCall::MoveLeader(_) => {
-                let about = about.expect("it is about a member");
-                let target_id = self.id_of(&about, at).await?;
-                if self.leads(&about) {
-                    return Ok(());
-                }
-                let leader = self.stage.cluster.machines.iter().find(|machine| self.leads(machine));
-                let leader = leader.map(|machine| machine.machine).ok_or("no member leads")?;
-                let connection = self.connect(Some(leader)).await?;
-                let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
-                answered(maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await).map(drop)
-            }
+            TimelineCall::MoveLeader(_) => self.move_leader(&about.expect("it is about a member"), at).await,
             TimelineCall::Users(change) => self.change_users(change, at).await,
             TimelineCall::Start(..) => unreachable!("the player starts members"),
         }
@@ -301,81 +317,6 @@ impl TimelineCaller {
         Ok(())
     }
 
-    /// Grants a lease, and attaches a new key to it.
-    async fn grant(&mut self, secs: u64, at: Option<MachineId>) -> Result<(), String> {
-        let client = self.client_for(at);
-        let ttl = i64::try_from(secs).unwrap_or(i64::MAX);
-        let request = LeaseRequest::Grant(pb::LeaseGrantRequest { ttl, id: 0 });
-        let lease = match client.lease(request).await {
-            Outcome::Answered(LeaseAnswer::Grant(granted)) => granted.id,
-            _ => return Err(client.last_error.clone()),
-        };
-        let mark = client.mark();
-        let (key, value) = (format!("leased/{lease:x}").into(), client.value(&mark, 0));
-        self.kv(KvRequest::Put(pb::PutRequest { key, value, lease, ..Default::default() }), at).await.map(drop)
-    }
-
-    /// Opens a watch at the member `at`, and returns its events from revision `from` up to now: each revision with the
-    /// value, or with `None` for a deletion. Values come without their unique suffix.
-    pub async fn watch(
-        &mut self,
-        user: Option<&str>,
-        key: Option<&str>,
-        from: i64,
-        at: MachineId,
-    ) -> Result<Vec<(i64, Option<String>)>, String> {
-        let root = self.become_user(user)?;
-        let limit = self.client.options.timeout;
-        let told = quorate_runtime::select! {
-            biased;
-            told = self.watch_until_now(key, from, at) => told,
-            () = clock::sleep(limit) => Err("the watch did not catch up in time".to_owned()),
-        };
-        self.become_root(root);
-        told
-    }
-
-    async fn watch_until_now(
-        &mut self,
-        key: Option<&str>,
-        start_revision: i64,
-        at: MachineId,
-    ) -> Result<Vec<(i64, Option<String>)>, String> {
-        let zero = Bytes::from_static(b"\0");
-        let KeyRange { key, range_end } = match key {
-            Some(keys) => range(keys),
-            None => KeyRange { key: zero.clone(), range_end: zero },
-        };
-        let connection = self.connect(Some(at)).await?;
-        let failed = |status: tonic::Status| status.message().to_owned();
-        let mut stream = WatchStream::open(&connection.signed(), false).await.map_err(failed)?;
-        stream.create(pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() });
-        let mut told = Vec::new();
-        loop {
-            // The member answers this only when the watch has caught up.
-            stream.request_progress();
-            let next = quorate_runtime::select! {
-                biased;
-                next = stream.next() => Some(next),
-                () = clock::sleep(RETRY_AFTER) => None,
-            };
-            let Some(next) = next else { continue };
-            let response = next.map_err(failed)?.ok_or("the stream of watches ended")?;
-            if response.canceled {
-                let (reason, compacted) = (response.cancel_reason, response.compact_revision);
-                return Err(format!("the watch was cancelled {reason:?}, compacted up to {compacted}"));
-            }
-            if !response.created && response.events.is_empty() {
-                return Ok(told);
-            }
-            for event in response.events {
-                let row = KeyValue::decode(event.kv).map_err(|error| format!("an event holds no row: {error}"))?;
-                let is_put = event.r#type == EventType::Put as i32;
-                told.push((row.mod_revision, is_put.then(|| bare(&row.value))));
-            }
-        }
-    }
-
     /// Returns the client for calls to the member `at`. For a member outside the cluster this is `outsider`, whose
     /// calls are not recorded.
     fn client_for(&mut self, at: Option<MachineId>) -> &mut SimClient {
@@ -400,56 +341,16 @@ impl TimelineCaller {
         }
     }
 
-    async fn add(
+    async fn alarm(
         &mut self,
-        machine: &Arc<MemberMachine>,
-        is_learner: bool,
+        request: pb::AlarmRequest,
         at: Option<MachineId>,
-    ) -> Result<(), String> {
-        let mut members = self.list(at).await?;
-        // An earlier attempt may have added the member, if its answer was lost.
-        let is_there = members.iter().any(|member| member.peer_ur_ls.contains(&machine.peer_url));
-        if !is_there {
-            let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
-            let mut cluster = self.cluster(at).await?;
-            members = answered(cluster.member_add(request).await)?.members;
+    ) -> Result<Vec<pb::AlarmMember>, String> {
+        let client = self.client_for(at);
+        match client.alarm(request).await {
+            Outcome::Answered(answer) => Ok(answer.alarms),
+            _ => Err(client.last_error.clone()),
         }
-        self.stage.cluster.assign(machine, members.into_iter().map(|member| member.peer_ur_ls).collect());
-        Ok(())
-    }
-
-    async fn remove(&mut self, machine: &Arc<MemberMachine>, at: Option<MachineId>) -> Result<(), String> {
-        // If the member is gone, an earlier attempt has removed it and its answer was lost.
-        if let Some(id) = self.find(machine, at).await? {
-            let mut cluster = self.cluster(at).await?;
-            answered(cluster.member_remove(pb::MemberRemoveRequest { id }).await)?;
-        }
-        self.stage.cluster.retire(machine);
-        Ok(())
-    }
-
-    fn leads(&self, machine: &MemberMachine) -> bool {
-        machine.member().is_some_and(|member| member.raft_status().leader == Some(member.id()))
-    }
-
-    async fn id_of(&mut self, machine: &MemberMachine, at: Option<MachineId>) -> Result<u64, String> {
-        self.find(machine, at).await?.ok_or_else(|| format!("{} is no member", machine.name))
-    }
-
-    async fn find(&mut self, machine: &MemberMachine, at: Option<MachineId>) -> Result<Option<u64>, String> {
-        let members = self.list(at).await?;
-        let member = members.iter().find(|member| member.peer_ur_ls.contains(&machine.peer_url));
-        Ok(member.map(|member| member.id))
-    }
-
-    async fn list(&mut self, at: Option<MachineId>) -> Result<Vec<pb::Member>, String> {
-        let mut cluster = self.cluster(at).await?;
-        Ok(answered(cluster.member_list(pb::MemberListRequest { linearizable: true }).await)?.members)
-    }
-
-    async fn cluster(&mut self, at: Option<MachineId>) -> Result<ClusterClient<Connection>, String> {
-        let connection = self.connect(at).await?;
-        Ok(ClusterClient::with_origin(connection.clone(), connection.origin()))
     }
 
     /// A connection to the member `at`, or to a random one.

@@ -27,12 +27,14 @@
 //! [`parse`] reads a file, [`play`] plays it, and [`std::fmt::Display`] writes it so that it can be read again.
 
 mod calls;
+pub mod catalogue;
 mod etcd_peer;
 mod parse;
 pub mod play;
 mod print;
 mod read;
 mod rot;
+mod swap;
 
 use std::time::Duration;
 
@@ -40,8 +42,8 @@ use crate::thresholds::ThresholdOverride;
 use crate::world::cluster::Depth;
 
 pub use crate::timeline::{
-    Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, PermissionKind, Quantity, TimelineCall,
-    TimelineLine, UserChange, WantedResult, WatchedEvents, When,
+    Comparison, Condition, Deed, MachineSelector, MemberFiles, NumberExpression, Patience, PermissionKind, PutExtra,
+    Quantity, TimelineCall, TimelineLine, UserChange, WantedResult, WatchedEvents, When,
 };
 pub use crate::world::settings::{self as options, Setting};
 pub use calls::TimelineCaller;

@@ -9,7 +9,7 @@ mod phrases;
 use std::time::Duration;
 
 use calls::{CALLS, call, called};
-use conditions::{expectation, quantity};
+use conditions::{expectation, open_watch, quantity};
 use failures::{action, harm};
 use phrases::{name, range, span, who};
 
@@ -295,7 +295,7 @@ fn when(words: &mut LineWords) -> Result<(When, bool), ScenarioError> {
     Ok((when, words.take("maybe")))
 }
 
-const VERBS: [&str; 55] = [
+const VERBS: [&str; 62] = [
     "wait",
     "let",
     "start",
@@ -325,6 +325,13 @@ const VERBS: [&str; 55] = [
     "replace",
     "rehearse",
     "erase",
+    "copy",
+    "swap",
+    "open",
+    "lock",
+    "list",
+    "disarm",
+    "meanwhile",
     "back",
     "update",
     "set",
@@ -354,6 +361,20 @@ const VERBS: [&str; 55] = [
 ];
 
 fn deed(words: &mut LineWords) -> Result<Deed, ScenarioError> {
+    if words.take("wait for the calls") {
+        return Ok(Deed::WaitForCalls);
+    }
+    if words.take("meanwhile") {
+        let error = words.expected("a call other than `start`", CALLS);
+        return match deed(words)? {
+            Deed::Call { call: TimelineCall::Start(..), .. } => Err(error),
+            call @ Deed::Call { .. } => Ok(Deed::Meanwhile(Box::new(call))),
+            _ => Err(error),
+        };
+    }
+    if words.take("open watch") {
+        return open_watch(words);
+    }
     if words.take("wait") {
         return Ok(Deed::Wait);
     }

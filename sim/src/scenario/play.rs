@@ -1,28 +1,23 @@
-//! Plays the timeline of a scenario, line by line, until the end or until a line fails. `run` calls it if the options
-//! of the run name a scenario.
+//! Plays the timeline of a scenario, line by line, until the end or until a line fails.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod expectations;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use madsim::task::JoinHandle;
-use prost::Message as _;
-use quorate_member::Member;
-use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::mvccpb::KeyValue;
+use quorate_member::ids::founding_member_id;
 use quorate_runtime::witness;
 
-use super::calls::TimelineCaller;
+use super::calls::{OpenWatch, TimelineCaller};
 use super::etcd_peer::EtcdPeer;
-use super::{
-    Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, Quantity, TimelineCall, TimelineLine,
-    WantedResult, WatchedEvents, When, must_wait,
-};
+use super::{Deed, MachineSelector, TimelineCall, TimelineLine, WantedResult, When, must_wait, swap};
 use crate::actions::Action;
 use crate::faults::Stage;
 use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::run::LogCollector;
+use crate::world::backup::SnapshotRestore;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};
 use crate::world::dice::Dice;
@@ -47,6 +42,10 @@ pub struct Player {
     machines: BTreeMap<String, Vec<MachineId>>,
     numbers: BTreeMap<String, u64>,
     fuses: Vec<JoinHandle<FuseOutcome>>,
+    watches: BTreeMap<String, OpenWatch>,
+    opened_watches: u64,
+    /// The calls that lines with `meanwhile` have begun, and that no line has waited for.
+    calls: Vec<JoinHandle<LineResult>>,
 }
 
 /// The result of playing a line. The error says why the line failed.
@@ -63,12 +62,17 @@ impl Player {
             machines: BTreeMap::new(),
             numbers: BTreeMap::new(),
             fuses: Vec::new(),
+            watches: BTreeMap::new(),
+            opened_watches: 0,
+            calls: Vec::new(),
         }
     }
 
     /// Plays the lines until one fails. Returns that line and the reason, or `None` if no line fails.
     pub async fn play(mut self, lines: &[TimelineLine]) -> Option<String> {
-        let failure = self.play_all(lines).await.err();
+        let played = self.play_all(lines).await;
+        let failure = played.and(self.wait_for_calls().await).err();
+        self.watches.values().for_each(OpenWatch::close);
         for fuse in self.fuses {
             fuse.await.expect("the task of a fuse runs to its end");
         }
@@ -93,7 +97,7 @@ impl Player {
                 }
                 deed => {
                     self.tell_if_call(deed);
-                    let played = self.act(deed).await;
+                    let played = self.act(line.number, deed).await;
                     played.map_err(|why| format!("line {}: {deed}: {why}", line.number))?;
                 }
             }
@@ -121,7 +125,7 @@ impl Player {
         }
     }
 
-    async fn act(&mut self, deed: &Deed) -> LineResult {
+    async fn act(&mut self, line_number: usize, deed: &Deed) -> LineResult {
         match deed {
             Deed::Wait | Deed::Later(_) => {}
             Deed::Repeat(..) | Deed::OneOf(_) => unreachable!("the lines of a block are played one by one"),
@@ -174,6 +178,42 @@ impl Player {
                 let machine = self.one(who).await?;
                 self.stage.cluster.restore(self.stage.cluster.machine(machine), backup);
             }
+            Deed::RestoreSnapshot { on, among, bump, is_cut_short } => {
+                let backup = self.caller.last_backup().ok_or("no backup was made")?;
+                let machines = self.machines_of(on).await?;
+                let among = match among {
+                    Some(among) => self.machines_of(among).await?,
+                    None => machines.clone(),
+                };
+                let members = among.iter().map(|member| format!("{}={}", member.name, member.peer_url)).collect();
+                let backup = backup.as_snapshot(SnapshotRestore { members, bump: *bump, is_cut_short: *is_cut_short });
+                for machine in machines {
+                    let is_apart = machine.is_spare();
+                    self.stage.cluster.restore(&machine, backup.clone());
+                    if is_apart {
+                        self.stage.cluster.retire(&machine);
+                        found_apart(&machine, machine.cluster_token());
+                    }
+                }
+            }
+            Deed::CopyFiles(files, who) => {
+                self.machines_of(who).await?.iter().try_for_each(|machine| swap::copy(machine, *files))?
+            }
+            Deed::SwapFiles(files, who) => {
+                self.machines_of(who).await?.iter().try_for_each(|machine| swap::swap(machine, *files))?
+            }
+            Deed::OpenWatch { name, key, from, at, requires_leader } => {
+                let from = from.as_ref().map(|from| self.value(from)).transpose()?;
+                let from = from.map_or(-1, |from| i64::try_from(from).unwrap_or(i64::MAX));
+                let at = self.one(at).await?;
+                self.opened_watches += 1;
+                let opening = self.caller.open_watch(self.opened_watches, key.as_deref(), from, at, *requires_leader);
+                if let Some(replaced) = self.watches.insert(name.clone(), opening.await?) {
+                    replaced.close();
+                }
+            }
+            Deed::Meanwhile(call) => self.begin_call(call, format!("line {line_number}: {deed}")).await?,
+            Deed::WaitForCalls => self.wait_for_calls().await?,
             Deed::EraseFiles(who) => {
                 self.machines_of(who).await?.iter().try_for_each(|machine| machine.erase_files())?
             }
@@ -287,12 +327,14 @@ impl Player {
         user: Option<&str>,
         wanted: &WantedResult,
     ) -> LineResult {
-        let at = match at {
-            Some(who) => Some(self.one(who).await?),
-            None => None,
-        };
+        let (about, at) = self.aim(call, at).await?;
         if let TimelineCall::Start(who, flags) = call {
             for machine in self.machines_of(who).await? {
+                if let Some(token) = flags.iter().find(|flag| flag.name == "initial-cluster-token")
+                    && machine.is_spare()
+                {
+                    found_apart(&machine, &token.value);
+                }
                 self.stage.cluster.start_with(&machine, flags.clone(), *wanted != WantedResult::Success);
                 if let WantedResult::Failure(words) = wanted {
                     self.has_ended(&machine, words.as_deref()).await?;
@@ -301,7 +343,20 @@ impl Player {
             }
             return Ok(());
         }
-        let member = match call {
+        demand(wanted, self.caller.call_as(user, call, about, at, *wanted == WantedResult::Success).await)
+    }
+
+    /// Returns the machine that a call is about, and the one that it goes to.
+    async fn aim(
+        &mut self,
+        call: &TimelineCall,
+        at: Option<&MachineSelector>,
+    ) -> Result<(Option<MachineId>, Option<MachineId>), String> {
+        let at = match at {
+            Some(who) => Some(self.one(who).await?),
+            None => None,
+        };
+        let about = match call {
             TimelineCall::Add(who, _)
             | TimelineCall::Remove(who)
             | TimelineCall::Promote(who)
@@ -310,16 +365,27 @@ impl Player {
             | TimelineCall::MoveLeader(who) => Some(self.one(who).await?),
             _ => None,
         };
-        let must_work = *wanted == WantedResult::Success;
-        match (wanted, self.caller.call_as(user, call, member, at, must_work).await) {
-            (WantedResult::Anything, _) | (WantedResult::Success, Ok(())) | (WantedResult::Failure(None), Err(_)) => {
-                Ok(())
-            }
-            (WantedResult::Success, Err(why)) => Err(why),
-            (WantedResult::Failure(Some(words)), Err(why)) if why.contains(words.as_str()) => Ok(()),
-            (WantedResult::Failure(Some(_)), Err(why)) => Err(format!("it failed with \"{why}\"")),
-            (WantedResult::Failure(_), Ok(())) => Err("it worked".to_owned()),
+        Ok((about, at))
+    }
+
+    /// Lets another client make a call. An error begins with `line`.
+    async fn begin_call(&mut self, call: &Deed, line: String) -> LineResult {
+        let Deed::Call { call, at, user, wanted } = call.clone() else { return Err("that is no call".to_owned()) };
+        let (about, at) = self.aim(&call, at.as_ref()).await?;
+        let mut caller = self.caller.helper()?;
+        self.calls.push(self.stage.world.new_node("meanwhile").spawn(async move {
+            let result = caller.call_as(user.as_deref(), &call, about, at, wanted == WantedResult::Success).await;
+            demand(&wanted, result).map_err(|why| format!("{line}: {why}"))
+        }));
+        Ok(())
+    }
+
+    async fn wait_for_calls(&mut self) -> LineResult {
+        let mut first = Ok(());
+        for call in std::mem::take(&mut self.calls) {
+            first = first.and(call.await.expect("the task of a call runs to its end"));
         }
+        first
     }
 
     async fn has_ended(&self, machine: &MemberMachine, words: Option<&str>) -> LineResult {
@@ -336,169 +402,6 @@ impl Player {
             }
             clock::sleep(LOOK_EVERY).await;
         }
-    }
-
-    async fn expect(&mut self, condition: &Condition, patience: Patience) -> LineResult {
-        match patience {
-            Patience::Now => self.holds(condition).await,
-            Patience::Within(time) => {
-                let deadline = clock::now().plus(time);
-                loop {
-                    let held = self.holds(condition).await;
-                    if held.is_ok() || clock::now() >= deadline {
-                        return held;
-                    }
-                    clock::sleep(LOOK_EVERY).await;
-                }
-            }
-            Patience::During(percent, time) => {
-                let deadline = clock::now().plus(time);
-                let (mut looks, mut held, mut last) = (0u64, 0u64, String::new());
-                while clock::now() < deadline {
-                    looks += 1;
-                    match self.holds(condition).await {
-                        Ok(()) => held += 1,
-                        Err(why) => last = why,
-                    }
-                    if percent == 100 && held < looks {
-                        return Err(last);
-                    }
-                    clock::sleep(LOOK_EVERY).await;
-                }
-                if held * 100 >= looks * percent {
-                    return Ok(());
-                }
-                Err(format!("it held in {held} of {looks} checks; the last failure: {last}"))
-            }
-        }
-    }
-
-    async fn holds(&mut self, condition: &Condition) -> LineResult {
-        match condition {
-            Condition::SomeLeader => self.stage.cluster.leader().map(drop).ok_or_else(|| "no member leads".to_owned()),
-            Condition::NoLeader => {
-                let known = self.running().find_map(|machine| machine.member()?.raft_status().leader);
-                known.map_or(Ok(()), |leader| Err(format!("{leader} leads")))
-            }
-            Condition::Leads(who) => {
-                let number = self.one(who).await?;
-                match self.stage.cluster.leader() {
-                    Some(leader) if leader == number => Ok(()),
-                    Some(leader) => Err(format!("{} leads", machine_name(leader))),
-                    None => Err("no member leads".to_owned()),
-                }
-            }
-            Condition::Serves(who) => {
-                for machine in self.which(who).await? {
-                    let read = TimelineCall::Get { key: "k000".to_owned(), local: false, is: None };
-                    self.caller.call(&read, None, Some(machine), false).await?;
-                }
-                Ok(())
-            }
-            Condition::Ended(who, words) => {
-                for machine in self.machines_of(who).await? {
-                    let last_words = machine.last_words().ok_or_else(|| format!("{} has not ended", machine.name))?;
-                    if !words.as_ref().is_none_or(|words| last_words.contains(words.as_str())) {
-                        return Err(format!("{} said \"{last_words}\"", machine.name));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Logged(who, words, wanted) => {
-                for machine in self.which(who).await? {
-                    let how = match self.log.has(machine, words) {
-                        Some(found) if found == *wanted => continue,
-                        Some(true) => "has it",
-                        Some(false) => "lacks it",
-                        None => "lacks it in the lines that were kept; older ones were dropped",
-                    };
-                    return Err(format!("the log of {} {how}", machine_name(machine)));
-                }
-                Ok(())
-            }
-            Condition::Number(quantity, who, comparison, figure) => {
-                let other = self.value(figure)?;
-                for machine in self.which(who).await? {
-                    let number = self.number(quantity, machine)?;
-                    let holds = match comparison {
-                        Comparison::Is => number == other,
-                        Comparison::AtLeast => number >= other,
-                        Comparison::AtMost => number <= other,
-                    };
-                    if !holds {
-                        return Err(format!("the {quantity} of {} is {number}", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Watch { key, from, at, user, sees } => {
-                let from = i64::try_from(self.value(from)?).unwrap_or(i64::MAX);
-                for machine in self.which(at).await? {
-                    let told = self.caller.watch(user.as_deref(), key.as_deref(), from, machine).await;
-                    let is_so = match (sees, &told) {
-                        (WatchedEvents::Failure(words), Err(why)) => why.contains(words.as_str()),
-                        (_, Err(why)) => return Err(why.clone()),
-                        (WatchedEvents::Events(count), Ok(told)) => {
-                            let revisions: BTreeSet<i64> = told.iter().map(|(revision, _)| *revision).collect();
-                            told.len() as u64 == *count && revisions.len() == told.len()
-                        }
-                        (WatchedEvents::Value(value), Ok(told)) => {
-                            matches!(&told[..], [(_, Some(only))] if only == value)
-                        }
-                        (WatchedEvents::Failure(_), Ok(_)) => false,
-                    };
-                    if !is_so {
-                        return Err(format!("a watch at {} was told {told:?}", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Token(user, who, is_valid) => {
-                for machine in self.which(who).await? {
-                    if self.caller.is_token_valid(user, machine).await? != *is_valid {
-                        let how = if *is_valid { "refuses" } else { "accepts" };
-                        return Err(format!("{} {how} it", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Same(quantity, who) => {
-                let machines = self.which(who).await?;
-                let numbers =
-                    machines.iter().map(|&machine| self.number(quantity, machine)).collect::<Result<Vec<_>, _>>()?;
-                if numbers.windows(2).all(|pair| pair[0] == pair[1]) {
-                    Ok(())
-                } else {
-                    Err(format!("they are {numbers:?}"))
-                }
-            }
-        }
-    }
-
-    fn number(&self, quantity: &Quantity, machine: MachineId) -> Result<u64, String> {
-        let machine = self.stage.cluster.machine(machine);
-        let member = machine.member().ok_or_else(|| format!("{} does not run", machine.name))?;
-        Ok(match quantity {
-            Quantity::Term => member.raft_status().term.0,
-            Quantity::Revision => member.view().revision().0 as u64,
-            Quantity::Applied => member.raft_status().applied.0,
-            Quantity::Members => member.view().members().len() as u64,
-            Quantity::Learners => member.view().members().iter().filter(|member| member.is_learner).count() as u64,
-            Quantity::Leases => member.leases().len() as u64,
-            Quantity::LeasedKeys => leased_keys(&member)?,
-            Quantity::AuthRevision => member.view().auth().revision(),
-            Quantity::Users => member.view().auth().users().len() as u64,
-            Quantity::V2Index => member.v2_index(),
-            Quantity::Roles => member.view().auth().roles().len() as u64,
-        })
-    }
-
-    fn value(&self, figure: &NumberExpression) -> Result<u64, String> {
-        let base = match &figure.name {
-            Some(name) => *self.numbers.get(name).ok_or_else(|| format!("there is no number {name}"))?,
-            None => 0,
-        };
-        Ok(base + figure.figure)
     }
 
     fn running(&self) -> impl Iterator<Item = &Arc<MemberMachine>> {
@@ -566,11 +469,18 @@ impl Player {
     }
 }
 
-/// The number of keys in this member's store that are attached to leases.
-fn leased_keys(member: &Member) -> Result<u64, String> {
-    let zero = Bytes::from_static(b"\0");
-    let all = RangeRequest { key: zero.clone(), range_end: zero, ..Default::default() };
-    let rows = member.view().range(&all).map_err(|error| error.to_string())?.kvs;
-    let is_leased = |row: &&Bytes| KeyValue::decode((*row).clone()).is_ok_and(|row| row.lease != 0);
-    Ok(rows.iter().filter(is_leased).count() as u64)
+/// Checks that a call had the result that its line demands.
+fn demand(wanted: &WantedResult, result: Result<(), String>) -> LineResult {
+    match (wanted, result) {
+        (WantedResult::Anything, _) | (WantedResult::Success, Ok(())) | (WantedResult::Failure(None), Err(_)) => Ok(()),
+        (WantedResult::Success, Err(why)) => Err(why),
+        (WantedResult::Failure(Some(words)), Err(why)) if why.contains(words.as_str()) => Ok(()),
+        (WantedResult::Failure(Some(_)), Err(why)) => Err(format!("it failed with \"{why}\"")),
+        (WantedResult::Failure(_), Ok(())) => Err("it worked".to_owned()),
+    }
+}
+
+/// Tells the checkers that the founder on this spare machine belongs to another cluster.
+fn found_apart(machine: &MemberMachine, token: &str) {
+    witness::set_apart(founding_member_id(std::slice::from_ref(&machine.peer_url), token).0);
 }

@@ -5,8 +5,9 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use super::{
-    Comparison, Condition, Deed, Load, MachineSelector, NOBODY, NumberExpression, Patience, PermissionKind, Quantity,
-    Scenario, TimelineCall, TimelineLine, UserChange, WantedResult, WatchedEvents, When,
+    Comparison, Condition, Deed, Load, MachineSelector, MemberFiles, NOBODY, NumberExpression, Patience,
+    PermissionKind, PutExtra, Quantity, Scenario, TimelineCall, TimelineLine, UserChange, WantedResult, WatchedEvents,
+    When,
 };
 use crate::world::cluster::{Depth, machine_name};
 use crate::world::units::Span;
@@ -200,6 +201,28 @@ impl Display for Deed {
             Deed::Stop(who) => write!(f, "stop {who}"),
             Deed::Lose(who) => write!(f, "lose {who}"),
             Deed::RestoreBackup(who) => write!(f, "restore the backup on {who}"),
+            Deed::RestoreSnapshot { on, among, bump, is_cut_short } => {
+                write!(f, "restore the snapshot on {on}")?;
+                if let Some(among) = among {
+                    write!(f, " among {among}")?;
+                }
+                if *bump > 0 {
+                    write!(f, " bumped by {bump}")?;
+                }
+                f.write_str(if *is_cut_short { " cut short" } else { "" })
+            }
+            Deed::CopyFiles(files, who) => write!(f, "copy the {files} of {who}"),
+            Deed::SwapFiles(files, who) => write!(f, "swap the {files} of {who} with its copy"),
+            Deed::OpenWatch { name, key, from, at, requires_leader } => {
+                write!(f, "open watch {name}")?;
+                if let Some(key) = key {
+                    write!(f, " on {}", WordOrQuoted(key))?;
+                }
+                let from = from.as_ref().map_or_else(|| "-1".to_owned(), NumberExpression::to_string);
+                write!(f, " from {from} at {at}{}", if *requires_leader { " requiring a leader" } else { "" })
+            }
+            Deed::Meanwhile(call) => write!(f, "meanwhile {call}"),
+            Deed::WaitForCalls => write!(f, "wait for the calls"),
             Deed::EraseFiles(who) => write!(f, "erase the files of {who}"),
             Deed::RunEtcd(minor, who, time) => {
                 write!(f, "run etcd 3.{minor} as {who} for {}", Span(time.as_nanos() as u64))
@@ -245,6 +268,19 @@ impl Display for TimelineCall {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             TimelineCall::Put(key, value) => write!(f, "put {} = {}", WordOrQuoted(key), WordOrQuoted(value)),
+            TimelineCall::PutWith(key, value, extra) => {
+                write!(f, "put {} = {} ", WordOrQuoted(key), WordOrQuoted(value))?;
+                match extra {
+                    PutExtra::Padding(bytes) => write!(f, "padded to {bytes} bytes"),
+                    PutExtra::Owning(lock) => write!(f, "owning {}", WordOrQuoted(lock)),
+                    PutExtra::Reading(revision) => write!(f, "reading revision {revision}"),
+                }
+            }
+            TimelineCall::Lock(name, secs) => {
+                write!(f, "lock {} for {}", WordOrQuoted(name), span(Duration::from_secs(*secs)))
+            }
+            TimelineCall::ListAlarms => write!(f, "list alarms"),
+            TimelineCall::DisarmAlarms => write!(f, "disarm alarms"),
             TimelineCall::PutMany(count) => write!(f, "put {count} keys"),
             TimelineCall::Grant(count, secs) => {
                 write!(f, "grant {count} leases of {} with a key each", span(Duration::from_secs(*secs)))
@@ -313,6 +349,8 @@ impl Display for Quantity {
             Quantity::Users => "users",
             Quantity::Roles => "roles",
             Quantity::V2Index => "v2-index",
+            Quantity::Alarms => "alarms",
+            Quantity::OwnAlarms => "own-alarms",
         })
     }
 }
@@ -355,18 +393,34 @@ impl Display for Condition {
                 if let Some(user) = user {
                     write!(f, " as {}", WordOrQuoted(user))?;
                 }
-                match sees {
-                    WatchedEvents::Events(count) => write!(f, " sees {count} events"),
-                    WatchedEvents::Value(value) => write!(f, " sees {}", WordOrQuoted(value)),
-                    WatchedEvents::Failure(words) => write!(f, " fails with {}", QuotedText(words)),
-                }
+                write!(f, " {sees}")
             }
+            Condition::OpenWatch(name, sees) => write!(f, "watch {name} {sees}"),
             Condition::Token(user, who, is_valid) => {
                 let state = if *is_valid { "valid" } else { "invalid" };
                 write!(f, "token of {} is {state} at {who}", WordOrQuoted(user))
             }
             Condition::Same(quantity, who) => write!(f, "same {quantity} of {who}"),
         }
+    }
+}
+
+impl Display for WatchedEvents {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            WatchedEvents::Events(count) => write!(f, "sees {count} events"),
+            WatchedEvents::Value(value) => write!(f, "sees {}", WordOrQuoted(value)),
+            WatchedEvents::Failure(words) => write!(f, "fails with {}", QuotedText(words)),
+        }
+    }
+}
+
+impl Display for MemberFiles {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            MemberFiles::Database => "database",
+            MemberFiles::Log => "log",
+        })
     }
 }
 

@@ -1,5 +1,4 @@
-//! Backups of running members, made with the code of the tools. Scenarios (`scenario::calls`) take one, and start a new
-//! cluster from it.
+//! Backups of running members, made with the code of the tools. Scenarios take one, and start a new cluster from it.
 
 use std::error::Error;
 use std::path::Path;
@@ -9,6 +8,9 @@ use quorate_member::{MemberConfig, offline};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_types::ClusterId;
+use sha2::{Digest as _, Sha256};
+
+use crate::world::tools;
 
 /// The path of the snapshot file on a machine's disk, while a backup is taken or restored.
 const SNAPSHOT: &str = "/backup.db";
@@ -18,6 +20,19 @@ const SNAPSHOT: &str = "/backup.db";
 pub struct KeptBackup {
     cluster_id: ClusterId,
     snapshot: Vec<u8>,
+    /// `None` restores it as `quoratectl backup` does.
+    as_snapshot: Option<SnapshotRestore>,
+}
+
+/// How an operator runs `quorateutl snapshot restore`.
+#[derive(Clone)]
+pub struct SnapshotRestore {
+    /// The members of the new cluster, each as `name=url`.
+    pub members: Vec<String>,
+    /// How much the revision rises.
+    pub bump: u64,
+    /// True if the last page of the file is missing.
+    pub is_cut_short: bool,
 }
 
 impl KeptBackup {
@@ -28,13 +43,37 @@ impl KeptBackup {
             rt.remove_file(path)?;
         }
         let cluster_id = SnapshotRequest::create(rt, data_dir).await?.save(path, |_| ()).await?;
-        Ok(Self { cluster_id, snapshot: read_file(&**rt, path)? })
+        Ok(Self { cluster_id, snapshot: read_file(&**rt, path)?, as_snapshot: None })
+    }
+
+    /// The same data as the file of `quoratectl snapshot save`, which ends with its hash.
+    pub fn as_snapshot(&self, restore: SnapshotRestore) -> Self {
+        let mut snapshot = [&self.snapshot[..], &Sha256::digest(&self.snapshot)].concat();
+        if restore.is_cut_short {
+            snapshot.truncate(snapshot.len() - 4096);
+        }
+        Self { cluster_id: self.cluster_id, snapshot, as_snapshot: Some(restore) }
     }
 
     /// Writes the data directory for `config` on an empty disk.
     pub fn restore(&self, rt: &Rt, config: &MemberConfig) -> Result<(), Box<dyn Error + Send + Sync>> {
         let snapshot = Path::new(SNAPSHOT);
         rt.open(snapshot, OpenMode::CreateNew)?.write_all_at(&self.snapshot, 0)?;
+        if let Some(SnapshotRestore { members, bump, .. }) = &self.as_snapshot {
+            let mut flags = vec![
+                format!("--data-dir={}", config.data_dir.display()),
+                format!("--name={}", config.name),
+                format!("--initial-cluster={}", members.join(",")),
+                format!("--initial-cluster-token={}", config.initial_cluster_token),
+                format!("--initial-advertise-peer-urls={}", config.advertise_peer_urls.join(",")),
+            ];
+            if *bump > 0 {
+                flags.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
+            }
+            let words: Vec<_> =
+                ["snapshot", "restore", SNAPSHOT].into_iter().chain(flags.iter().map(String::as_str)).collect();
+            return tools::command(rt, &words).map_err(|error| error.to_string().into());
+        }
         rt.create_dir_all(&config.snap_dir())?;
         Backup { cluster_id: self.cluster_id, snapshot, entries: &[] }.write_member(rt, config)?;
         Ok(offline::sync_names(rt, config)?)

@@ -372,11 +372,13 @@ impl Cluster {
         self.world.tell(format!("{} is to join", machine.name));
     }
 
-    /// Replaces the data of `machine` by `backup`. Its next process is the only member of a new cluster.
+    /// Replaces the data of `machine` by `backup`. Its next process is a founder of a new cluster.
     pub fn restore(&self, machine: &MemberMachine, backup: KeptBackup) {
         self.wipe(machine, Death::Kill);
         let mut state = lock(&machine.state);
         (state.role, state.is_restored, state.backup) = (MachineRole::Founder, false, Some(backup));
+        // As after a forced start, what the member lacks can be declared lost.
+        state.forced = ForcedStart::Asked;
     }
 
     /// Ends the process on `machine`, and gives the machine an empty disk.

@@ -44,6 +44,12 @@ fn span(field: Duration) -> String {
     Span(field.as_nanos() as u64).to_string()
 }
 
+/// Sets the time between two checks. Zero means never.
+fn set_interval(field: &mut Option<Duration>, value: &str) -> Option<()> {
+    *field = Some(Duration::from_nanos(Span::read(value)?.0)).filter(|time| !time.is_zero());
+    Some(())
+}
+
 /// A setting that is one field of the configuration. With `time` it is a duration; all other types are parsed and
 /// printed.
 macro_rules! field {
@@ -88,6 +94,19 @@ const ALL: &[(&str, SetField, GetField)] = &[
     ),
     field!("initial-cluster-token", initial_cluster_token),
     field!("unsafe-no-fsync", unsafe_no_fsync),
+    field!("experimental-initial-corrupt-check", initial_corrupt_check),
+    (
+        "corrupt-check-time",
+        |c, v| set_interval(&mut c.corrupt_check_time, v),
+        |c| span(c.corrupt_check_time.unwrap_or_default()),
+    ),
+    // These two also stand for their feature gates, `CompactHashCheck` and `PriorityRequest`.
+    (
+        "compact-hash-check-time",
+        |c, v| set_interval(&mut c.compact_hash_check_time, v),
+        |c| span(c.compact_hash_check_time.unwrap_or_default()),
+    ),
+    field!("priority-request", revocations_go_first),
     field!(time "flush-interval", flush_interval),
     field!("pending-bytes", pending_bytes_max),
     field!("cache-bytes", cache_bytes),

@@ -34,7 +34,7 @@ impl LeaderWatch {
                     () = clock.sleep(interval) => {}
                 }
                 looks = if member.raft_status().leader.is_none() { looks + 1 } else { 0 };
-                if looks >= LOOKS_WITHOUT_LEADER_MAX {
+                if looks >= LOOKS_WITHOUT_LEADER_MAX && !bug!("stream-outlives-the-leader") {
                     tell.send_modify(|losses| *losses += 1);
                 }
             }

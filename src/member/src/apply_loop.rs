@@ -24,6 +24,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_proto::etcdserverpb::{RequestOp, request_op};
 use quorate_proto::raftpb;
 use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
@@ -50,6 +51,7 @@ use crate::replaced::ReplacedDatabases;
 use crate::status::PublishedStatus;
 use crate::stopping::{StopReason, StopSignal};
 use crate::v2::V2Clock;
+use crate::version::SERVER_VERSION;
 use crate::waiters::Waiters;
 use crate::watches::WatchHubs;
 use crate::{incoming, testify};
@@ -186,7 +188,7 @@ impl ApplyLoop {
                 job = self.start_job();
             }
             self.set_timer(&mut timer, job.is_some());
-            let can_apply = !self.store.pending_full();
+            let can_apply = self.can_apply();
             select! {
                 biased;
                 finished = async { job.as_mut().expect("checked by the guard").await }, if job.is_some() => {
@@ -230,7 +232,7 @@ impl ApplyLoop {
                     }
                     // The backlog can be applied now: a caller's `Proposed` message always arrives before its entry, so
                     // the caller is already in `waiters`.
-                    if !self.store.pending_full() {
+                    if self.can_apply() {
                         self.apply_slice(&mut backlog, waiters).await?;
                     }
                 }
@@ -244,6 +246,11 @@ impl ApplyLoop {
         }
         self.store.give_up_defragmentation();
         self.flush_last().await
+    }
+
+    fn can_apply(&self) -> bool {
+        let is_blocked = bug!("defragmentation-blocks-requests") && self.store.is_defragmenting();
+        !self.store.pending_full() && !is_blocked
     }
 
     /// Replaces the store by the database that was built from the snapshot at `index`. Readers see the old state or the
@@ -274,7 +281,18 @@ impl ApplyLoop {
             // The snapshot skips entries, and one of them may have invalidated a token.
             self.context.tokens.revoke_all();
         }
+        if bug!("defragmentation-ignores-the-snapshot") && self.store.is_defragmenting() {
+            self.store.give_up_defragmentation();
+            self.store.defragment();
+            while let Some(job) = self.store.take_job(self.context.rt.mono_now()) {
+                self.store.finish_job(job.run(&*self.context.rt), self.context.rt.mono_now())?;
+            }
+        }
         self.replaced.push(self.store.succeed_with(successor), old_file);
+        if !bug!("compaction-waits-beyond-a-snapshot") {
+            // The sender may have finished a compaction for which a caller waits here.
+            self.publish_compacted(self.store.reader().view().finished_compact_revision());
+        }
         testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         self.defragment_queue.overtaken();
         self.context.watches.ring();
@@ -380,11 +398,7 @@ impl ApplyLoop {
                 Finished::Compacted(compacted) => {
                     testify::of_compaction(self.context.own, &compacted);
                     self.tell_compacted(&compacted);
-                    self.context.compacted.send_if_modified(|last| {
-                        let is_later = compacted.revision > *last;
-                        *last = compacted.revision.max(*last);
-                        is_later
-                    });
+                    self.publish_compacted(compacted.revision);
                 }
             }
         }
@@ -392,6 +406,15 @@ impl ApplyLoop {
             self.end_defragmentation(ended);
         }
         Ok(())
+    }
+
+    /// Wakes the callers that wait until the rows below `revision` are deleted.
+    fn publish_compacted(&self, revision: Revision) {
+        self.context.compacted.send_if_modified(|last| {
+            let is_later = revision > *last;
+            *last = revision.max(*last);
+            is_later
+        });
     }
 
     fn tell_compacted(&self, compacted: &Compacted) {
@@ -502,6 +525,14 @@ impl ApplyLoop {
                 let (id, mut command) = decode(index, data)?;
                 if bug!("unwatched-compaction-skipped") && !waiters.has(id) && compacts(&command) {
                     command = Command::Empty;
+                }
+                if let Command::Request(request) = &mut command {
+                    if bug!("unwatched-reads-skipped") && !waiters.has(id) {
+                        request.txn.iter_mut().for_each(|txn| txn.success.retain(|op| !reads(op)));
+                    }
+                    if bug!("rule-follows-the-program") && self.context.config.server_version > SERVER_VERSION {
+                        request.header.take_if(|_| request.lease_revoke.is_some());
+                    }
                 }
                 self.membership_changed |= concerns_members(&command);
                 (id, command)
@@ -658,6 +689,10 @@ fn operation(command: &Command) -> Option<Operation> {
         Command::Request(request) => Some(Operation::of(request)),
         _ => None,
     }
+}
+
+fn reads(op: &RequestOp) -> bool {
+    matches!(op.request, Some(request_op::Request::RequestRange(_)))
 }
 
 fn compacts(command: &Command) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_raft::transport::PeerLimits;
-use quorate_runtime::tunable;
+use quorate_runtime::{bug, tunable};
 use quorate_store::StoreOptions;
 use quorate_store::watch::WatchLimits;
 
@@ -285,7 +285,7 @@ impl MemberConfig {
     /// The most entries that may be committed and not applied yet when `request` is proposed.
     pub fn apply_gap_max(&self, request: &InternalRaftRequest) -> u64 {
         let gap_max = tunable!("apply-gap", APPLY_GAP_MAX);
-        match self.revocations_go_first && request.lease_revoke.is_some() {
+        match self.revocations_go_first && request.lease_revoke.is_some() && !bug!("revocations-share-the-limit") {
             true => 2 * gap_max,
             false => gap_max,
         }

@@ -57,6 +57,7 @@ impl SnapshotSlot {
     /// Begins to receive a snapshot. Returns false if another one is still under way.
     pub fn begin(&self) -> bool {
         self.is_under_way.send_if_modified(|is_under_way| !std::mem::replace(is_under_way, true))
+            || bug!("second-snapshot-removes-the-first")
     }
 
     /// Notes that the snapshot was installed or given up.
@@ -67,7 +68,7 @@ impl SnapshotSlot {
     /// Waits until no snapshot is under way. Returns true if it did not have to wait.
     pub async fn ended(&self) -> bool {
         let mut changes = self.is_under_way.subscribe();
-        let is_free = !*changes.borrow_and_update();
+        let is_free = !*changes.borrow_and_update() || bug!("second-snapshot-removes-the-first");
         if !is_free {
             changes.wait_for(|is_under_way| !is_under_way).await.expect("its sender is borrowed here");
         }

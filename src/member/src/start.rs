@@ -140,7 +140,8 @@ async fn compare_with_others(core: &Core, hasher: &Hasher) -> Result<(), StartEr
     }
     let own_hash = hasher.hash_kv(Revision(0)).await?;
     let limit = core.config.request_timeout();
-    let compared = corruption::initial_check(&core.rt, (core.own, core.cluster_id), &view, &own_hash, limit).await;
+    let compared =
+        corruption::initial_check(&core.rt, (core.own, core.cluster_id), &view, hasher, &own_hash, limit).await;
     compared.map_err(StartError::Inconsistent)
 }
 

@@ -22,7 +22,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::membershippb::DowngradeInfoSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState};
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{bug, mark, tunable};
 use quorate_types::{Error, LeaseId, Revision};
 
 use crate::auth::{self, AuthAnswer};
@@ -187,6 +187,9 @@ pub(crate) fn start(
                 return Ok(FirstSlice::answer(Err(error)));
             }
             let fits = quota::fits(options.quota_bytes, state.db_size_bytes(), quota::cost_bytes(&request));
+            if !fits && bug!("entry-refused-by-own-size") {
+                return Ok(FirstSlice::Done(ApplyOutcome { result: Err(Error::NoSpace), over_quota: true }));
+            }
             let mut start = start_request(state, options, *request, fits, show)?;
             if let FirstSlice::Done(outcome) = &mut start {
                 report_quota(outcome, fits);

@@ -12,7 +12,7 @@
 
 use quorate_proto::raftpb::ConfState;
 use quorate_runtime::disk::{Disk, File};
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{bug, mark, tunable};
 use quorate_types::LeaseId;
 use redb::{Database, WriteTransaction};
 
@@ -209,6 +209,9 @@ impl Job {
 
 impl Flush {
     fn run(&self, database: &Database, file: &FileName) -> Result<StateRecord, StoreError> {
+        if bug!("index-stored-only-with-rows") && self.rows.is_empty() {
+            return Ok(self.record);
+        }
         let transaction = tables::begin(database, file)?;
         if !self.rows.is_empty() {
             tables::put_rows(&transaction, file, || self.rows.rows())?;

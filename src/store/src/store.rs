@@ -516,12 +516,14 @@ impl Store {
         let mut state = self.published.lock();
         let sealed = std::mem::take(&mut state.pending);
         let ahead = u64::from(bug!("applied-index-ahead-of-the-rows"));
+        let keeps_index = bug!("defragmentation-flushes-without-the-index") && self.is_defragmenting();
+        let applied_index = if keeps_index { self.durable.applied_index } else { state.applied_index };
         let v2_bytes = state.v2.pending_bytes() as u64;
         let v2 = state.v2.seal();
         let has_v2 = v2.is_some();
         let has_auth = self.durable.has_auth || state.is_auth_dirty || has_v2;
         let record = StateRecord {
-            applied_index: LogIndex(ahead + state.applied_index.0 - u64::from(bug!("applied-index-behind-the-rows"))),
+            applied_index: LogIndex(ahead + applied_index.0 - u64::from(bug!("applied-index-behind-the-rows"))),
             applied_term: state.applied_term,
             revision: state.revision,
             compact_scheduled: state.compacted,

@@ -3,11 +3,14 @@
 
 use super::phrases::{span, who};
 use crate::scenario::read::{LineWords, ScenarioError};
-use crate::scenario::{Deed, PermissionKind, Setting, TimelineCall, UserChange, WantedResult, options};
+use crate::scenario::{Deed, PermissionKind, PutExtra, Setting, TimelineCall, UserChange, WantedResult, options};
 
-pub(super) const CALLS: [&str; 21] = [
+pub(super) const CALLS: [&str; 24] = [
     "put",
     "grant",
+    "lock",
+    "list",
+    "disarm",
     "get",
     "local",
     "delete",
@@ -87,8 +90,20 @@ pub(super) fn call(words: &mut LineWords) -> Result<Option<TimelineCall>, Scenar
             }
         } else {
             words.need("=")?;
-            TimelineCall::Put(key, words.text("a value")?)
+            let value = words.text("a value")?;
+            match put_extra(words)? {
+                Some(extra) => TimelineCall::PutWith(key, value, extra),
+                None => TimelineCall::Put(key, value),
+            }
         }
+    } else if words.take("lock") {
+        let name = words.text("a lock")?;
+        words.need("for")?;
+        TimelineCall::Lock(name, span(words)?.as_secs())
+    } else if words.take("list alarms") {
+        TimelineCall::ListAlarms
+    } else if words.take("disarm alarms") {
+        TimelineCall::DisarmAlarms
     } else if words.take("grant") {
         let count = words.number("a number of leases")?;
         words.need("leases of")?;
@@ -135,6 +150,22 @@ pub(super) fn call(words: &mut LineWords) -> Result<Option<TimelineCall>, Scenar
             }
         }
         TimelineCall::Start(who, flags)
+    } else {
+        return Ok(None);
+    }))
+}
+
+fn put_extra(words: &mut LineWords) -> Result<Option<PutExtra>, ScenarioError> {
+    Ok(Some(if words.take("padded to") {
+        let bytes = words.value("a number of bytes, at most 100 million", |word| {
+            word.parse().ok().filter(|bytes| *bytes <= 100_000_000)
+        })?;
+        words.need("bytes")?;
+        PutExtra::Padding(bytes)
+    } else if words.take("owning") {
+        PutExtra::Owning(words.text("a lock")?)
+    } else if words.take("reading revision") {
+        PutExtra::Reading(words.number("a revision")?)
     } else {
         return Ok(None);
     }))

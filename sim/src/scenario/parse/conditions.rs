@@ -1,7 +1,7 @@
 //! Reads the lines of a timeline that begin with `expect`: the condition, and how long it is checked. `parse` calls it.
 
 use super::calls::{call, called, user};
-use super::phrases::{percent, read_name, span, who};
+use super::phrases::{name, percent, read_name, span, who};
 use crate::scenario::read::{LineWords, ScenarioError};
 use crate::scenario::{
     Comparison, Condition, Deed, NumberExpression, Patience, Quantity, TimelineCall, WantedResult, WatchedEvents,
@@ -73,23 +73,16 @@ pub(super) fn condition(words: &mut LineWords) -> Result<Condition, ScenarioErro
         return Ok(Condition::Number(quantity, who, comparison, figure(words)?));
     }
     if words.take("watch") {
+        if words.peek().and_then(read_name).is_some() {
+            return Ok(Condition::OpenWatch(name(words)?, watched(words)?));
+        }
         let key = if words.take("on") { Some(words.text("a key")?) } else { None };
         words.need("from")?;
         let from = figure(words)?;
         words.need("at")?;
         let at = who(words)?;
         let user = user(words)?;
-        if words.take("fails with") {
-            let sees = WatchedEvents::Failure(words.text("what the error says")?);
-            return Ok(Condition::Watch { key, from, at, user, sees });
-        }
-        words.need("sees")?;
-        let seen = words.text("a value, or a number of events")?;
-        let sees = match words.take("events") {
-            true => WatchedEvents::Events(seen.parse().map_err(|_| words.expected("a number before `events`", []))?),
-            false => WatchedEvents::Value(seen),
-        };
-        return Ok(Condition::Watch { key, from, at, user, sees });
+        return Ok(Condition::Watch { key, from, at, user, sees: watched(words)? });
     }
     if words.take("token of") {
         let user = words.text("a user")?;
@@ -106,6 +99,29 @@ pub(super) fn condition(words: &mut LineWords) -> Result<Condition, ScenarioErro
     })
 }
 
+/// Reads what a watch must deliver.
+fn watched(words: &mut LineWords) -> Result<WatchedEvents, ScenarioError> {
+    if words.take("fails with") {
+        return Ok(WatchedEvents::Failure(words.text("what the error says")?));
+    }
+    words.need("sees")?;
+    let seen = words.text("a value, or a number of events")?;
+    Ok(match words.take("events") {
+        true => WatchedEvents::Events(seen.parse().map_err(|_| words.expected("a number before `events`", []))?),
+        false => WatchedEvents::Value(seen),
+    })
+}
+
+/// Reads the rest of a line after `open watch`.
+pub(super) fn open_watch(words: &mut LineWords) -> Result<Deed, ScenarioError> {
+    let name = name(words)?;
+    let key = if words.take("on") { Some(words.text("a key")?) } else { None };
+    words.need("from")?;
+    let from = if words.take("-1") { None } else { Some(figure(words)?) };
+    words.need("at")?;
+    Ok(Deed::OpenWatch { name, key, from, at: who(words)?, requires_leader: words.take("requiring a leader") })
+}
+
 /// Reads a number such as `5`, a name that `let` gave to a number such as `R`, or a sum such as `R + 5`.
 pub(super) fn figure(words: &mut LineWords) -> Result<NumberExpression, ScenarioError> {
     match words.peek().and_then(read_name) {
@@ -118,7 +134,7 @@ pub(super) fn figure(words: &mut LineWords) -> Result<NumberExpression, Scenario
     }
 }
 
-pub(super) const QUANTITIES: [&str; 11] = [
+pub(super) const QUANTITIES: [&str; 13] = [
     "term",
     "revision",
     "applied-index",
@@ -130,13 +146,30 @@ pub(super) const QUANTITIES: [&str; 11] = [
     "users",
     "roles",
     "v2-index",
+    "alarms",
+    "own-alarms",
 ];
 
 /// Takes the name of a quantity, such as `term`. `None` if the next word names no quantity.
 pub(super) fn quantity(words: &mut LineWords) -> Option<Quantity> {
     use Quantity::{
-        Applied, AuthRevision, Learners, LeasedKeys, Leases, Members, Revision, Roles, Term, Users, V2Index,
+        Alarms, Applied, AuthRevision, Learners, LeasedKeys, Leases, Members, OwnAlarms, Revision, Roles, Term, Users,
+        V2Index,
     };
-    let all = [Term, Revision, Applied, Members, Learners, Leases, LeasedKeys, AuthRevision, Users, Roles, V2Index];
+    let all = [
+        Term,
+        Revision,
+        Applied,
+        Members,
+        Learners,
+        Leases,
+        LeasedKeys,
+        AuthRevision,
+        Users,
+        Roles,
+        V2Index,
+        Alarms,
+        OwnAlarms,
+    ];
     all.into_iter().find(|quantity| words.take(&quantity.to_string()))
 }

@@ -5,7 +5,7 @@
 use super::phrases::{percent, share, span, who};
 use crate::actions::{Action, DiskErrorRates};
 use crate::scenario::read::{LineWords, ScenarioError};
-use crate::scenario::{Deed, MachineSelector};
+use crate::scenario::{Deed, MachineSelector, MemberFiles};
 use crate::world::dice::Latency;
 use crate::world::net::NetKnobs;
 use crate::world::tools::{Chore, Layout, Vintage};
@@ -30,6 +30,17 @@ pub(super) fn harm(words: &mut LineWords) -> Result<Option<Deed>, ScenarioError>
         Deed::Wipe(who(words)?)
     } else if words.take("restore the backup on") {
         Deed::RestoreBackup(who(words)?)
+    } else if words.take("restore the snapshot on") {
+        let on = who(words)?;
+        let among = if words.take("among") { Some(who(words)?) } else { None };
+        let bump = if words.take("bumped by") { words.number("a number of revisions")? } else { 0 };
+        Deed::RestoreSnapshot { on, among, bump, is_cut_short: words.take("cut short") }
+    } else if words.take("copy") {
+        Deed::CopyFiles(member_files(words)?, who(words)?)
+    } else if words.take("swap") {
+        let swap = Deed::SwapFiles(member_files(words)?, who(words)?);
+        words.need("with its copy")?;
+        swap
     } else if words.take("erase the files of") {
         Deed::EraseFiles(who(words)?)
     } else if words.take("run etcd") {
@@ -60,6 +71,14 @@ pub(super) fn harm(words: &mut LineWords) -> Result<Option<Deed>, ScenarioError>
     } else {
         return Ok(None);
     }))
+}
+
+/// Reads `the database of` or `the log of`.
+fn member_files(words: &mut LineWords) -> Result<MemberFiles, ScenarioError> {
+    words.need("the")?;
+    let is_log = words.one_of("`database` or `log`", ["database", "log"])? == "log";
+    words.need("of")?;
+    Ok(if is_log { MemberFiles::Log } else { MemberFiles::Database })
 }
 
 pub(super) fn disk_calls(words: &mut LineWords) -> Result<u64, ScenarioError> {

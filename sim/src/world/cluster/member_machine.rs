@@ -117,6 +117,16 @@ impl MemberMachine {
         self.limits.settings.wal_path()
     }
 
+    /// The file in which the member keeps its database.
+    pub fn database_path(&self) -> std::path::PathBuf {
+        self.limits.settings.database_path()
+    }
+
+    /// The token from which a founder on this machine derives its ids, unless a flag gives another one.
+    pub fn cluster_token(&self) -> &str {
+        &self.limits.settings.initial_cluster_token
+    }
+
     /// Returns the ID of the last member that was started here.
     pub fn last_member(&self) -> Option<MemberId> {
         lock(&self.state).last_member

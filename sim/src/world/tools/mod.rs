@@ -183,7 +183,8 @@ fn take(rt: &Rt, step: Step, config: &MemberConfig) -> Outcome {
 
 const NEVER_WAITS: &str = "a command waits only for locks and for other members";
 
-fn command(rt: &Rt, words: &[&str]) -> Outcome {
+/// Runs `quorateutl` with these arguments.
+pub(super) fn command(rt: &Rt, words: &[&str]) -> Outcome {
     let done = quorate_utl::run_on(rt, words).now_or_never().expect(NEVER_WAITS);
     Ok(done.map_err(|why| format!("quorateutl {}: {why}", words.join(" ")))?)
 }

@@ -173,7 +173,7 @@ fn new_database(rt: &Rt, config: &MemberConfig) -> Result<Store, StartError> {
     let io = |source| StartError::DataDir(DataDirError::Io { path: path.clone(), source });
     if rt.exists(&path).map_err(io)? {
         let left_over = Store::open(rt, &path, config.store_options())?;
-        if left_over.durable_index() != LogIndex(0) {
+        if left_over.durable_index() != LogIndex(0) && !bug!("database-without-a-log-is-replaced") {
             return Err(StartError::DataDir(DataDirError::Incomplete { present: path, missing: config.wal_path() }));
         }
         drop(left_over);

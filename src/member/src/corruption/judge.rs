@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_runtime::bug;
 use quorate_store::{CompactionHash, HashKv};
 use quorate_types::MemberId;
 
@@ -10,6 +11,9 @@ use super::ask::PeerHash;
 
 /// Stands for the whole cluster where no single member can be accused.
 const EVERYBODY: MemberId = MemberId(0);
+
+/// etcd's sentence about a follower whose hash is not the leader's.
+pub const HASHES_DIFFER: &str = "same compact revision then hashes must match";
 
 /// A difference that is impossible if all members hold the same data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +57,7 @@ pub fn newest(own: MemberId, first: &HashKv, second: &HashKv, peers: &[PeerHash]
             find(peer.id, "compact revision from follower must be less than or equal to leader's");
         }
         if answer.compact_revision == first.compact_revision.0 && answer.hash != first.hash {
-            find(peer.id, "same compact revision then hashes must match");
+            find(peer.id, HASHES_DIFFER);
         }
     }
     HashFindings { peers_compared, findings }
@@ -95,6 +99,7 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
             Ok(answer) if answer.compact_revision == own.compact_revision.0 => {
                 groups.entry(answer.hash).or_default().push(peer.id);
             }
+            _ if bug!("missing-hash-counts-as-equal") => groups.entry(own.hash).or_default().push(peer.id),
             _ => skipped += 1,
         }
     }
@@ -103,7 +108,11 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
     }
     let members = peers.len() + 1;
     let quorum = members / 2 + 1;
-    let accused = match groups.values().position(|members| members.len() >= quorum) {
+    let is_right = |members: &Vec<MemberId>| match bug!("leader-is-always-right") {
+        true => members.contains(&leader),
+        false => members.len() >= quorum,
+    };
+    let accused = match groups.values().position(is_right) {
         Some(right) => groups
             .values()
             .enumerate()

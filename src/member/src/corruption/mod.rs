@@ -13,6 +13,9 @@
 //! - *At compactions* ([`CorruptionMonitor`]): each member keeps the hashes that its compactions have left. The leader
 //!   goes through its own hashes, newest first, until it finds a compaction at which all members can be compared.
 //!
+//! A member that has not reached the revision is compared at its own newest one. etcd leaves such a member out, so it
+//! never finds one that lacks writes for good.
+//!
 //! `judge` decides from the answers which members are wrong. The leader proposes a CORRUPT alarm for them. From then on
 //! no member takes writes, until an operator has replaced the wrong member and disarmed the alarm.
 //!
@@ -25,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::AlarmType;
-use quorate_runtime::{Rt, select};
+use quorate_runtime::{Rt, bug, select};
 use quorate_store::{HashKv, ReadError, StoreReader, View};
 use quorate_types::{ClusterId, Error, MemberId, Revision};
 
@@ -34,8 +37,8 @@ use crate::linearizer::Linearizer;
 use crate::proposer::Proposer;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
-use ask::{HashError, PeerHash};
-use judge::CompactionVerdict;
+use ask::{HashError, HashSource, PeerHash};
+use judge::{CompactionVerdict, Finding};
 
 /// Compares this member's rows with all other members', at this member's newest revision. An error means that the rows
 /// differ, and that this member must not start.
@@ -43,6 +46,7 @@ pub async fn initial_check(
     rt: &Rt,
     (own, cluster): (MemberId, ClusterId),
     view: &View,
+    hasher: &Hasher,
     own_hash: &HashKv,
     limit: Duration,
 ) -> Result<(), String> {
@@ -70,6 +74,10 @@ pub async fn initial_check(
                 differ += 1;
             }
             Ok(_) => told("found different compact revision values from remote peer"),
+            Err(HashError::FutureRevision) if differs_earlier(rt, cluster, hasher, peer, limit).await => {
+                told("found different hash values from remote peer");
+                differ += 1;
+            }
             Err(HashError::FutureRevision) => told("cannot fetch hash from slow remote peer"),
             Err(HashError::Compacted) => told("cannot fetch hash from remote peer; local member is behind"),
             Err(HashError::ClusterIdMismatch) => told("cluster ID mismatch"),
@@ -82,6 +90,21 @@ pub async fn initial_check(
     }
     tracing::info!(local_member_id = %own, "initial corruption checking passed; no corruption");
     Ok(())
+}
+
+/// True if `peer` was too far behind to give a hash, and differs from this member at its own newest revision.
+async fn differs_earlier(rt: &Rt, cluster: ClusterId, hasher: &Hasher, peer: &PeerHash, limit: Duration) -> bool {
+    if peer.answer != Err(HashError::FutureRevision) || bug!("member-behind-is-not-compared") {
+        return false;
+    }
+    let source = HashSource { id: peer.id, urls: peer.urls.clone() };
+    let asked = ask::ask_all(rt, cluster, &[source], Revision(0), limit).await.pop();
+    let Some(Ok(theirs)) = asked.map(|asked| asked.answer) else { return false };
+    let revision = Revision(theirs.current_revision());
+    let own = hasher.hash_kv(revision).await;
+    own.is_ok_and(|own| {
+        (own.hash_revision, own.compact_revision.0) == (revision, theirs.compact_revision) && own.hash != theirs.hash
+    })
 }
 
 /// The task that compares members while this member leads.
@@ -161,7 +184,12 @@ impl CorruptionMonitor {
         let peers = self.ask_peers(first.hash_revision).await;
         self.linearizer.linearize().await?;
         let second = self.hash().await?;
-        let verdict = judge::newest(self.own, &first, &second, &peers);
+        let mut verdict = judge::newest(self.own, &first, &second, &peers);
+        for peer in &peers {
+            if differs_earlier(&self.rt, self.cluster_id, &self.hasher, peer, self.request_timeout).await {
+                verdict.findings.push(Finding { accused: peer.id, what: judge::HASHES_DIFFER });
+            }
+        }
         for finding in &verdict.findings {
             tracing::warn!(accused = %finding.accused, "{}", finding.what);
         }

@@ -30,8 +30,8 @@ use bytes::Bytes;
 use prometheus::{IntCounter, IntCounterVec};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_raft::transport::Transport;
-use quorate_runtime::Rt;
 use quorate_runtime::sync::{mpsc, oneshot};
+use quorate_runtime::{Rt, bug};
 use quorate_store::{Member as StoredMember, Response, StoreReader};
 use quorate_types::{Error, LogIndex, MemberId};
 
@@ -198,7 +198,7 @@ impl Reconfigurer {
         let matched = |id| progress.iter().find(|peer| peer.id == id).map(|peer| peer.matched.0);
         let leader = matched(self.own).ok_or(Error::NotLeader)?;
         let learner = matched(id).ok_or(Error::MemberNotFound)?;
-        if learner * 100 < leader * READY_PERCENT {
+        if learner * 100 < leader * READY_PERCENT && !bug!("learner-promoted-unseen") {
             tracing::warn!(
                 local_member_id = %self.own,
                 learner_id = %id,

@@ -18,6 +18,7 @@ use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use http_body_util::BodyExt as _;
+use quorate_runtime::bug;
 
 use super::codec::{ReceivedBytes, StreamKind, decode_message};
 use super::headers::{self, CLUSTER_ID, SERVER_VERSION};
@@ -141,8 +142,10 @@ where
     }
     let local = &transport.local;
     let result = async {
-        headers::check_compatible(request.headers(), &local.config)
-            .map_err(|text| (StatusCode::PRECONDITION_FAILED, text))?;
+        if !bug!("cluster-id-checked-on-streams-only") {
+            headers::check_compatible(request.headers(), &local.config)
+                .map_err(|text| (StatusCode::PRECONDITION_FAILED, text))?;
+        }
         learn_sender(transport, request.headers());
         let from = headers::text(request.headers(), &headers::FROM).unwrap_or("").to_owned();
         let refused = |error: &dyn fmt::Display, status, text| {

@@ -383,6 +383,9 @@ impl WatchHub {
                 if !bug!("watcher-goes-back-after-a-snapshot") {
                     *next = from.max(*next);
                 }
+                if bug!("future-watch-begins-after-a-snapshot") {
+                    *next = (*next).min(recent.revision + 1);
+                }
                 if *next <= recent.revision {
                     self.slow += 1;
                     self.wait(watcher);
@@ -507,6 +510,11 @@ impl WatchHub {
     /// Ends a watcher because its next revision is compacted. If its stream has no room for that answer, the watcher is
     /// stalled instead.
     pub(super) fn end_compacted(&mut self, watcher: usize, compact_revision: i64) {
+        if bug!("slow-watcher-skips-what-was-compacted") {
+            self.watchers[watcher].next_revision = self.revision + 1;
+            self.slow -= 1;
+            return self.add_in_step(watcher);
+        }
         if !self.has_room(watcher) {
             mark!("compacted_watcher_stalls");
             self.stall(watcher);

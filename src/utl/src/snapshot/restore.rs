@@ -11,7 +11,7 @@ use quorate_member::offline::{self, plan_restored};
 use quorate_member::{MemberConfig, SERVER_VERSION};
 use quorate_proto::walpb;
 use quorate_raft::wal::{Wal, WalOptions};
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, bug};
 use quorate_store::{Restoration, Store, StoreOptions, import_restored, member_ids_of_file, verify_database};
 use quorate_types::{LogIndex, Term, Url};
 
@@ -85,11 +85,13 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
     let metadata = walpb::Metadata { node_id: Some(founding.own.0), cluster_id: Some(founding.cluster_id.0) };
     let wal_options = WalOptions { segment_bytes: config.wal_segment_bytes, ..WalOptions::default() };
     let mut wal = Wal::create_with(rt.clone(), &config.wal_path(), metadata, &first, wal_options)?;
-    wal.record_snapshot(walpb::Snapshot {
-        index: Some(restoration.index.0),
-        term: Some(restoration.term.0),
-        conf_state: Some(imported.conf_state),
-    })?;
+    if !bug!("restored-log-looks-complete") {
+        wal.record_snapshot(walpb::Snapshot {
+            index: Some(restoration.index.0),
+            term: Some(restoration.term.0),
+            conf_state: Some(imported.conf_state),
+        })?;
+    }
     drop(wal);
     new.finish()?;
     if old_ids.len() > 1 && restoration.members.iter().any(|member| old_ids.contains(&member.id)) {

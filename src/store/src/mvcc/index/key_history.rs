@@ -193,7 +193,7 @@ impl KeyHistory {
 
 /// True if a compaction at `at` keeps this row. `newest` is the newest row up to `at`.
 fn survives(newest: OldRow, at: Revision) -> bool {
-    newest.alive() || newest.row().main == at.0
+    newest.alive() || (newest.row().main == at.0 && !bug!("compaction-drops-its-own-deletion"))
 }
 
 #[cfg(test)]
