@@ -54,6 +54,24 @@ const DEEDS: &[&str] = &[
     "set m1 apart",
     "back up m1",
     "restore the backup on m2",
+    "restore the snapshot on m2, m3",
+    "restore the snapshot on m4 among m2, m4 bumped by 1000 cut short",
+    "copy the database of m1",
+    "swap the log of m1 with its copy",
+    "open watch W from R + 1 at m1",
+    "open watch W on b.. from -1 at S requiring a leader",
+    "expect watch W sees 3 events within 1s",
+    "expect watch W fails with \"no leader\"",
+    "meanwhile defragment at m1",
+    "meanwhile expect lock door for 2s at m1 fails with \"expired\"",
+    "wait for the calls",
+    "put x = 1 padded to 5000 bytes at m1",
+    "put x = 1 owning door",
+    "try put x = 1 reading revision 2",
+    "list alarms",
+    "disarm alarms at m1",
+    "expect alarms of all is 0",
+    "expect own-alarms of m1 is 1",
     "update peer URL of m2",
     "declare lost what S lacks",
     "flip a bit in the log of m1",
@@ -118,6 +136,14 @@ fn every_kind_of_line_is_written_as_it_is_read() {
     for deed in DEEDS {
         let read = line(&format!("then {deed}")).unwrap_or_else(|error| panic!("{deed}: {error}"));
         assert_eq!(read.lines[0].deed.to_string(), *deed);
+    }
+}
+
+#[test]
+fn only_a_call_of_a_client_can_be_made_meanwhile() {
+    for deed in ["kill m1", "start m1 with --pre-vote=false", "expect a leader", "meanwhile get x"] {
+        let error = line(&format!("then meanwhile {deed}")).unwrap_err();
+        assert_eq!((error.column, error.expected.as_str()), (16, "a call other than `start`"), "{deed}");
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_sim::run::soak::soak;
 use quorate_sim::run::{EXPECT, Options};
+use quorate_sim::scenario::catalogue::Coverage;
 use quorate_sim::scenario::{Scenario, parse};
 
 const SEEDS: u64 = 5;
@@ -64,6 +65,35 @@ fn scenarios_and_the_table_of_bugs_name_the_same_checker() {
             many => panic!("{}: {} scenarios name it", bug.name, many.len()),
         }
     }
+}
+
+#[test]
+fn every_failure_of_the_catalogue_has_a_scenario_with_a_bug_of_that_failure() {
+    let mut coverage = Coverage::of(include_str!("../../scenarios/CATALOGUE.md"));
+    let scenarios = scenarios();
+    for (_, scenario) in &scenarios {
+        let is_its_own = |bug: &quorate_sim::bugs::Bug| {
+            bug.source.split(", ").any(|source| scenario.path.starts_with(&format!("scenarios/{source}-")))
+        };
+        coverage
+            .note(scenario, scenario.bugs.iter().filter_map(|bug| quorate_sim::bugs::named(bug.name)).any(is_its_own));
+    }
+    assert_eq!(coverage.to_string(), "56 of 56 failures of the catalogue are covered");
+
+    // One of the two scenarios of F-13 is enough to leave it uncovered.
+    let (_, of_13) = scenarios.iter().find(|(_, scenario)| scenario.path.contains("F-13")).unwrap();
+    coverage.note(of_13, false);
+    coverage.note(of_13, true);
+    assert_eq!(coverage.to_string(), "55 of 56 failures of the catalogue are covered; not covered: F-13");
+}
+
+/// The result of a call beside the timeline counts, also if no line waits for it.
+#[test]
+fn a_call_that_fails_meanwhile_fails_the_run() {
+    let source = "title: t\nsource: s\nthen: w\ncluster: 1 member\n\nat 1s meanwhile expect put x = 1 fails\n";
+    let report = quorate_sim::run::run(&Options::of_scenario(Arc::new(parse("x.scenario", source).unwrap()), 0));
+    let said: Vec<_> = report.violations.iter().map(|violation| violation.what.as_str()).collect();
+    assert_eq!(said, ["line 6: meanwhile expect put x = 1 fails: it worked"]);
 }
 
 /// Plays a scenario twice with one seed, which must give equal runs, and once with another seed.

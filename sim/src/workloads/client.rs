@@ -614,7 +614,10 @@ impl SimClient {
                 .complain(format!("client {}'s connection was ended for its calls: {status:?}", self.number));
         }
         let alarming = matches!(status.code(), Code::DataLoss | Code::Unimplemented | Code::Internal);
-        if alarming && !self.stage.cluster.machines.iter().any(|member| member.is_excused()) {
+        // A scenario may give a cluster on spare machines different data, so that it raises the CORRUPT alarm.
+        let is_staged = status.message() == Error::Corrupt.message()
+            && self.stage.cluster.machines.iter().any(|it| it.machine == self.linked_to && it.is_spare());
+        if alarming && !is_staged && !self.stage.cluster.machines.iter().any(|member| member.is_excused()) {
             self.stage.cluster.complain(format!("client {} was told {status:?}", self.number));
         }
         let promises_nothing_was_done = REFUSALS
