@@ -2,6 +2,7 @@
 //! weaker form. A word that is not listed here cannot be played.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use quorate_sim::actions::Action;
 use quorate_sim::scenario::{Condition, Deed, MachineSelector, Quantity, Scenario, TimelineCall};
@@ -73,7 +74,7 @@ pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
         if let Deed::Act(Action::Crash(_) | Action::CrashAfter(..)) | Deed::CrashInCall(..) = line.deed {
             limits.weaker.insert("`crash` is a `kill`: data that was written and not synced is kept".to_owned());
         }
-        if !can_play(&line.deed, &used) {
+        if !can_play(&line.deed, &used) || harms_another(&line.deed, &machines) {
             limits.impossible.push(format!("line {}: these real processes cannot play `{}`", line.number, line.deed));
         }
     }
@@ -93,11 +94,32 @@ pub fn cuts_links(scenario: &Scenario) -> bool {
     scenario.all_lines().iter().any(|line| cuts(&line.deed))
 }
 
+/// True if a line harms a machine that is not among the `machines` of members, such as that of a client.
+fn harms_another(deed: &Deed, machines: &RangeInclusive<u64>) -> bool {
+    let mut left = Vec::new();
+    match deed {
+        Deed::Act(action) => drop(action.aimed(|who| left.push(who.clone()))),
+        Deed::Partition { who, from, .. } => left.extend([who.clone(), from.clone()]),
+        Deed::Isolate(who) | Deed::LetWho(_, who) => left.push(who.clone()),
+        _ => {}
+    }
+    while let Some(who) = left.pop() {
+        match who {
+            MachineSelector::Machine(machine) if !machines.contains(&machine) => return true,
+            MachineSelector::Several(several) => left.extend(several),
+            _ => {}
+        }
+    }
+    false
+}
+
 fn can_play(deed: &Deed, programs: &[&Program]) -> bool {
     match deed {
         Deed::Wait | Deed::Later(_) | Deed::Repeat(..) | Deed::OneOf(_) | Deed::LetWho(..) => true,
         Deed::Partition { .. } | Deed::Isolate(_) | Deed::CrashInCall(..) | Deed::FlipBit(_) => true,
         Deed::Stop(_) | Deed::Lose(_) | Deed::Wipe(_) | Deed::SetApart(_) | Deed::DeclareLost(_) => true,
+        Deed::OpenWatch { .. } | Deed::WaitForCalls => true,
+        Deed::Meanwhile(call) => can_play(call, programs),
         Deed::LetNumber(_, quantity, _) => can_read(quantity, programs),
         Deed::Act(action) => can_perform(action),
         Deed::Call { call, .. } => can_call(call, programs),
@@ -120,6 +142,7 @@ fn can_call(call: &TimelineCall, programs: &[&Program]) -> bool {
     use TimelineCall::*;
     match call {
         Put(..) | PutMany(_) | Grant(..) | Get { .. } | Delete(_) | Compact | Defragment(_) | Users(_) => true,
+        PutWith(..) | Lock(..) | ListAlarms | DisarmAlarms => true,
         Add(..) | Remove(_) | Promote(_) | UpdatePeerUrl(_) | MoveLeader(_) => true,
         Start(_, flags) => flags.iter().all(|flag| programs.iter().all(|program| program.flag_for(flag).is_some())),
         _ => false,
@@ -133,7 +156,15 @@ fn can_check(condition: &Condition, programs: &[&Program]) -> bool {
     }
     matches!(
         condition,
-        SomeLeader | NoLeader | Leads(_) | Serves(_) | Ended(..) | Logged(..) | Watch { .. } | Token(..)
+        SomeLeader
+            | NoLeader
+            | Leads(_)
+            | Serves(_)
+            | Ended(..)
+            | Logged(..)
+            | Watch { .. }
+            | OpenWatch(..)
+            | Token(..)
     )
 }
 
@@ -141,6 +172,7 @@ fn can_read(quantity: &Quantity, programs: &[&Program]) -> bool {
     use Quantity::*;
     match quantity {
         Term | Revision | Applied | Members | Learners | Leases | LeasedKeys | Users | Roles | Files => true,
+        Alarms | OwnAlarms => true,
         AuthRevision => programs.iter().all(|program| program.minor >= 5),
         _ => false,
     }

@@ -336,6 +336,19 @@ impl Processes for Members {
         Duration::from_millis(100)
     }
 
+    fn spawn(
+        &self,
+        _name: &str,
+        work: BoxFuture<'static, Result<(), String>>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let task = tokio::spawn(work);
+        Box::pin(async move { task.await.expect("a task of the timeline runs to its end") })
+    }
+
+    fn client_runtime(&self, _number: u64) -> Rt {
+        self.rt.clone()
+    }
+
     fn start<'a>(
         &'a self,
         number: MachineId,
@@ -405,14 +418,6 @@ impl Processes for Members {
                 self.kill(number).await;
             }
             has_blown
-        })
-    }
-
-    fn burn_down_meanwhile(&self, number: MachineId) -> BoxFuture<'static, ()> {
-        let members = self.shared();
-        let task = tokio::spawn(async move { members.burn_down(number).await });
-        Box::pin(async move {
-            task.await.expect("the task of a fuse runs to its end");
         })
     }
 

@@ -62,6 +62,10 @@ impl Observer {
         ask!(self, MaintenanceClient.hash_kv(pb::HashKvRequest { revision })).await
     }
 
+    async fn alarms(&self) -> Result<Vec<pb::AlarmMember>, String> {
+        Ok(ask!(self, MaintenanceClient.alarm(pb::AlarmRequest::default())).await?.alarms)
+    }
+
     pub async fn number(&self, quantity: &Quantity) -> Result<u64, String> {
         Ok(match quantity {
             Quantity::Term => self.status().await?.raft_term,
@@ -79,6 +83,11 @@ impl Observer {
             Quantity::AuthRevision => ask!(self, AuthClient.auth_status(pb::AuthStatusRequest {})).await?.auth_revision,
             Quantity::Users => ask!(self, AuthClient.user_list(pb::AuthUserListRequest {})).await?.users.len() as u64,
             Quantity::Roles => ask!(self, AuthClient.role_list(pb::AuthRoleListRequest {})).await?.roles.len() as u64,
+            Quantity::Alarms => self.alarms().await?.len() as u64,
+            Quantity::OwnAlarms => {
+                let id = self.status().await?.header.unwrap_or_default().member_id;
+                self.alarms().await?.iter().filter(|alarm| alarm.member_id == id).count() as u64
+            }
             other => return Err(format!("a real member does not tell its {other}")),
         })
     }

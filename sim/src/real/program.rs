@@ -114,6 +114,8 @@ impl Program {
     pub fn flag_for(&self, setting: &Setting) -> Option<String> {
         match setting.name {
             _ if setting.is_verbatim() => Some(setting.value.clone()),
+            // In a scenario this setting also stands for a feature gate, which each release names in another way.
+            "compact-hash-check-time" => None,
             "flush-interval" => self.flag("backend-batch-interval", &setting.value),
             "auth-token-ttl" => {
                 self.flag(setting.name, &Span::read(&setting.value)?.0.div_ceil(1_000_000_000).to_string())

@@ -112,9 +112,7 @@ async fn play(rt: Rt, world: Arc<World>, setup: &Setup, options: &Options, folde
     let knowledge = Arc::new(Mutex::new(Knowledge::new(None)));
     let client_of = |number, recorder: &Recorder| {
         let (stage, knowledge, manners) = (Arc::clone(&stage), Arc::clone(&knowledge), plan.client_options.clone());
-        let mut client = SimClient::new(number, rt.clone(), stage, recorder.clone(), knowledge, manners);
-        client.stop_packing();
-        client
+        SimClient::new(number, rt.clone(), stage, recorder.clone(), knowledge, manners)
     };
 
     clock::follow(&rt);

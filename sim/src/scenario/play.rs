@@ -1,32 +1,29 @@
-//! Plays the timeline of a scenario, line by line, until the end or until a line fails. `run` calls it if the options
-//! of the run name a scenario.
+//! Plays the timeline of a scenario, line by line, until the end or until a line fails.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod expectations;
+mod selectors;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use quorate_member::ids::founding_member_id;
 use quorate_runtime::{BoxFuture, witness};
 
-use super::calls::TimelineCaller;
+use super::calls::{OpenWatch, TimelineCaller};
 use super::etcd_peer::EtcdPeer;
-use super::processes::{Processes, RaftView};
+use super::processes::Processes;
 use super::simulated::Simulated;
-use super::{
-    Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, TimelineCall, TimelineLine, WantedResult,
-    WatchedEvents, When, must_wait,
-};
+use super::{Deed, MachineSelector, TimelineCall, TimelineLine, WantedResult, When, must_wait, swap};
 use crate::actions::Action;
 use crate::faults::Stage;
 use crate::run::LogCollector;
+use crate::world::backup::SnapshotRestore;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::net::MachineId;
-
-/// How long a line waits for a leader if it needs one.
-const LEADER_WAIT: Duration = Duration::from_secs(20);
 
 /// How long a process may take to end by itself, if the scenario demands that.
 const END_WAIT: Duration = Duration::from_secs(30);
@@ -39,7 +36,11 @@ pub struct Player {
     caller: TimelineCaller,
     machines: BTreeMap<String, Vec<MachineId>>,
     numbers: BTreeMap<String, u64>,
-    fuses: Vec<BoxFuture<'static, ()>>,
+    fuses: Vec<BoxFuture<'static, LineResult>>,
+    watches: BTreeMap<String, OpenWatch>,
+    opened_watches: u64,
+    /// The calls that lines with `meanwhile` have begun, and that no line has waited for.
+    calls: Vec<BoxFuture<'static, LineResult>>,
 }
 
 /// The result of playing a line. The error says why the line failed.
@@ -56,6 +57,9 @@ impl Player {
             machines: BTreeMap::new(),
             numbers: BTreeMap::new(),
             fuses: Vec::new(),
+            watches: BTreeMap::new(),
+            opened_watches: 0,
+            calls: Vec::new(),
         }
     }
 
@@ -67,9 +71,11 @@ impl Player {
 
     /// Plays the lines until one fails. Returns that line and the reason, or `None` if no line fails.
     pub async fn play(mut self, lines: &[TimelineLine]) -> Option<String> {
-        let failure = self.play_all(lines).await.err();
+        let played = self.play_all(lines).await;
+        let failure = played.and(self.wait_for_calls().await).err();
+        self.watches.values().for_each(OpenWatch::close);
         for fuse in self.fuses {
-            fuse.await;
+            fuse.await.expect("a fuse does not fail");
         }
         failure
     }
@@ -92,7 +98,7 @@ impl Player {
                 }
                 deed => {
                     self.tell_if_call(deed);
-                    let played = self.act(deed).await;
+                    let played = self.act(line.number, deed).await;
                     played.map_err(|why| format!("line {}: {deed}: {why}", line.number))?;
                 }
             }
@@ -120,7 +126,7 @@ impl Player {
         }
     }
 
-    async fn act(&mut self, deed: &Deed) -> LineResult {
+    async fn act(&mut self, line_number: usize, deed: &Deed) -> LineResult {
         match deed {
             Deed::Wait | Deed::Later(_) => {}
             Deed::Repeat(..) | Deed::OneOf(_) => unreachable!("the lines of a block are played one by one"),
@@ -173,6 +179,42 @@ impl Player {
                 let machine = self.one(who).await?;
                 self.stage.cluster.restore(self.stage.cluster.machine(machine), backup);
             }
+            Deed::RestoreSnapshot { on, among, bump, is_cut_short } => {
+                let backup = self.caller.last_backup().ok_or("no backup was made")?;
+                let machines = self.machines_of(on).await?;
+                let among = match among {
+                    Some(among) => self.machines_of(among).await?,
+                    None => machines.clone(),
+                };
+                let members = among.iter().map(|member| format!("{}={}", member.name, member.peer_url)).collect();
+                let backup = backup.as_snapshot(SnapshotRestore { members, bump: *bump, is_cut_short: *is_cut_short });
+                for machine in machines {
+                    let is_apart = machine.is_spare();
+                    self.stage.cluster.restore(&machine, backup.clone());
+                    if is_apart {
+                        self.stage.cluster.retire(&machine);
+                        found_apart(&machine, machine.cluster_token());
+                    }
+                }
+            }
+            Deed::CopyFiles(files, who) => {
+                self.machines_of(who).await?.iter().try_for_each(|machine| swap::copy(machine, *files))?
+            }
+            Deed::SwapFiles(files, who) => {
+                self.machines_of(who).await?.iter().try_for_each(|machine| swap::swap(machine, *files))?
+            }
+            Deed::OpenWatch { name, key, from, at, requires_leader } => {
+                let from = from.as_ref().map(|from| self.value(from)).transpose()?;
+                let from = from.map_or(-1, |from| i64::try_from(from).unwrap_or(i64::MAX));
+                let at = self.one(at).await?;
+                self.opened_watches += 1;
+                let opening = self.caller.open_watch(self.opened_watches, key.as_deref(), from, at, *requires_leader);
+                if let Some(replaced) = self.watches.insert(name.clone(), opening.await?) {
+                    replaced.close();
+                }
+            }
+            Deed::Meanwhile(call) => self.begin_call(call, format!("line {line_number}: {deed}")).await?,
+            Deed::WaitForCalls => self.wait_for_calls().await?,
             Deed::EraseFiles(who) => {
                 self.machines_of(who).await?.iter().try_for_each(|machine| machine.erase_files())?
             }
@@ -221,12 +263,7 @@ impl Player {
             match aimed {
                 // An operator may also start a member that was removed.
                 Action::Start(machine) => self.processes.start(machine, &[], false).await?,
-                // The timeline does not wait for the disk call in which the power fails.
-                fuse @ Action::CrashAfter(machine, _) => {
-                    if self.processes.act(&fuse).await? {
-                        self.fuses.push(self.processes.burn_down_meanwhile(machine));
-                    }
-                }
+                fuse @ Action::CrashAfter(machine, _) => self.light_fuse(&fuse, machine).await?,
                 other => {
                     self.processes.act(&other).await?;
                 }
@@ -274,6 +311,19 @@ impl Player {
         Ok(())
     }
 
+    /// Lights a fuse, which cuts the power inside a later disk call (see `world::disk`). Does not wait for that call.
+    async fn light_fuse(&mut self, fuse: &Action, number: MachineId) -> LineResult {
+        if self.processes.act(fuse).await? {
+            let processes = Arc::clone(&self.processes);
+            let burning = async move {
+                processes.burn_down(number).await;
+                Ok(())
+            };
+            self.fuses.push(self.processes.spawn("fuse", Box::pin(burning)));
+        }
+        Ok(())
+    }
+
     async fn call(
         &mut self,
         call: &TimelineCall,
@@ -281,12 +331,14 @@ impl Player {
         user: Option<&str>,
         wanted: &WantedResult,
     ) -> LineResult {
-        let at = match at {
-            Some(who) => Some(self.one(who).await?),
-            None => None,
-        };
+        let (about, at) = self.aim(call, at).await?;
         if let TimelineCall::Start(who, flags) = call {
             for machine in self.machines_of(who).await? {
+                if let Some(token) = flags.iter().find(|flag| flag.name == "initial-cluster-token")
+                    && machine.is_spare()
+                {
+                    found_apart(&machine, &token.value);
+                }
                 self.processes.start(machine.machine, flags, *wanted != WantedResult::Success).await?;
                 if let WantedResult::Failure(words) = wanted {
                     self.has_ended(&machine, words.as_deref()).await?;
@@ -295,7 +347,20 @@ impl Player {
             }
             return Ok(());
         }
-        let member = match call {
+        demand(wanted, self.caller.call_as(user, call, about, at, *wanted == WantedResult::Success).await)
+    }
+
+    /// Returns the machine that a call is about, and the one that it goes to.
+    async fn aim(
+        &mut self,
+        call: &TimelineCall,
+        at: Option<&MachineSelector>,
+    ) -> Result<(Option<MachineId>, Option<MachineId>), String> {
+        let at = match at {
+            Some(who) => Some(self.one(who).await?),
+            None => None,
+        };
+        let about = match call {
             TimelineCall::Add(who, _)
             | TimelineCall::Remove(who)
             | TimelineCall::Promote(who)
@@ -304,16 +369,28 @@ impl Player {
             | TimelineCall::MoveLeader(who) => Some(self.one(who).await?),
             _ => None,
         };
-        let must_work = *wanted == WantedResult::Success;
-        match (wanted, self.caller.call_as(user, call, member, at, must_work).await) {
-            (WantedResult::Anything, _) | (WantedResult::Success, Ok(())) | (WantedResult::Failure(None), Err(_)) => {
-                Ok(())
-            }
-            (WantedResult::Success, Err(why)) => Err(why),
-            (WantedResult::Failure(Some(words)), Err(why)) if why.contains(words.as_str()) => Ok(()),
-            (WantedResult::Failure(Some(_)), Err(why)) => Err(format!("it failed with \"{why}\"")),
-            (WantedResult::Failure(_), Ok(())) => Err("it worked".to_owned()),
+        Ok((about, at))
+    }
+
+    /// Lets another client make a call. An error begins with `line`.
+    async fn begin_call(&mut self, call: &Deed, line: String) -> LineResult {
+        let Deed::Call { call, at, user, wanted } = call.clone() else { return Err("that is no call".to_owned()) };
+        let (about, at) = self.aim(&call, at.as_ref()).await?;
+        let mut caller = self.caller.helper()?;
+        let calling = async move {
+            let result = caller.call_as(user.as_deref(), &call, about, at, wanted == WantedResult::Success).await;
+            demand(&wanted, result).map_err(|why| format!("{line}: {why}"))
+        };
+        self.calls.push(self.processes.spawn("meanwhile", Box::pin(calling)));
+        Ok(())
+    }
+
+    async fn wait_for_calls(&mut self) -> LineResult {
+        let mut first = Ok(());
+        for call in std::mem::take(&mut self.calls) {
+            first = first.and(call.await);
         }
+        first
     }
 
     async fn has_ended(&self, machine: &MemberMachine, words: Option<&str>) -> LineResult {
@@ -331,228 +408,20 @@ impl Player {
             clock::sleep(self.processes.look_every()).await;
         }
     }
+}
 
-    async fn expect(&mut self, condition: &Condition, patience: Patience) -> LineResult {
-        match patience {
-            Patience::Now => self.holds(condition).await,
-            Patience::Within(time) => {
-                let deadline = clock::now().plus(time);
-                loop {
-                    let held = self.holds(condition).await;
-                    if held.is_ok() || clock::now() >= deadline {
-                        return held;
-                    }
-                    clock::sleep(self.processes.look_every()).await;
-                }
-            }
-            Patience::During(percent, time) => {
-                let deadline = clock::now().plus(time);
-                let (mut looks, mut held, mut last) = (0u64, 0u64, String::new());
-                while clock::now() < deadline {
-                    looks += 1;
-                    match self.holds(condition).await {
-                        Ok(()) => held += 1,
-                        Err(why) => last = why,
-                    }
-                    if percent == 100 && held < looks {
-                        return Err(last);
-                    }
-                    clock::sleep(self.processes.look_every()).await;
-                }
-                if held * 100 >= looks * percent {
-                    return Ok(());
-                }
-                Err(format!("it held in {held} of {looks} checks; the last failure: {last}"))
-            }
-        }
+/// Checks that a call had the result that its line demands.
+fn demand(wanted: &WantedResult, result: Result<(), String>) -> LineResult {
+    match (wanted, result) {
+        (WantedResult::Anything, _) | (WantedResult::Success, Ok(())) | (WantedResult::Failure(None), Err(_)) => Ok(()),
+        (WantedResult::Success, Err(why)) => Err(why),
+        (WantedResult::Failure(Some(words)), Err(why)) if why.contains(words.as_str()) => Ok(()),
+        (WantedResult::Failure(Some(_)), Err(why)) => Err(format!("it failed with \"{why}\"")),
+        (WantedResult::Failure(_), Ok(())) => Err("it worked".to_owned()),
     }
+}
 
-    async fn holds(&mut self, condition: &Condition) -> LineResult {
-        match condition {
-            Condition::SomeLeader => self.leader().await.map(drop).ok_or_else(|| "no member leads".to_owned()),
-            Condition::NoLeader => {
-                let known = self.raft_views().await.into_iter().find_map(|(_, view)| view.leader);
-                known.map_or(Ok(()), |leader| Err(format!("{leader:x} leads")))
-            }
-            Condition::Leads(who) => {
-                let number = self.one(who).await?;
-                match self.leader().await {
-                    Some(leader) if leader == number => Ok(()),
-                    Some(leader) => Err(format!("{} leads", machine_name(leader))),
-                    None => Err("no member leads".to_owned()),
-                }
-            }
-            Condition::Serves(who) => {
-                for machine in self.which(who).await? {
-                    let read = TimelineCall::Get { key: "k000".to_owned(), local: false, is: None };
-                    self.caller.call(&read, None, Some(machine), false).await?;
-                }
-                Ok(())
-            }
-            Condition::Ended(who, words) => {
-                for machine in self.machines_of(who).await? {
-                    let last_words = self.processes.last_words(machine.machine, words.as_deref());
-                    let last_words = last_words.ok_or_else(|| format!("{} has not ended", machine.name))?;
-                    if !words.as_ref().is_none_or(|words| last_words.contains(words.as_str())) {
-                        return Err(format!("{} said \"{last_words}\"", machine.name));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Logged(who, words, wanted) => {
-                for machine in self.which(who).await? {
-                    let how = match self.processes.has_logged(machine, words) {
-                        Some(found) if found == *wanted => continue,
-                        Some(true) => "has it",
-                        Some(false) => "lacks it",
-                        None => "lacks it in the lines that were kept; older ones were dropped",
-                    };
-                    return Err(format!("the log of {} {how}", machine_name(machine)));
-                }
-                Ok(())
-            }
-            Condition::Number(quantity, who, comparison, figure) => {
-                let other = self.value(figure)?;
-                for machine in self.which(who).await? {
-                    let number = self.processes.number(quantity, machine).await?;
-                    let holds = match comparison {
-                        Comparison::Is => number == other,
-                        Comparison::AtLeast => number >= other,
-                        Comparison::AtMost => number <= other,
-                    };
-                    if !holds {
-                        return Err(format!("the {quantity} of {} is {number}", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Watch { key, from, at, user, sees } => {
-                let from = i64::try_from(self.value(from)?).unwrap_or(i64::MAX);
-                for machine in self.which(at).await? {
-                    let told = self.caller.watch(user.as_deref(), key.as_deref(), from, machine).await;
-                    let is_so = match (sees, &told) {
-                        (WatchedEvents::Failure(words), Err(why)) => why.contains(words.as_str()),
-                        (_, Err(why)) => return Err(why.clone()),
-                        (WatchedEvents::Events(count), Ok(told)) => {
-                            let revisions: BTreeSet<i64> = told.iter().map(|(revision, _)| *revision).collect();
-                            told.len() as u64 == *count && revisions.len() == told.len()
-                        }
-                        (WatchedEvents::Value(value), Ok(told)) => {
-                            matches!(&told[..], [(_, Some(only))] if only == value)
-                        }
-                        (WatchedEvents::Failure(_), Ok(_)) => false,
-                    };
-                    if !is_so {
-                        return Err(format!("a watch at {} was told {told:?}", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Token(user, who, is_valid) => {
-                for machine in self.which(who).await? {
-                    if self.caller.is_token_valid(user, machine).await? != *is_valid {
-                        let how = if *is_valid { "refuses" } else { "accepts" };
-                        return Err(format!("{} {how} it", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Same(quantity, who) => {
-                let mut numbers = Vec::new();
-                for machine in self.which(who).await? {
-                    numbers.push(self.processes.number(quantity, machine).await?);
-                }
-                if numbers.windows(2).all(|pair| pair[0] == pair[1]) {
-                    Ok(())
-                } else {
-                    Err(format!("they are {numbers:?}"))
-                }
-            }
-        }
-    }
-
-    fn value(&self, figure: &NumberExpression) -> Result<u64, String> {
-        let base = match &figure.name {
-            Some(name) => *self.numbers.get(name).ok_or_else(|| format!("there is no number {name}"))?,
-            None => 0,
-        };
-        Ok(base + figure.figure)
-    }
-
-    fn running(&self) -> impl Iterator<Item = &Arc<MemberMachine>> {
-        self.stage.cluster.machines.iter().filter(|machine| !machine.is_spare())
-    }
-
-    /// What each running member of the cluster knows about leadership.
-    async fn raft_views(&self) -> Vec<(MachineId, RaftView)> {
-        let ask =
-            async |machine: &Arc<MemberMachine>| Some((machine.machine, self.processes.raft(machine.machine).await?));
-        join_all(self.running().map(ask)).await.into_iter().flatten().collect()
-    }
-
-    /// The machine of the leader. If several members lead, the highest term counts.
-    async fn leader(&self) -> Option<MachineId> {
-        let leading = self.raft_views().await.into_iter().filter(|(_, view)| view.leads());
-        leading.map(|(machine, view)| (view.term, machine)).max().map(|(_, machine)| machine)
-    }
-
-    async fn one(&mut self, who: &MachineSelector) -> Result<MachineId, String> {
-        match self.which(who).await?[..] {
-            [machine] => Ok(machine),
-            ref machines => Err(format!("{who} must be one machine; it is {}", machines.len())),
-        }
-    }
-
-    async fn machines_of(&mut self, who: &MachineSelector) -> Result<Vec<Arc<MemberMachine>>, String> {
-        Ok(self.which(who).await?.into_iter().map(|machine| Arc::clone(self.stage.cluster.machine(machine))).collect())
-    }
-
-    async fn which(&mut self, who: &MachineSelector) -> Result<Vec<MachineId>, String> {
-        let members = || -> Vec<MachineId> { self.running().map(|machine| machine.machine).collect() };
-        Ok(match who {
-            MachineSelector::Machine(machine) => vec![*machine],
-            MachineSelector::All => members(),
-            MachineSelector::AnyMember => {
-                let members = members();
-                vec![*self.dice.pick(&members)]
-            }
-            MachineSelector::Leader => vec![self.some_leader().await?],
-            MachineSelector::Follower => {
-                let leader = self.some_leader().await?;
-                let all = self.raft_views().await.into_iter().map(|(machine, _)| machine);
-                let followers: Vec<_> = all.filter(|&machine| machine != leader).collect();
-                if followers.is_empty() {
-                    return Err("there is no follower".to_owned());
-                }
-                vec![*self.dice.pick(&followers)]
-            }
-            MachineSelector::AllBut(who) => {
-                let not = Box::pin(self.which(who)).await?;
-                self.running().map(|machine| machine.machine).filter(|machine| !not.contains(machine)).collect()
-            }
-            MachineSelector::Named(name) => {
-                self.machines.get(name).cloned().ok_or_else(|| format!("no machine has the name {name}"))?
-            }
-            MachineSelector::Several(whos) => {
-                let mut all = Vec::new();
-                for who in whos {
-                    all.extend(Box::pin(self.which(who)).await?);
-                }
-                all
-            }
-        })
-    }
-
-    async fn some_leader(&self) -> Result<MachineId, String> {
-        let deadline = clock::now().plus(LEADER_WAIT);
-        loop {
-            if let Some(leader) = self.leader().await {
-                return Ok(leader);
-            }
-            if clock::now() >= deadline {
-                return Err(format!("no member has led for {LEADER_WAIT:?}"));
-            }
-            clock::sleep(self.processes.look_every()).await;
-        }
-    }
+/// Tells the checkers that the founder on this spare machine belongs to another cluster.
+fn found_apart(machine: &MemberMachine, token: &str) {
+    witness::set_apart(founding_member_id(std::slice::from_ref(&machine.peer_url), token).0);
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
+use quorate_runtime::{BoxFuture, Rt};
 
 use super::{Quantity, Setting};
 use crate::actions::Action;
@@ -35,6 +35,13 @@ pub trait Processes: Send + Sync {
     /// The time between two checks of a condition.
     fn look_every(&self) -> Duration;
 
+    /// Begins `work` in the background. The result completes at its end.
+    fn spawn(&self, name: &str, work: BoxFuture<'static, Result<(), String>>)
+    -> BoxFuture<'static, Result<(), String>>;
+
+    /// The runtime for a further client.
+    fn client_runtime(&self, number: u64) -> Rt;
+
     /// Starts the member with `flags` in addition to its settings, unless it runs. With `may_refuse` the run does not
     /// fail if the process ends by itself.
     fn start<'a>(
@@ -63,9 +70,6 @@ pub trait Processes: Send + Sync {
     /// Waits a while for the crash that [`Action::CrashAfter`] has announced. False if too few disk calls came; the
     /// crash is then called off.
     fn burn_down(&self, machine: MachineId) -> BoxFuture<'_, bool>;
-
-    /// Begins [`Processes::burn_down`] in the background. The result completes at its end.
-    fn burn_down_meanwhile(&self, machine: MachineId) -> BoxFuture<'static, ()>;
 
     /// Flips a bit in the log of a stopped member. Returns a sentence for the story.
     fn flip_a_bit(&self, machine: MachineId, dice: &mut Dice) -> std::io::Result<String>;

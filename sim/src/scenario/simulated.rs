@@ -9,7 +9,7 @@ use prost::Message as _;
 use quorate_member::Member;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::BoxFuture;
+use quorate_runtime::{BoxFuture, Rt};
 
 use super::processes::{Processes, RaftView};
 use super::{Quantity, Setting};
@@ -17,7 +17,7 @@ use crate::actions::Action;
 use crate::faults::Stage;
 use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::run::LogCollector;
-use crate::world::cluster::MemberMachine;
+use crate::world::cluster::{MemberMachine, client_runtime};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
@@ -52,6 +52,10 @@ impl Simulated {
             Quantity::Users => member.view().auth().users().len() as u64,
             Quantity::V2Index => member.v2_index(),
             Quantity::Roles => member.view().auth().roles().len() as u64,
+            Quantity::Alarms => member.view().alarms().len() as u64,
+            Quantity::OwnAlarms => {
+                member.view().alarms().iter().filter(|alarm| alarm.member_id == member.id().0).count() as u64
+            }
             Quantity::Files => return Err(ONLY_REAL.to_owned()),
         })
     }
@@ -60,6 +64,19 @@ impl Simulated {
 impl Processes for Simulated {
     fn look_every(&self) -> Duration {
         Duration::from_millis(20)
+    }
+
+    fn spawn(
+        &self,
+        name: &str,
+        work: BoxFuture<'static, Result<(), String>>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let task = self.stage.world.new_node(name).spawn(work);
+        Box::pin(async move { task.await.expect("a task of the timeline runs to its end") })
+    }
+
+    fn client_runtime(&self, number: u64) -> Rt {
+        client_runtime(&self.stage.world, number)
     }
 
     fn start<'a>(
@@ -101,14 +118,6 @@ impl Processes for Simulated {
 
     fn burn_down(&self, machine: MachineId) -> BoxFuture<'_, bool> {
         Box::pin(async move { burn_down(&self.stage, self.machine(machine)).await != FuseOutcome::Never })
-    }
-
-    fn burn_down_meanwhile(&self, machine: MachineId) -> BoxFuture<'static, ()> {
-        let (stage, machine) = (Arc::clone(&self.stage), Arc::clone(self.machine(machine)));
-        let task = self.stage.world.new_node("fuse").spawn(async move { burn_down(&stage, &machine).await });
-        Box::pin(async move {
-            task.await.expect("the task of a fuse runs to its end");
-        })
     }
 
     fn flip_a_bit(&self, machine: MachineId, dice: &mut Dice) -> std::io::Result<String> {

@@ -72,6 +72,11 @@ pub fn follow(rt: &Rt) {
     FOLLOWED.with(|followed| assert!(followed.set((rt.clone(), rt.mono_now())).is_ok(), "a thread has one run"));
 }
 
+/// True if this thread works with real processes: see [`follow`].
+pub fn is_followed() -> bool {
+    FOLLOWED.with(|followed| followed.get().is_some())
+}
+
 #[cold]
 fn followed_now() -> SimTime {
     FOLLOWED.with(|followed| SimTime(followed.get().map_or(0, |(rt, zero)| (rt.mono_now() - *zero).as_nanos() as u64)))
