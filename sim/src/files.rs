@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_sim::scenario::catalogue::{self, Coverage};
 use quorate_sim::scenario::{Scenario, parse};
 
 /// The extension of scenario files.
@@ -24,6 +25,16 @@ pub fn read_all<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<Scenario
         return Err(format!("there is no *.{EXTENSION} here"));
     }
     files.iter().map(|file| read(file)).collect()
+}
+
+/// The failures of the first catalogue that one of these directories has.
+pub fn catalogue_in<'a>(paths: impl Iterator<Item = &'a String>) -> Result<Option<Coverage>, String> {
+    let Some(file) = paths.map(|path| Path::new(path).join(catalogue::FILE_NAME)).find(|file| file.is_file()) else {
+        return Ok(None);
+    };
+    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
+    let text = std::fs::read_to_string(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    Ok(Some(Coverage::of(&text)))
 }
 
 fn scenarios_in(directory: &Path) -> std::io::Result<Vec<PathBuf>> {

@@ -68,6 +68,7 @@ fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> 
     add_row(&mut results, COLUMNS.map(str::to_owned).into());
     println!("{}|", "|---".repeat(COLUMNS.len()));
     let (mut first_run, mut first_failure) = (None, None);
+    let mut coverage = files::catalogue_in(matches.get_many::<String>("files").expect("it is required"))?;
     for (number, scenario) in scenarios.into_iter().map(Arc::new).enumerate() {
         let first = matches.get_one("seed").copied().unwrap_or(scenario.seed);
         let world = worlds.for_scenario(&scenario);
@@ -86,6 +87,7 @@ fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> 
             first_failure.get_or_insert(options);
         }
         first_run = first_run.or(options.world.is_none().then_some(options));
+        let first_case = results.cases.len();
         results.cases.extend(cases.into_values());
         let mut row = vec![
             scenario.title.clone(),
@@ -96,6 +98,8 @@ fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> 
             format!("{:.0}", tally.seconds),
         ];
         let mut hunts = hunt(&scenario, worlds, matches, &mut results.cases).into_iter();
+        let is_good = results.cases[first_case..].iter().all(|case| case.failure.is_none());
+        coverage.iter_mut().for_each(|coverage| coverage.note(&scenario, is_good));
         row.extend(hunts.next().unwrap_or_default());
         add_row(&mut results, row);
         // Each further bug of the scenario has a row of its own.
@@ -107,6 +111,10 @@ fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> 
         output::write_page(file, &page::play(&options))?;
     }
     results.write(matches)?;
+    // A failure counts as covered only if its bug was caught, too.
+    if let Some(coverage) = coverage.filter(|_| number_of(matches, "bug-seeds") > 0) {
+        println!("{coverage}");
+    }
     Ok(results.is_good() && worlds.is_complete)
 }
 
