@@ -18,6 +18,7 @@ use super::output::{self, path, path_of};
 use super::results::{self, Case, Results, with_results};
 use super::{finish, what_if};
 use crate::files;
+use crate::real::{self, Worlds};
 
 const COLUMNS: [&str; 9] =
     ["scenario", "source", "whole", "seeds", "passed", "simulated s", "bug", "caught by", "at seed"];
@@ -39,14 +40,17 @@ pub fn command() -> Command {
         .arg(number("bug-seeds", "Then hunt each of its bugs on at most this many seeds").default_value("0"))
         .arg(switch("story", "Print the story also if nothing fails"))
         .arg(path("report", "FILE", "Write a page that shows the first run that fails, or else the first run"))
-        .arg(what_if::option())
+        .arg(what_if::option().conflicts_with_all(["real", "server"]))
+        .args(real::arguments())
+        .mut_arg("real", |real| real.conflicts_with_all(["report", "reports"]))
 }
 
 /// Plays the files one after the other, and prints a row for each.
 pub fn execute(matches: &ArgMatches) -> ExitCode {
     let files = matches.get_many::<String>("files").expect("it is required").map(String::as_str);
-    let scenarios = match files::read_all(files) {
-        Ok(scenarios) => scenarios,
+    let needs_bugs = matches.contains_id("bug") || number_of(matches, "bug-seeds") > 0;
+    let (scenarios, worlds) = match files::read_all(files).and_then(|all| Worlds::of(matches, all, needs_bugs)) {
+        Ok(both) => both,
         Err(error) => {
             eprintln!("{error}");
             return ExitCode::FAILURE;
@@ -55,20 +59,23 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
     if matches.contains_id("option") {
         return finish(what_if::compare(&scenarios, matches));
     }
-    finish(play_all(scenarios, matches))
+    finish(play_all(scenarios, &worlds, matches))
 }
 
-fn play_all(scenarios: Vec<Scenario>, matches: &ArgMatches) -> Result<bool, String> {
+fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> Result<bool, String> {
     results::prepare(matches)?;
     let mut results = Results { title: "Scenarios".to_owned(), cases: Vec::new(), figures: Vec::new() };
     add_row(&mut results, COLUMNS.map(str::to_owned).into());
     println!("{}|", "|---".repeat(COLUMNS.len()));
     let (mut first_run, mut first_failure) = (None, None);
+    let mut coverage = files::catalogue_in(matches.get_many::<String>("files").expect("it is required"))?;
     for (number, scenario) in scenarios.into_iter().map(Arc::new).enumerate() {
         let first = matches.get_one("seed").copied().unwrap_or(scenario.seed);
-        let options = Options { bug: chosen_bug(matches), ..Options::of_scenario(Arc::clone(&scenario), first) };
+        let world = worlds.for_scenario(&scenario);
+        let options = Options { bug: chosen_bug(matches), world, ..Options::of_scenario(Arc::clone(&scenario), first) };
         let (tally, mut cases) = play(&scenario, &options, matches);
-        if let Some(failed) = tally.failed.first() {
+        // A page needs the same run again, which real processes cannot give.
+        if let Some(failed) = tally.failed.first().filter(|_| options.world.is_none()) {
             let options = Options { seed: failed.seed, ..options.clone() };
             if let Some(directory) = path_of(matches, "reports") {
                 // Files of different directories may have the same name.
@@ -79,7 +86,8 @@ fn play_all(scenarios: Vec<Scenario>, matches: &ArgMatches) -> Result<bool, Stri
             }
             first_failure.get_or_insert(options);
         }
-        first_run.get_or_insert(options);
+        first_run = first_run.or(options.world.is_none().then_some(options));
+        let first_case = results.cases.len();
         results.cases.extend(cases.into_values());
         let mut row = vec![
             scenario.title.clone(),
@@ -89,7 +97,9 @@ fn play_all(scenarios: Vec<Scenario>, matches: &ArgMatches) -> Result<bool, Stri
             (tally.runs - tally.failed.len() as u64).to_string(),
             format!("{:.0}", tally.seconds),
         ];
-        let mut hunts = hunt(&scenario, matches, &mut results.cases).into_iter();
+        let mut hunts = hunt(&scenario, worlds, matches, &mut results.cases).into_iter();
+        let is_good = results.cases[first_case..].iter().all(|case| case.failure.is_none());
+        coverage.iter_mut().for_each(|coverage| coverage.note(&scenario, is_good));
         row.extend(hunts.next().unwrap_or_default());
         add_row(&mut results, row);
         // Each further bug of the scenario has a row of its own.
@@ -101,7 +111,11 @@ fn play_all(scenarios: Vec<Scenario>, matches: &ArgMatches) -> Result<bool, Stri
         output::write_page(file, &page::play(&options))?;
     }
     results.write(matches)?;
-    Ok(results.is_good())
+    // A failure counts as covered only if its bug was caught, too.
+    if let Some(coverage) = coverage.filter(|_| number_of(matches, "bug-seeds") > 0) {
+        println!("{coverage}");
+    }
+    Ok(results.is_good() && worlds.is_complete)
 }
 
 fn add_row(results: &mut Results, row: Vec<String>) {
@@ -132,10 +146,10 @@ fn play(scenario: &Scenario, options: &Options, matches: &ArgMatches) -> (Tally,
 }
 
 /// Hunts the bugs of a scenario, if that is asked for. Adds a test for each, and returns the last cells of its row.
-fn hunt(scenario: &Arc<Scenario>, matches: &ArgMatches, cases: &mut Vec<Case>) -> Vec<[String; 3]> {
+fn hunt(scenario: &Arc<Scenario>, worlds: &Worlds, matches: &ArgMatches, cases: &mut Vec<Case>) -> Vec<[String; 3]> {
     let (seeds, jobs) = (number_of(matches, "bug-seeds"), number_of(matches, "jobs") as usize);
     let rows = scenario.bugs.iter().filter(|_| seeds > 0).map(|bug| {
-        let caught = bugs::hunt_in(scenario, bug, seeds, jobs, |_| {}).caught;
+        let caught = bugs::hunt_in_world(worlds.for_scenario(scenario), scenario, bug, seeds, jobs, |_| {}).caught;
         let complaint = caught.is_none().then(|| format!("not caught by {} on {seeds} seeds", bug.caught_by));
         cases.push(Case::of_complaints(&scenario.path, &format!("catches {}", bug.name), complaint.as_slice()));
         match caught {

@@ -48,13 +48,13 @@ use crate::world::{World, restored};
 pub use crate::world::in_world;
 pub use log::LogCollector;
 pub use observer::Observed;
-pub use plan::{Options, Plan};
+pub use plan::{Options, OtherWorld, Plan};
 pub use report::Report;
 
 /// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
 const WATCH_LIMIT: Duration = Duration::from_secs(20);
 /// The healed cluster must serve every client within this time.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+pub const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// This percentage of the runs ends with a restart of all members. They must then give the same answers as before.
 const STARTS_OF_ALL_PERCENT: u64 = 25;
@@ -73,7 +73,7 @@ const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
 pub fn run(options: &Options) -> Report {
-    thread::run(options, None)
+    options.world.as_ref().map_or_else(|| thread::run(options, None), |world| (world.0)(options))
 }
 
 /// Plays one seed as [`run`] does, with the same trace hash, and also returns what its [`page`] shows.
@@ -335,7 +335,8 @@ async fn play(
     }
 }
 
-async fn complained(cluster: &Cluster) {
+/// Completes once a member has misbehaved.
+pub async fn complained(cluster: &Cluster) {
     while cluster.complaints().is_empty() {
         clock::sleep(Duration::from_millis(100)).await;
     }
@@ -383,7 +384,7 @@ fn heal(world: &World, cluster: &Arc<Cluster>) {
 }
 
 /// The result of `work`, or `None` if it is not done by `deadline`. Then `work` is dropped.
-async fn by<T>(deadline: SimTime, work: impl Future<Output = T>) -> Option<T> {
+pub async fn by<T>(deadline: SimTime, work: impl Future<Output = T>) -> Option<T> {
     quorate_runtime::select! {
         biased;
         result = work => Some(result),
@@ -418,7 +419,7 @@ async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
 }
 
 /// Repeats a put and a read until both were answered. The caller must set a time limit.
-async fn farewell(client: &mut SimClient) {
+pub async fn farewell(client: &mut SimClient) {
     let (mut wrote, mut read) = (false, false);
     while !(wrote && read) {
         let key = client.key();
@@ -437,7 +438,7 @@ async fn watch_with_leader(client: &mut SimClient) {
 /// Reads the changes of every revision that no answer claims, and the final state, both linearizably and serializably.
 /// There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only when it has also
 /// explained the newest revision in its own answers. Returns a time before which no newer revision was made.
-async fn audit(client: &mut SimClient) -> SimTime {
+pub async fn audit(client: &mut SimClient) -> SimTime {
     farewell(client).await;
     let mut explained = 0;
     loop {

@@ -1,39 +1,29 @@
-//! Plays the timeline of a scenario, line by line, until the end or until a line fails. `run` calls it if the options
-//! of the run name a scenario.
+//! Plays the timeline of a scenario, line by line, until the end or until a line fails.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod expectations;
+mod selectors;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use madsim::task::JoinHandle;
-use prost::Message as _;
-use quorate_member::Member;
-use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::witness;
+use quorate_member::ids::founding_member_id;
+use quorate_runtime::{BoxFuture, witness};
 
-use super::calls::TimelineCaller;
+use super::calls::{OpenWatch, TimelineCaller};
 use super::etcd_peer::EtcdPeer;
-use super::{
-    Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, Quantity, TimelineCall, TimelineLine,
-    WantedResult, WatchedEvents, When, must_wait,
-};
+use super::processes::Processes;
+use super::simulated::Simulated;
+use super::{Deed, MachineSelector, TimelineCall, TimelineLine, WantedResult, When, must_wait, swap};
 use crate::actions::Action;
 use crate::faults::Stage;
-use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::run::LogCollector;
+use crate::world::backup::SnapshotRestore;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::net::MachineId;
-
-/// The time between two checks of a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-
-/// How long a line waits for a leader if it needs one.
-const LEADER_WAIT: Duration = Duration::from_secs(20);
 
 /// How long a process may take to end by itself, if the scenario demands that.
 const END_WAIT: Duration = Duration::from_secs(30);
@@ -41,12 +31,16 @@ const END_WAIT: Duration = Duration::from_secs(30);
 /// Plays the lines of a timeline.
 pub struct Player {
     stage: Arc<Stage>,
-    log: LogCollector,
+    processes: Arc<dyn Processes>,
     dice: Dice,
     caller: TimelineCaller,
     machines: BTreeMap<String, Vec<MachineId>>,
     numbers: BTreeMap<String, u64>,
-    fuses: Vec<JoinHandle<FuseOutcome>>,
+    fuses: Vec<BoxFuture<'static, LineResult>>,
+    watches: BTreeMap<String, OpenWatch>,
+    opened_watches: u64,
+    /// The calls that lines with `meanwhile` have begun, and that no line has waited for.
+    calls: Vec<BoxFuture<'static, LineResult>>,
 }
 
 /// The result of playing a line. The error says why the line failed.
@@ -57,20 +51,31 @@ impl Player {
     pub fn new(stage: &Arc<Stage>, log: LogCollector, dice: Dice, caller: TimelineCaller) -> Self {
         Self {
             stage: Arc::clone(stage),
-            log,
+            processes: Arc::new(Simulated { stage: Arc::clone(stage), log }),
             dice,
             caller,
             machines: BTreeMap::new(),
             numbers: BTreeMap::new(),
             fuses: Vec::new(),
+            watches: BTreeMap::new(),
+            opened_watches: 0,
+            calls: Vec::new(),
         }
+    }
+
+    /// Lets the player act on `processes`, instead of the simulated ones.
+    pub fn on(mut self, processes: Arc<dyn Processes>) -> Self {
+        self.caller.processes = Arc::clone(&processes);
+        Self { processes, ..self }
     }
 
     /// Plays the lines until one fails. Returns that line and the reason, or `None` if no line fails.
     pub async fn play(mut self, lines: &[TimelineLine]) -> Option<String> {
-        let failure = self.play_all(lines).await.err();
+        let played = self.play_all(lines).await;
+        let failure = played.and(self.wait_for_calls().await).err();
+        self.watches.values().for_each(OpenWatch::close);
         for fuse in self.fuses {
-            fuse.await.expect("the task of a fuse runs to its end");
+            fuse.await.expect("a fuse does not fail");
         }
         failure
     }
@@ -93,7 +98,7 @@ impl Player {
                 }
                 deed => {
                     self.tell_if_call(deed);
-                    let played = self.act(deed).await;
+                    let played = self.act(line.number, deed).await;
                     played.map_err(|why| format!("line {}: {deed}: {why}", line.number))?;
                 }
             }
@@ -121,7 +126,7 @@ impl Player {
         }
     }
 
-    async fn act(&mut self, deed: &Deed) -> LineResult {
+    async fn act(&mut self, line_number: usize, deed: &Deed) -> LineResult {
         match deed {
             Deed::Wait | Deed::Later(_) => {}
             Deed::Repeat(..) | Deed::OneOf(_) => unreachable!("the lines of a block are played one by one"),
@@ -133,40 +138,40 @@ impl Player {
             }
             Deed::LetNumber(name, quantity, who) => {
                 let machine = self.one(who).await?;
-                let number = self.number(quantity, machine)?;
+                let number = self.processes.number(quantity, machine).await?;
                 self.stage.world.tell(format!("{name} is {number}"));
                 self.numbers.insert(name.clone(), number);
             }
             Deed::Act(action) => self.perform(action).await?,
             Deed::Partition { who, from, one_way } => {
                 let (these, those) = (self.which(who).await?, self.which(from).await?);
-                self.part(&these, &those, *one_way);
+                self.part(&these, &those, *one_way).await?;
             }
             Deed::Isolate(who) => {
                 let these = self.which(who).await?;
                 let all = self.stage.cluster.machines.iter().map(|machine| machine.machine);
                 let those: Vec<_> = all.filter(|machine| !these.contains(machine)).collect();
-                self.part(&these, &those, false);
+                self.part(&these, &those, false).await?;
             }
             Deed::CrashInCall(who, calls) => {
                 for machine in self.which(who).await? {
-                    self.crash_in_call(machine, *calls).await;
+                    self.crash_in_call(machine, *calls).await?;
                 }
             }
             Deed::Stop(who) => {
                 for machine in self.machines_of(who).await? {
-                    self.stage.cluster.stop(&machine).await;
+                    self.processes.stop(machine.machine).await;
                 }
             }
             Deed::Lose(who) => {
                 for machine in self.machines_of(who).await? {
-                    self.stage.cluster.wipe(&machine, Death::PowerFailure);
+                    self.processes.wipe(machine.machine, Death::PowerFailure).await;
                     self.stage.cluster.retire(&machine);
                 }
             }
             Deed::Wipe(who) => {
                 for machine in self.machines_of(who).await? {
-                    self.stage.cluster.wipe(&machine, Death::PowerFailure);
+                    self.processes.wipe(machine.machine, Death::PowerFailure).await;
                 }
             }
             Deed::RestoreBackup(who) => {
@@ -174,6 +179,42 @@ impl Player {
                 let machine = self.one(who).await?;
                 self.stage.cluster.restore(self.stage.cluster.machine(machine), backup);
             }
+            Deed::RestoreSnapshot { on, among, bump, is_cut_short } => {
+                let backup = self.caller.last_backup().ok_or("no backup was made")?;
+                let machines = self.machines_of(on).await?;
+                let among = match among {
+                    Some(among) => self.machines_of(among).await?,
+                    None => machines.clone(),
+                };
+                let members = among.iter().map(|member| format!("{}={}", member.name, member.peer_url)).collect();
+                let backup = backup.as_snapshot(SnapshotRestore { members, bump: *bump, is_cut_short: *is_cut_short });
+                for machine in machines {
+                    let is_apart = machine.is_spare();
+                    self.stage.cluster.restore(&machine, backup.clone());
+                    if is_apart {
+                        self.stage.cluster.retire(&machine);
+                        found_apart(&machine, machine.cluster_token());
+                    }
+                }
+            }
+            Deed::CopyFiles(files, who) => {
+                self.machines_of(who).await?.iter().try_for_each(|machine| swap::copy(machine, *files))?
+            }
+            Deed::SwapFiles(files, who) => {
+                self.machines_of(who).await?.iter().try_for_each(|machine| swap::swap(machine, *files))?
+            }
+            Deed::OpenWatch { name, key, from, at, requires_leader } => {
+                let from = from.as_ref().map(|from| self.value(from)).transpose()?;
+                let from = from.map_or(-1, |from| i64::try_from(from).unwrap_or(i64::MAX));
+                let at = self.one(at).await?;
+                self.opened_watches += 1;
+                let opening = self.caller.open_watch(self.opened_watches, key.as_deref(), from, at, *requires_leader);
+                if let Some(replaced) = self.watches.insert(name.clone(), opening.await?) {
+                    replaced.close();
+                }
+            }
+            Deed::Meanwhile(call) => self.begin_call(call, format!("line {line_number}: {deed}")).await?,
+            Deed::WaitForCalls => self.wait_for_calls().await?,
             Deed::EraseFiles(who) => {
                 self.machines_of(who).await?.iter().try_for_each(|machine| machine.erase_files())?
             }
@@ -181,14 +222,14 @@ impl Player {
             Deed::SetApart(who) => {
                 for machine in self.machines_of(who).await? {
                     self.stage.cluster.retire(&machine);
-                    let member = machine.member().ok_or_else(|| format!("{} does not run", machine.name))?;
-                    witness::set_apart(member.id().0);
+                    let view = self.processes.raft(machine.machine).await;
+                    witness::set_apart(view.ok_or_else(|| format!("{} does not run", machine.name))?.id);
                 }
             }
             Deed::DeclareLost(who) => {
                 let survivor = self.one(who).await?;
                 let survivor = self.stage.cluster.machine(survivor);
-                let kept = survivor.kept_when_forced();
+                let kept = self.processes.kept_when_forced(survivor.machine);
                 let kept = kept.ok_or_else(|| format!("{} was not started with --force-new-cluster", survivor.name))?;
                 // From here on, the survivor's history differs from that of the lost members.
                 witness::forget();
@@ -196,7 +237,7 @@ impl Player {
             }
             Deed::FlipBit(who) => {
                 for machine in self.machines_of(who).await? {
-                    let flipped = super::rot::flip_a_bit(&machine, &mut self.dice);
+                    let flipped = self.processes.flip_a_bit(machine.machine, &mut self.dice);
                     self.stage.world.tell(flipped.map_err(|error| error.to_string())?);
                 }
             }
@@ -221,12 +262,10 @@ impl Player {
             let aimed = action.aimed(|_| machines.next().expect("as many as were asked for"));
             match aimed {
                 // An operator may also start a member that was removed.
-                Action::Start(machine) => {
-                    self.stage.cluster.start_with(self.stage.cluster.machine(machine), Vec::new(), false);
-                }
-                fuse @ Action::CrashAfter(machine, _) => self.light_fuse(&fuse, machine),
+                Action::Start(machine) => self.processes.start(machine, &[], false).await?,
+                fuse @ Action::CrashAfter(machine, _) => self.light_fuse(&fuse, machine).await?,
                 other => {
-                    self.stage.act(&other);
+                    self.processes.act(&other).await?;
                 }
             }
         }
@@ -251,33 +290,38 @@ impl Player {
         Ok(())
     }
 
-    fn part(&self, these: &[MachineId], those: &[MachineId], one_way: bool) {
+    async fn part(&self, these: &[MachineId], those: &[MachineId], one_way: bool) -> LineResult {
         for &from in these {
             for &to in those {
-                self.stage.act(&Action::Cut { from, to });
+                self.processes.act(&Action::Cut { from, to }).await?;
                 if !one_way {
-                    self.stage.act(&Action::Cut { from: to, to: from });
+                    self.processes.act(&Action::Cut { from: to, to: from }).await?;
                 }
             }
         }
+        Ok(())
     }
 
     /// Cuts the power inside a disk call. If no such call comes for a while, it cuts the power anyway.
-    async fn crash_in_call(&mut self, number: MachineId, calls: u64) {
-        let machine = Arc::clone(self.stage.cluster.machine(number));
+    async fn crash_in_call(&mut self, number: MachineId, calls: u64) -> LineResult {
         let fuse = Action::CrashAfter(number, self.dice.below(calls.max(1)));
-        if self.stage.act(&fuse) && burn_down(&self.stage, &machine).await == FuseOutcome::Never {
-            self.stage.act(&Action::Crash(number));
+        if self.processes.act(&fuse).await? && !self.processes.burn_down(number).await {
+            self.processes.act(&Action::Crash(number)).await?;
         }
+        Ok(())
     }
 
     /// Lights a fuse, which cuts the power inside a later disk call (see `world::disk`). Does not wait for that call.
-    fn light_fuse(&mut self, fuse: &Action, number: MachineId) {
-        if self.stage.act(fuse) {
-            let (stage, machine) = (Arc::clone(&self.stage), Arc::clone(self.stage.cluster.machine(number)));
-            let node = self.stage.world.new_node("fuse");
-            self.fuses.push(node.spawn(async move { burn_down(&stage, &machine).await }));
+    async fn light_fuse(&mut self, fuse: &Action, number: MachineId) -> LineResult {
+        if self.processes.act(fuse).await? {
+            let processes = Arc::clone(&self.processes);
+            let burning = async move {
+                processes.burn_down(number).await;
+                Ok(())
+            };
+            self.fuses.push(self.processes.spawn("fuse", Box::pin(burning)));
         }
+        Ok(())
     }
 
     async fn call(
@@ -287,21 +331,36 @@ impl Player {
         user: Option<&str>,
         wanted: &WantedResult,
     ) -> LineResult {
-        let at = match at {
-            Some(who) => Some(self.one(who).await?),
-            None => None,
-        };
+        let (about, at) = self.aim(call, at).await?;
         if let TimelineCall::Start(who, flags) = call {
             for machine in self.machines_of(who).await? {
-                self.stage.cluster.start_with(&machine, flags.clone(), *wanted != WantedResult::Success);
+                if let Some(token) = flags.iter().find(|flag| flag.name == "initial-cluster-token")
+                    && machine.is_spare()
+                {
+                    found_apart(&machine, &token.value);
+                }
+                self.processes.start(machine.machine, flags, *wanted != WantedResult::Success).await?;
                 if let WantedResult::Failure(words) = wanted {
                     self.has_ended(&machine, words.as_deref()).await?;
-                    self.stage.cluster.kill(&machine, Death::Exit);
+                    self.processes.forget(machine.machine);
                 }
             }
             return Ok(());
         }
-        let member = match call {
+        demand(wanted, self.caller.call_as(user, call, about, at, *wanted == WantedResult::Success).await)
+    }
+
+    /// Returns the machine that a call is about, and the one that it goes to.
+    async fn aim(
+        &mut self,
+        call: &TimelineCall,
+        at: Option<&MachineSelector>,
+    ) -> Result<(Option<MachineId>, Option<MachineId>), String> {
+        let at = match at {
+            Some(who) => Some(self.one(who).await?),
+            None => None,
+        };
+        let about = match call {
             TimelineCall::Add(who, _)
             | TimelineCall::Remove(who)
             | TimelineCall::Promote(who)
@@ -310,22 +369,34 @@ impl Player {
             | TimelineCall::MoveLeader(who) => Some(self.one(who).await?),
             _ => None,
         };
-        let must_work = *wanted == WantedResult::Success;
-        match (wanted, self.caller.call_as(user, call, member, at, must_work).await) {
-            (WantedResult::Anything, _) | (WantedResult::Success, Ok(())) | (WantedResult::Failure(None), Err(_)) => {
-                Ok(())
-            }
-            (WantedResult::Success, Err(why)) => Err(why),
-            (WantedResult::Failure(Some(words)), Err(why)) if why.contains(words.as_str()) => Ok(()),
-            (WantedResult::Failure(Some(_)), Err(why)) => Err(format!("it failed with \"{why}\"")),
-            (WantedResult::Failure(_), Ok(())) => Err("it worked".to_owned()),
+        Ok((about, at))
+    }
+
+    /// Lets another client make a call. An error begins with `line`.
+    async fn begin_call(&mut self, call: &Deed, line: String) -> LineResult {
+        let Deed::Call { call, at, user, wanted } = call.clone() else { return Err("that is no call".to_owned()) };
+        let (about, at) = self.aim(&call, at.as_ref()).await?;
+        let mut caller = self.caller.helper()?;
+        let calling = async move {
+            let result = caller.call_as(user.as_deref(), &call, about, at, wanted == WantedResult::Success).await;
+            demand(&wanted, result).map_err(|why| format!("{line}: {why}"))
+        };
+        self.calls.push(self.processes.spawn("meanwhile", Box::pin(calling)));
+        Ok(())
+    }
+
+    async fn wait_for_calls(&mut self) -> LineResult {
+        let mut first = Ok(());
+        for call in std::mem::take(&mut self.calls) {
+            first = first.and(call.await);
         }
+        first
     }
 
     async fn has_ended(&self, machine: &MemberMachine, words: Option<&str>) -> LineResult {
         let deadline = clock::now().plus(END_WAIT);
         loop {
-            if let Some(last_words) = machine.last_words() {
+            if let Some(last_words) = self.processes.last_words(machine.machine, words) {
                 return match words {
                     Some(words) if !last_words.contains(words) => Err(format!("it said \"{last_words}\"")),
                     _ => Ok(()),
@@ -334,243 +405,23 @@ impl Player {
             if clock::now() >= deadline {
                 return Err(format!("{} has not ended after {END_WAIT:?}", machine.name));
             }
-            clock::sleep(LOOK_EVERY).await;
-        }
-    }
-
-    async fn expect(&mut self, condition: &Condition, patience: Patience) -> LineResult {
-        match patience {
-            Patience::Now => self.holds(condition).await,
-            Patience::Within(time) => {
-                let deadline = clock::now().plus(time);
-                loop {
-                    let held = self.holds(condition).await;
-                    if held.is_ok() || clock::now() >= deadline {
-                        return held;
-                    }
-                    clock::sleep(LOOK_EVERY).await;
-                }
-            }
-            Patience::During(percent, time) => {
-                let deadline = clock::now().plus(time);
-                let (mut looks, mut held, mut last) = (0u64, 0u64, String::new());
-                while clock::now() < deadline {
-                    looks += 1;
-                    match self.holds(condition).await {
-                        Ok(()) => held += 1,
-                        Err(why) => last = why,
-                    }
-                    if percent == 100 && held < looks {
-                        return Err(last);
-                    }
-                    clock::sleep(LOOK_EVERY).await;
-                }
-                if held * 100 >= looks * percent {
-                    return Ok(());
-                }
-                Err(format!("it held in {held} of {looks} checks; the last failure: {last}"))
-            }
-        }
-    }
-
-    async fn holds(&mut self, condition: &Condition) -> LineResult {
-        match condition {
-            Condition::SomeLeader => self.stage.cluster.leader().map(drop).ok_or_else(|| "no member leads".to_owned()),
-            Condition::NoLeader => {
-                let known = self.running().find_map(|machine| machine.member()?.raft_status().leader);
-                known.map_or(Ok(()), |leader| Err(format!("{leader} leads")))
-            }
-            Condition::Leads(who) => {
-                let number = self.one(who).await?;
-                match self.stage.cluster.leader() {
-                    Some(leader) if leader == number => Ok(()),
-                    Some(leader) => Err(format!("{} leads", machine_name(leader))),
-                    None => Err("no member leads".to_owned()),
-                }
-            }
-            Condition::Serves(who) => {
-                for machine in self.which(who).await? {
-                    let read = TimelineCall::Get { key: "k000".to_owned(), local: false, is: None };
-                    self.caller.call(&read, None, Some(machine), false).await?;
-                }
-                Ok(())
-            }
-            Condition::Ended(who, words) => {
-                for machine in self.machines_of(who).await? {
-                    let last_words = machine.last_words().ok_or_else(|| format!("{} has not ended", machine.name))?;
-                    if !words.as_ref().is_none_or(|words| last_words.contains(words.as_str())) {
-                        return Err(format!("{} said \"{last_words}\"", machine.name));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Logged(who, words, wanted) => {
-                for machine in self.which(who).await? {
-                    let how = match self.log.has(machine, words) {
-                        Some(found) if found == *wanted => continue,
-                        Some(true) => "has it",
-                        Some(false) => "lacks it",
-                        None => "lacks it in the lines that were kept; older ones were dropped",
-                    };
-                    return Err(format!("the log of {} {how}", machine_name(machine)));
-                }
-                Ok(())
-            }
-            Condition::Number(quantity, who, comparison, figure) => {
-                let other = self.value(figure)?;
-                for machine in self.which(who).await? {
-                    let number = self.number(quantity, machine)?;
-                    let holds = match comparison {
-                        Comparison::Is => number == other,
-                        Comparison::AtLeast => number >= other,
-                        Comparison::AtMost => number <= other,
-                    };
-                    if !holds {
-                        return Err(format!("the {quantity} of {} is {number}", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Watch { key, from, at, user, sees } => {
-                let from = i64::try_from(self.value(from)?).unwrap_or(i64::MAX);
-                for machine in self.which(at).await? {
-                    let told = self.caller.watch(user.as_deref(), key.as_deref(), from, machine).await;
-                    let is_so = match (sees, &told) {
-                        (WatchedEvents::Failure(words), Err(why)) => why.contains(words.as_str()),
-                        (_, Err(why)) => return Err(why.clone()),
-                        (WatchedEvents::Events(count), Ok(told)) => {
-                            let revisions: BTreeSet<i64> = told.iter().map(|(revision, _)| *revision).collect();
-                            told.len() as u64 == *count && revisions.len() == told.len()
-                        }
-                        (WatchedEvents::Value(value), Ok(told)) => {
-                            matches!(&told[..], [(_, Some(only))] if only == value)
-                        }
-                        (WatchedEvents::Failure(_), Ok(_)) => false,
-                    };
-                    if !is_so {
-                        return Err(format!("a watch at {} was told {told:?}", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Token(user, who, is_valid) => {
-                for machine in self.which(who).await? {
-                    if self.caller.is_token_valid(user, machine).await? != *is_valid {
-                        let how = if *is_valid { "refuses" } else { "accepts" };
-                        return Err(format!("{} {how} it", machine_name(machine)));
-                    }
-                }
-                Ok(())
-            }
-            Condition::Same(quantity, who) => {
-                let machines = self.which(who).await?;
-                let numbers =
-                    machines.iter().map(|&machine| self.number(quantity, machine)).collect::<Result<Vec<_>, _>>()?;
-                if numbers.windows(2).all(|pair| pair[0] == pair[1]) {
-                    Ok(())
-                } else {
-                    Err(format!("they are {numbers:?}"))
-                }
-            }
-        }
-    }
-
-    fn number(&self, quantity: &Quantity, machine: MachineId) -> Result<u64, String> {
-        let machine = self.stage.cluster.machine(machine);
-        let member = machine.member().ok_or_else(|| format!("{} does not run", machine.name))?;
-        Ok(match quantity {
-            Quantity::Term => member.raft_status().term.0,
-            Quantity::Revision => member.view().revision().0 as u64,
-            Quantity::Applied => member.raft_status().applied.0,
-            Quantity::Members => member.view().members().len() as u64,
-            Quantity::Learners => member.view().members().iter().filter(|member| member.is_learner).count() as u64,
-            Quantity::Leases => member.leases().len() as u64,
-            Quantity::LeasedKeys => leased_keys(&member)?,
-            Quantity::AuthRevision => member.view().auth().revision(),
-            Quantity::Users => member.view().auth().users().len() as u64,
-            Quantity::V2Index => member.v2_index(),
-            Quantity::Roles => member.view().auth().roles().len() as u64,
-        })
-    }
-
-    fn value(&self, figure: &NumberExpression) -> Result<u64, String> {
-        let base = match &figure.name {
-            Some(name) => *self.numbers.get(name).ok_or_else(|| format!("there is no number {name}"))?,
-            None => 0,
-        };
-        Ok(base + figure.figure)
-    }
-
-    fn running(&self) -> impl Iterator<Item = &Arc<MemberMachine>> {
-        self.stage.cluster.machines.iter().filter(|machine| !machine.is_spare())
-    }
-
-    async fn one(&mut self, who: &MachineSelector) -> Result<MachineId, String> {
-        match self.which(who).await?[..] {
-            [machine] => Ok(machine),
-            ref machines => Err(format!("{who} must be one machine; it is {}", machines.len())),
-        }
-    }
-
-    async fn machines_of(&mut self, who: &MachineSelector) -> Result<Vec<Arc<MemberMachine>>, String> {
-        Ok(self.which(who).await?.into_iter().map(|machine| Arc::clone(self.stage.cluster.machine(machine))).collect())
-    }
-
-    async fn which(&mut self, who: &MachineSelector) -> Result<Vec<MachineId>, String> {
-        let members = || -> Vec<MachineId> { self.running().map(|machine| machine.machine).collect() };
-        Ok(match who {
-            MachineSelector::Machine(machine) => vec![*machine],
-            MachineSelector::All => members(),
-            MachineSelector::AnyMember => {
-                let members = members();
-                vec![*self.dice.pick(&members)]
-            }
-            MachineSelector::Leader => vec![self.some_leader().await?],
-            MachineSelector::Follower => {
-                let leader = self.some_leader().await?;
-                let all = self.running().filter(|machine| machine.member().is_some()).map(|machine| machine.machine);
-                let followers: Vec<_> = all.filter(|&machine| machine != leader).collect();
-                if followers.is_empty() {
-                    return Err("there is no follower".to_owned());
-                }
-                vec![*self.dice.pick(&followers)]
-            }
-            MachineSelector::AllBut(who) => {
-                let not = Box::pin(self.which(who)).await?;
-                self.running().map(|machine| machine.machine).filter(|machine| !not.contains(machine)).collect()
-            }
-            MachineSelector::Named(name) => {
-                self.machines.get(name).cloned().ok_or_else(|| format!("no machine has the name {name}"))?
-            }
-            MachineSelector::Several(whos) => {
-                let mut all = Vec::new();
-                for who in whos {
-                    all.extend(Box::pin(self.which(who)).await?);
-                }
-                all
-            }
-        })
-    }
-
-    async fn some_leader(&self) -> Result<MachineId, String> {
-        let deadline = clock::now().plus(LEADER_WAIT);
-        loop {
-            if let Some(leader) = self.stage.cluster.leader() {
-                return Ok(leader);
-            }
-            if clock::now() >= deadline {
-                return Err(format!("no member has led for {LEADER_WAIT:?}"));
-            }
-            clock::sleep(LOOK_EVERY).await;
+            clock::sleep(self.processes.look_every()).await;
         }
     }
 }
 
-/// The number of keys in this member's store that are attached to leases.
-fn leased_keys(member: &Member) -> Result<u64, String> {
-    let zero = Bytes::from_static(b"\0");
-    let all = RangeRequest { key: zero.clone(), range_end: zero, ..Default::default() };
-    let rows = member.view().range(&all).map_err(|error| error.to_string())?.kvs;
-    let is_leased = |row: &&Bytes| KeyValue::decode((*row).clone()).is_ok_and(|row| row.lease != 0);
-    Ok(rows.iter().filter(is_leased).count() as u64)
+/// Checks that a call had the result that its line demands.
+fn demand(wanted: &WantedResult, result: Result<(), String>) -> LineResult {
+    match (wanted, result) {
+        (WantedResult::Anything, _) | (WantedResult::Success, Ok(())) | (WantedResult::Failure(None), Err(_)) => Ok(()),
+        (WantedResult::Success, Err(why)) => Err(why),
+        (WantedResult::Failure(Some(words)), Err(why)) if why.contains(words.as_str()) => Ok(()),
+        (WantedResult::Failure(Some(_)), Err(why)) => Err(format!("it failed with \"{why}\"")),
+        (WantedResult::Failure(_), Ok(())) => Err("it worked".to_owned()),
+    }
+}
+
+/// Tells the checkers that the founder on this spare machine belongs to another cluster.
+fn found_apart(machine: &MemberMachine, token: &str) {
+    witness::set_apart(founding_member_id(std::slice::from_ref(&machine.peer_url), token).0);
 }

@@ -126,7 +126,8 @@ impl SimClient {
             watched: None,
             pinned: None,
             is_free_to_go: false,
-            packs: manners.percent(PACKS_PERCENT),
+            // etcd refuses compressed calls, and a real member may be one.
+            packs: manners.percent(PACKS_PERCENT) && !clock::is_followed(),
             ends_late: manners.percent(ENDS_LATE_PERCENT),
             linked_to: 0,
             login: UserLogin::shared(users::ROOT),
@@ -614,7 +615,10 @@ impl SimClient {
                 .complain(format!("client {}'s connection was ended for its calls: {status:?}", self.number));
         }
         let alarming = matches!(status.code(), Code::DataLoss | Code::Unimplemented | Code::Internal);
-        if alarming && !self.stage.cluster.machines.iter().any(|member| member.is_excused()) {
+        // A scenario may give a cluster on spare machines different data, so that it raises the CORRUPT alarm.
+        let is_staged = status.message() == Error::Corrupt.message()
+            && self.stage.cluster.machines.iter().any(|it| it.machine == self.linked_to && it.is_spare());
+        if alarming && !is_staged && !self.stage.cluster.machines.iter().any(|member| member.is_excused()) {
             self.stage.cluster.complain(format!("client {} was told {status:?}", self.number));
         }
         let promises_nothing_was_done = REFUSALS

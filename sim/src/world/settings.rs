@@ -12,6 +12,9 @@ use crate::world::units::Span;
 /// The name of the setting that decides which release a member claims to be.
 pub const SERVER_VERSION: &str = "server-version";
 
+/// The name of a setting whose value is a whole flag of a real program.
+const VERBATIM: &str = "verbatim";
+
 /// One setting with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -42,6 +45,12 @@ fn set_span(field: &mut Duration, value: &str) -> Option<()> {
 
 fn span(field: Duration) -> String {
     Span(field.as_nanos() as u64).to_string()
+}
+
+/// Sets the time between two checks. Zero means never.
+fn set_interval(field: &mut Option<Duration>, value: &str) -> Option<()> {
+    *field = Some(Duration::from_nanos(Span::read(value)?.0)).filter(|time| !time.is_zero());
+    Some(())
 }
 
 /// A setting that is one field of the configuration. With `time` it is a duration; all other types are parsed and
@@ -88,6 +97,19 @@ const ALL: &[(&str, SetField, GetField)] = &[
     ),
     field!("initial-cluster-token", initial_cluster_token),
     field!("unsafe-no-fsync", unsafe_no_fsync),
+    field!("experimental-initial-corrupt-check", initial_corrupt_check),
+    (
+        "corrupt-check-time",
+        |c, v| set_interval(&mut c.corrupt_check_time, v),
+        |c| span(c.corrupt_check_time.unwrap_or_default()),
+    ),
+    // These two also stand for their feature gates, `CompactHashCheck` and `PriorityRequest`.
+    (
+        "compact-hash-check-time",
+        |c, v| set_interval(&mut c.compact_hash_check_time, v),
+        |c| span(c.compact_hash_check_time.unwrap_or_default()),
+    ),
+    field!("priority-request", revocations_go_first),
     field!(time "flush-interval", flush_interval),
     field!("pending-bytes", pending_bytes_max),
     field!("cache-bytes", cache_bytes),
@@ -172,6 +194,16 @@ impl Setting {
         let mut config = defaults();
         set(&mut config, value)?;
         Some(Self { name, value: value.to_owned() })
+    }
+
+    /// A flag that a real program gets as it is written. A simulated member cannot take it.
+    pub fn verbatim(flag: String) -> Self {
+        Self { name: VERBATIM, value: flag }
+    }
+
+    /// True if [`Setting::verbatim`] has made this setting.
+    pub fn is_verbatim(&self) -> bool {
+        self.name == VERBATIM
     }
 
     /// Writes this setting into `config`.
