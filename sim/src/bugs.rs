@@ -649,6 +649,27 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "leader-stays-without-a-majority",
+        source: "Raft thesis 6.2",
+        what: "a leader that hears from no majority does not step down",
+        checker: EXPECT,
+        membership: false,
+    },
+    Bug {
+        name: "leader-keeps-a-hanging-disk",
+        source: "etcd issue 15247",
+        what: "a leader whose disk hangs keeps the leadership",
+        checker: EXPECT,
+        membership: false,
+    },
+    Bug {
+        name: "quota-refuses-without-an-alarm",
+        source: "etcd `quotaAlarmer`",
+        what: "a write beyond the quota is refused, but no alarm tells the operator",
+        checker: EXPECT,
+        membership: false,
+    },
+    Bug {
         name: "no-space-stops-nobody",
         source: "folklore",
         what: "writes are applied although the NOSPACE alarm stands",

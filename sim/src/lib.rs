@@ -28,6 +28,7 @@ pub mod bugs;
 pub mod checkers;
 pub mod faults;
 pub mod history;
+pub mod import;
 mod lists;
 pub mod model;
 pub mod recorded;

@@ -21,6 +21,7 @@ const COMMANDS: &[Entry] = &[
     (commands::merge::command, commands::merge::execute),
     (commands::bugs::command, commands::bugs::execute),
     (commands::scenario::command, commands::scenario::execute),
+    (commands::import::command, commands::import::execute),
     (commands::check_history::command, commands::check_history::execute),
 ];
 

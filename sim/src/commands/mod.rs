@@ -4,6 +4,7 @@ mod arguments;
 pub mod bugs;
 pub mod check_history;
 pub mod demo;
+pub mod import;
 pub mod merge;
 mod output;
 mod reduce;

@@ -193,6 +193,8 @@ pub struct Event {
     pub count: u32,
     /// The file, as an index into the list of files.
     pub file: u32,
+    /// The number of the first line of the series.
+    pub first_line: u64,
     /// The number of the line. In a series it is the line with the largest value.
     pub line: u64,
     /// The message with its important fields, without control characters.

@@ -124,7 +124,7 @@ pub fn members(streams: Vec<Stream>, files: &[LogFile]) -> Vec<Member> {
     let mut members = Vec::new();
     for ((writer, (mut member, places)), own_place) in logs.into_iter().zip(own_places) {
         let short = |place: &String| place.rsplit('/').next().filter(|name| name.len() > 1).map(str::to_owned);
-        member.events.sort_by_key(|event| (event.file, event.line));
+        member.events.sort_by_key(|event| (event.file, event.first_line));
         (member.id, member.name) = match writer {
             Writer::Id(id) => {
                 let name = names.get(&id).cloned().or(own_place.as_ref().and_then(short));
@@ -251,7 +251,10 @@ pub fn keep_one_cluster(
     }
     members.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
     for same in members.chunk_by_mut(|one, other| one.name == other.name).filter(|same| same.len() > 1) {
-        for member in same.iter_mut().filter(|member| member.id != 0) {
+        let is_one_ours = same.iter().filter(|member| member.standing == Standing::Member).count() == 1;
+        for member in
+            same.iter_mut().filter(|member| member.id != 0 && !(is_one_ours && member.standing == Standing::Member))
+        {
             member.name = format!("{}/{:.4}", member.name, format!("{:x}", member.id));
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::event::{Kind, Micros, Role, SECOND};
-use crate::member::{Exit, Proof, Standing};
+use crate::member::{Exit, Member, Proof, Standing};
 use crate::night::Night;
 
 /// A member begins to lead.
@@ -17,7 +17,7 @@ pub struct Election {
     pub leader: usize,
     /// The leader before, if it is known.
     pub previous: Option<usize>,
-    /// True for the first leader, and after a hand-over or a stop.
+    /// True for the first leader, and after a hand-over, a stop or a start.
     pub is_planned: bool,
     /// From when on the leader before was missed.
     pub missed: Micros,
@@ -116,6 +116,20 @@ fn is_planned(night: &Night, previous: usize, since: Micros, at: Micros, is_new:
     let first_down = old.downs.get(old.downs.partition_point(|down| down.from < since));
     let has_stopped = first_down.is_some_and(|down| down.exit == Exit::Stopped && down.from <= at + SECOND);
     let has_left = old.left.is_some_and(|left| left <= at + SECOND);
+    // Without pre-vote, a member that starts may call an election before it hears the leader.
+    let has_disturbed = |member: &Member| {
+        let startup = member.startups[..member.startups.partition_point(|(from, _)| *from <= at)].last();
+        let is_recent = |(_, until): &&(Micros, Micros)| at - until < 5 * night.election_timeout;
+        startup
+            .filter(is_recent)
+            .is_some_and(|(_, until)| member.logged(Kind::Became(Role::Candidate), *until, (until + SECOND).min(at)))
+    };
+    if old.runs_at(since.max(at - 5 * night.election_timeout))
+        && old.runs_at(at)
+        && night.members.iter().any(has_disturbed)
+    {
+        return true;
+    }
     // Quorate hands over by itself when its disk hangs.
     (is_handed_over && !old.logged(Kind::SlowSync, near, at + SECOND))
         || has_stopped

@@ -1,6 +1,6 @@
 //! Works out when each member belonged to the cluster, and when its process ran.
 
-use crate::event::{Ending, Event, Failure, Kind, Micros, SECOND};
+use crate::event::{Ending, Event, Failure, Kind, Micros, SECOND, Start};
 use crate::member::{Down, Exit, Member, Proof, Standing};
 
 /// A member that starts logs old changes of members again, within about this time.
@@ -10,10 +10,23 @@ const REPLAY: Micros = 3 * SECOND;
 pub fn find_changes(members: &mut [Member]) {
     let mut changes = Vec::new();
     for member in members.iter() {
-        let mut started = None;
+        let (mut started, mut is_forced) = (None, false);
         for event in &member.events {
             match event.fact.kind {
-                Kind::Started(_) => started = Some(event.at),
+                Kind::Started(start) => (started, is_forced) = (Some(event.at), is_forced || start == Start::Forced),
+                // A forced member removes all others. That is true only for those that do not run on.
+                Kind::Removed if is_forced => {
+                    let runs_on = |other: &Member| {
+                        other.id == event.fact.peer && other.log_end().is_some_and(|end| end > event.at - REPLAY)
+                    };
+                    changes.extend((!members.iter().any(runs_on)).then_some((
+                        event.at,
+                        Kind::Removed,
+                        event.fact.peer,
+                        0,
+                        false,
+                    )));
+                }
                 Kind::Added | Kind::Promoted | Kind::Removed => {
                     let is_old = started.is_some_and(|started| event.at - started < REPLAY);
                     changes.push((event.at, event.fact.kind, event.fact.peer, event.fact.value, is_old));
@@ -39,8 +52,24 @@ pub fn find_downs(members: &mut [Member]) {
     for at in 0..members.len() {
         if members[at].standing == Standing::Member {
             members[at].downs = downs(members, at);
+            members[at].startups = startups(&members[at].events);
         }
     }
+}
+
+fn startups(events: &[Event]) -> Vec<(Micros, Micros)> {
+    let (mut startups, mut from) = (Vec::new(), None);
+    for event in events {
+        match event.fact.kind {
+            kind if kind.is_start() => from = from.or(Some(event.at - SECOND)),
+            Kind::Leader | Kind::Campaign | Kind::Voted | Kind::Asked | Kind::Hole => {
+                startups.extend(from.take().map(|from| (from, event.at)))
+            }
+            _ => {}
+        }
+    }
+    startups.extend(from.zip(events.last().map(|last| last.until)));
+    startups
 }
 
 fn downs(members: &[Member], own: usize) -> Vec<Down> {
@@ -118,7 +147,7 @@ fn first_missed(members: &[Member], own: usize, from: Micros, until: Micros) -> 
 fn gone_for_good(members: &[Member], own: usize) -> Option<Down> {
     let last = members[own].log_end()?;
     let (from, proof) = first_missed(members, own, last, Micros::MAX)?;
-    let (mut is_closed, id) = (false, members[own].id);
+    let (mut is_closed, mut has_broken, id) = (false, false, members[own].id);
     for other in members {
         // The logs of a cluster that is shut down end a little one after the other.
         let goes_on = other.log_end().is_some_and(|end| end > from + 2 * SECOND)
@@ -126,7 +155,10 @@ fn gone_for_good(members: &[Member], own: usize) -> Option<Down> {
         for (_, event) in other.between(from, Micros::MAX).filter(|(_, event)| event.fact.peer == id) {
             match event.fact.kind {
                 Kind::Reachable => return None,
+                // A probe that failed before the last start may be logged after it.
+                Kind::ProbeFailed(_) if !has_broken && event.at < last + 10 * SECOND => {}
                 kind if kind.failure() == Some(Failure::Refused) => is_closed |= goes_on,
+                Kind::Unreachable(_) => has_broken = true,
                 _ => {}
             }
         }

@@ -23,6 +23,8 @@ pub struct Member {
     pub downs: Vec<Down>,
     /// Its log, in the order of time.
     pub(crate) events: Vec<Event>,
+    /// The times from the first line of each process until it takes part, in order.
+    pub(crate) startups: Vec<(Micros, Micros)>,
     pub(crate) lacks_zone: bool,
     pub(crate) is_coarse: bool,
 }
@@ -121,8 +123,11 @@ impl Member {
 
     /// True if its log has begun by this time, and its process runs and has had a moment to connect.
     pub(crate) fn runs_at(&self, at: Micros) -> bool {
-        let begins = |first: &Event| first.at + if first.fact.kind.is_start() { 2 * SECOND } else { 0 };
-        self.events.first().is_some_and(|first| begins(first) <= at) && self.down_near(at, SECOND, 2 * SECOND).is_none()
+        let startup = self.startups[..self.startups.partition_point(|(from, _)| *from <= at)].last();
+        let is_starting = startup.is_some_and(|(_, until)| at <= until + 2 * SECOND);
+        self.events.first().is_some_and(|first| first.at <= at)
+            && !is_starting
+            && self.down_near(at, SECOND, 2 * SECOND).is_none()
     }
 
     /// The time of its last line.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_raft::node::Node;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::mark;
+use quorate_runtime::{bug, mark};
 use quorate_types::MemberId;
 
 /// Remembers when the current write of the log began.
@@ -37,7 +37,9 @@ impl LogStall {
     /// calls this on each tick.
     pub fn hand_over_if_stalled(&self, node: &mut Node, own: MemberId, now: MonoTime, limit: Duration) {
         let Some(stalled) = self.since.map(|since| now - since).filter(|stalled| *stalled > limit) else { return };
-        let Some(successor) = node.complete_successor() else { return };
+        let Some(successor) = node.complete_successor().filter(|_| !bug!("leader-keeps-a-hanging-disk")) else {
+            return;
+        };
         mark!("leader_with_a_hanging_disk_lets_go");
         tracing::warn!(
             local_member_id = %own,

@@ -153,7 +153,7 @@ impl Node {
             max_size_per_msg: tunable!("raft-message-bytes", MESSAGE_BYTES_MAX),
             max_inflight_msgs: tunable!("raft-inflight-messages", INFLIGHT_MESSAGES_MAX),
             max_committed_size_per_ready: tunable!("committed-bytes", COMMITTED_BYTES_MAX),
-            check_quorum: true,
+            check_quorum: !bug!("leader-stays-without-a-majority"),
             pre_vote: config.pre_vote && !bug!("term-raised-without-asking"),
             skip_bcast_commit: !config.announces_commits,
             ..Config::default()

@@ -10,6 +10,7 @@
 //! | `convert` | turns a directory of etcd into one of Quorate, and back |
 //! | `check` `dump` `hashkv` | examine a member and change nothing |
 //! | `backup` | copies a member, also while it runs; `quoratectl backup` uses it too |
+//! | `explain` | tells from logs what happened to a cluster |
 //! | `defrag` `migrate` `about` | the other commands |
 //! | `snap_file` `old_log` | etcd's Raft snapshots, and the log of etcd 2 |
 //! | `stopped` | whose directory it is, and the lock that keeps a member from starting on it |
@@ -17,7 +18,7 @@
 //! | `with_disk` `overlay` `hooks` `progress` | run a member's own code on files that must not change, or with a progress bar |
 //!
 //! The data are read and written by the same code as in a member: `quorate-store`, `quorate-raft` and `quorate-member`.
-//! Only `ownership` reaches files past the runtime, so the simulator can run the commands ([`run_on`]).
+//! Only `ownership` and `explain` reach files past the runtime, so the simulator can run the other commands ([`run_on`]).
 
 mod about;
 mod backup;
@@ -26,6 +27,7 @@ mod cli;
 mod convert;
 mod defrag;
 mod dump;
+mod explain;
 mod failure;
 mod files;
 mod hashkv;
@@ -187,6 +189,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
             let (from, to) = (values.required_path("data-dir")?, values.required_path("to")?);
             backup::run(rt, &from, wal_dir, &to, values.patience()?).await
         }
+        ["explain"] => explain::run(values),
         ["version"] => about::version(program),
         ["completion"] => about::completion(program, values),
         _ => unreachable!("{program} has no command {names:?}"),

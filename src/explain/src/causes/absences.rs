@@ -1,6 +1,6 @@
 //! Members that others cannot reach, and whose own log is missing or silent at that time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::processes::RESTART;
 use super::{Cause, Gravity, Trouble, names};
@@ -89,6 +89,20 @@ fn complaints(night: &Night) -> Vec<Complaint> {
         all.extend(open.into_values().map(|last| Complaint { is_over: end - last.until > RESTART, ..last }));
     }
     all.sort_by_key(|complaint| complaint.from);
+    // A member that wakes up finds its connections timed out, just when the others reach it again.
+    let returns: BTreeSet<_> = all
+        .iter()
+        .filter(|complaint| complaint.is_over && complaint.until - complaint.from > SECOND)
+        .map(|complaint| (complaint.about, complaint.until))
+        .collect();
+    all.retain(|complaint| {
+        let is_brief = complaint.is_over && complaint.until - complaint.from < 2 * SECOND;
+        !is_brief
+            || returns
+                .range((complaint.by, complaint.from - 2 * SECOND)..(complaint.by, complaint.from + 2 * SECOND))
+                .next()
+                .is_none()
+    });
     all
 }
 
@@ -109,7 +123,9 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
                 && group.iter().any(|complaint| complaint.failures.contains_key(&Failure::Refused));
             if !member.runs_at(from) || was_back_unlogged {
                 troubles.push(unlogged(night, group));
-            } else if let Some(trouble) = frozen_while_missed(night, group) {
+            } else if let Some(trouble) =
+                frozen_while_missed(night, group).filter(|_| !saw_its_fall(night, about, from, &frozen))
+            {
                 frozen.push(trouble);
             } else {
                 rest.extend(group.iter().copied().cloned());
@@ -126,6 +142,15 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
         troubles.extend(frozen);
     }
     (troubles, rest)
+}
+
+/// True if `member` lost the leadership shortly before `at`, and was awake to see it.
+fn saw_its_fall(night: &Night, member: usize, at: Micros, frozen: &[Trouble]) -> bool {
+    let earlier = night.elections[..night.elections.partition_point(|election| election.at <= at)].iter().rev();
+    let mut falls = earlier
+        .take_while(|election| at - election.at < 2 * LAG)
+        .filter(|election| !election.is_planned && election.previous == Some(member));
+    falls.next().is_some_and(|fall| !frozen.iter().any(|trouble| trouble.from <= fall.at && fall.at <= trouble.until))
 }
 
 /// A member that is missed at a time that its log does not cover.
@@ -213,8 +238,11 @@ fn deposed_in_silence(night: &Night, member: usize) -> impl Iterator<Item = Trou
         };
         let slack = if own.is_coarse { SECOND } else { SECOND / 4 };
         // A leader that is cut off steps down within two election timeouts. One whose disk hangs says so afterwards.
-        let steps_down =
-            woke < lost + 2 * night.election_timeout + slack && own.logged(Kind::QuorumLost, woke, woke + slack);
+        let steps_down = own.logged(
+            Kind::QuorumLost,
+            election.missed - night.election_timeout,
+            lost + 2 * night.election_timeout + slack,
+        );
         let has_slow_disk = own
             .between(woke, woke + 3 * (woke - election.missed))
             .filter(|(_, event)| event.fact.kind == Kind::SlowSync)

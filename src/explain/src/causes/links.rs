@@ -67,6 +67,11 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
     };
     let of_campaigns = (0..night.members.len()).flat_map(|member| campaigns_in_vain(night, member, away));
     signs.extend(of_campaigns.filter(|sign| !waits_for_disk(sign)));
+    let slow = slow_network(night, away, &waits_for_disk);
+    signs.retain(|sign| !slow.iter().any(|slow| sign.from <= slow.until + LAG && slow.from - LAG <= sign.until));
+    troubles.extend(slow);
+    signs.sort_by_key(|sign| sign.from);
+    signs.extend(missed_leaders(night, away, &signs));
     signs.sort_by_key(|sign| sign.from);
     let mut until = Micros::MIN;
     let episodes = signs.chunk_by(|before, next| {
@@ -75,6 +80,119 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
     });
     troubles.extend(episodes.filter_map(|signs| judge(night, signs)));
     troubles
+}
+
+/// A silent connection is noticed many seconds after a silent leader. So where `signs` follow the fall of a leader, the
+/// fall is their beginning.
+fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
+    let mut seeds = Vec::new();
+    for election in night.elections.iter().filter(|election| !election.is_planned) {
+        let Some(leader) = election.previous else { continue };
+        let (own, from) = (&night.members[leader], election.missed);
+        let mut later = signs[signs.partition_point(|sign| sign.from < from)..]
+            .iter()
+            .take_while(|sign| sign.from < from + 2 * LAG);
+        let next = later.find(|sign| sign.sender == leader || sign.receiver == leader);
+        let is_within = signs[..signs.partition_point(|sign| sign.from < from - LAG / 2)]
+            .iter()
+            .rev()
+            .take(8)
+            .any(|sign| sign.until + LAG / 2 > from);
+        let Some(next) = next.filter(|_| !is_within && own.runs_at(election.at) && !away.has(leader, election.at, 0))
+        else {
+            continue;
+        };
+        // A leader that steps down first stops its heartbeats by itself.
+        let has_stepped_down = own.is_coarse
+            || own.logged(Kind::QuorumLost, from - night.election_timeout, from + night.election_timeout / 8);
+        let strength = if has_stepped_down { Strength::Either } else { Strength::Certain };
+        for receiver in (0..night.members.len()).filter(|receiver| *receiver != leader) {
+            let loss = night
+                .lines_between(receiver, from, election.at + SECOND)
+                .find(|(_, event)| event.fact.kind == Kind::LostLeader);
+            seeds.extend(loss.map(|(proof, _)| Sign {
+                sender: leader,
+                receiver,
+                from,
+                until: next.from,
+                is_over: false,
+                strength,
+                proof,
+            }));
+        }
+    }
+    seeds
+}
+
+/// The times in which the requests of several candidates arrive, but late.
+fn slow_network(night: &Night, away: &Away, waits_for_disk: &dyn Fn(&Sign) -> bool) -> Vec<Trouble> {
+    let mut late = Vec::new();
+    for (sender, own) in night.members.iter().enumerate() {
+        for (receiver, peer) in
+            night.members.iter().enumerate().filter(|(receiver, peer)| *receiver != sender && peer.has_log())
+        {
+            let step = if own.is_coarse || peer.is_coarse { SECOND } else { 1 };
+            let mut was_lost = false;
+            for (campaign, event) in night.lines_of(sender).filter(|(_, event)| event.fact.kind == Kind::Campaign) {
+                let sent = event.at - event.at.rem_euclid(step);
+                let mut lines = night.lines_between(
+                    receiver,
+                    sent - night.election_timeout / 10,
+                    sent + 3 * night.election_timeout,
+                );
+                let arrival = lines.find(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == own.id);
+                let Some((proof, arrived)) =
+                    arrival.map(|(proof, event)| (proof, event.at - event.at.rem_euclid(step)))
+                else {
+                    was_lost = true;
+                    continue;
+                };
+                let sign = Sign {
+                    sender,
+                    receiver,
+                    from: sent,
+                    until: arrived,
+                    is_over: true,
+                    strength: Strength::Either,
+                    proof,
+                };
+                // What waited behind a cut link arrives late too.
+                was_lost &= arrived - sent > night.election_timeout / 3;
+                if arrived - sent > night.election_timeout / 3
+                    && !was_lost
+                    && peer.runs_at(sent)
+                    && !away.has(receiver, sent, 0)
+                    && !waits_for_disk(&sign)
+                {
+                    late.push((sign, campaign));
+                }
+            }
+        }
+    }
+    late.sort_by_key(|(sign, _)| sign.from);
+    let times = late.chunk_by(|(one, _), (next, _)| next.from - one.from < LAG);
+    let is_general =
+        |late: &&[(Sign, Proof)]| late.len() >= 4 && late.iter().any(|(sign, _)| sign.sender != late[0].0.sender);
+    let judge = |late: &[(Sign, Proof)]| {
+        let mut delays: Vec<_> =
+            late.iter().map(|(sign, campaign)| (sign.until - sign.from, *campaign, sign.proof)).collect();
+        delays.sort();
+        let (amount, campaign, arrival) = delays[delays.len() / 2];
+        let what = format!(
+            "Requests for votes took about {} to arrive; the election timeout is {}.",
+            span(amount),
+            span(night.election_timeout)
+        );
+        let times = (late[0].0.from - night.election_timeout, late[late.len() - 1].0.until);
+        let trouble =
+            Trouble::new(Cause::SlowNetwork, Vec::new(), times, Gravity::Fault, what).shown_by([campaign, arrival]);
+        Trouble {
+            amount,
+            harm: times.1 - times.0,
+            ..trouble.doubting("Whether the network was slow, or all machines were overloaded.")
+        }
+    };
+    times.filter(is_general).map(judge).collect()
 }
 
 /// What the campaigns of `member` show: who does not log its requests, and which leader it does not hear.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 pub use kinds::Cause;
 
-use crate::event::{Kind, Micros, SECOND};
+use crate::event::{Event, Kind, Micros, SECOND};
 use crate::leaders::{self, Election};
 use crate::member::Proof;
 use crate::night::Night;
@@ -165,7 +165,11 @@ pub(crate) fn find(night: &mut Night) {
 fn share_out_elections(night: &Night, troubles: &mut [Trouble]) -> Vec<Election> {
     let elections: Vec<&Election> = night.elections.iter().filter(|election| !election.is_planned).collect();
     // The rank of the first trouble that explains each election. Slowness is often the effect of something else.
-    let rank = |trouble: &Trouble| u8::from(matches!(trouble.cause, Cause::Overload | Cause::SlowNetwork));
+    let rank = |trouble: &Trouble| match trouble.cause {
+        Cause::Overload => 2,
+        Cause::SlowNetwork => 1,
+        _ => 0,
+    };
     let mut ranks = vec![None; elections.len()];
     troubles.sort_by_key(rank);
     let after = 3 * night.election_timeout + 2 * SECOND;
@@ -202,14 +206,25 @@ fn explains(night: &Night, trouble: &Trouble, election: &Election) -> bool {
         Cause::Partition | Cause::OneWayLink | Cause::SlowNetwork | Cause::LostMajority | Cause::ForcedNewCluster => {
             true
         }
+        Cause::Overload => {
+            // Requests are slow during any election. Only slowness that began before it can be its cause.
+            let is_long = |event: &Event| match event.fact.kind {
+                Kind::LateHeartbeat => event.fact.value >= night.election_timeout / 3,
+                Kind::SlowRequest => {
+                    event.fact.value >= night.election_timeout / 2
+                        && event.at - event.fact.value < election.missed - night.election_timeout / 4
+                }
+                _ => false,
+            };
+            let mut lines =
+                night.lines_between(trouble.members[0], election.missed - 10 * SECOND, election.at + 10 * SECOND);
+            (is_of_leader || is_of_all || lacked_followers) && lines.any(|(_, event)| is_long(event))
+        }
         _ => {
             is_of_leader
                 || is_of_all
                 || lacked_followers
-                || trouble
-                    .members
-                    .iter()
-                    .any(|&member| logged(member, Kind::Campaign) && trouble.cause != Cause::Overload)
+                || trouble.members.iter().any(|&member| logged(member, Kind::Campaign))
         }
     }
 }

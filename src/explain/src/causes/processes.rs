@@ -47,7 +47,7 @@ fn forced(night: &Night, proof: Proof) -> Trouble {
     let lives =
         |other: usize| night.members[other].runs_at(at) && night.members[other].log_end().is_some_and(|end| end > at);
     let (gravity, more) =
-        if others().any(lives) { (Gravity::Lasting, ", while other members still ran") } else { (Gravity::Fault, "") };
+        if others().any(lives) { (Gravity::Grave, ", while other members still ran") } else { (Gravity::Fault, "") };
     let what = format!("{} was started with --force-new-cluster{more}.", night.name(proof.member));
     Trouble::new(Cause::ForcedNewCluster, vec![proof.member], (at, at), gravity, what).shown_by([proof])
 }

@@ -33,6 +33,12 @@ pub fn check(night: &Night) -> Vec<Trouble> {
         .filter(|(_, event)| matches!(event.fact.kind, Kind::Leader | Kind::Became(Role::Leader)))
         .collect();
     claims.sort_by_key(|(_, event)| event.at);
+    // A forced member has a cluster of its own.
+    let was_forced: Vec<bool> = night
+        .members
+        .iter()
+        .map(|member| member.logged(Kind::Started(Start::Forced), Micros::MIN, Micros::MAX))
+        .collect();
     let mut leaders = BTreeMap::new();
     for (proof, event) in claims.into_iter().filter(|(_, event)| event.fact.term > 0) {
         let leader = if event.fact.kind == Kind::Leader { event.fact.peer } else { event.fact.own };
@@ -40,6 +46,8 @@ pub fn check(night: &Night) -> Vec<Trouble> {
         let &mut (first, first_proof) = leaders.entry((era, event.fact.term)).or_insert((leader, proof));
         if let (Some(one), Some(other)) = (night.index_of(first), night.index_of(leader))
             && one != other
+            && !was_forced[one]
+            && !was_forced[other]
         {
             let what = format!("Both {} and {} led in term {}.", night.name(one), night.name(other), event.fact.term);
             let times = (night.event(first_proof).at, event.at);

@@ -133,8 +133,11 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
 fn overload(night: &Night, lines: &Lines<'_>) -> Trouble {
     let (member, (from, until)) = (lines[0].0.member, times(lines));
     let mut parts = Vec::new();
-    let kinds =
-        [(Kind::LateHeartbeat, "late heartbeat"), (Kind::SlowRequest, "slow request"), (Kind::TimedOut, "timeout")];
+    let kinds = [
+        (Kind::LateHeartbeat, "late heartbeat"),
+        (Kind::SlowRequest, "slow-request warning"),
+        (Kind::TimedOut, "timeout"),
+    ];
     for (kind, noun) in kinds {
         let Some((_, event)) = worst(lines, kind) else { continue };
         let number: u64 =
@@ -159,9 +162,14 @@ fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
         night.name(member),
         count(total(lines), "warning")
     );
-    let gravity = if lines.len() >= 3 || fill_the_logs(night, lines) { Gravity::Warning } else { Gravity::Slight };
-    let trouble = Trouble::new(Cause::SlowNetwork, vec![member], times(lines), gravity, what).shown_by([lines[0].0]);
-    trouble.doubting("Whether the network was slow, or the member that should receive them.")
+    let gravity = if lines.len() >= 4 || fill_the_logs(night, lines) { Gravity::Warning } else { Gravity::Slight };
+    let (proof, slowest) = worst(lines, Kind::Congested).unwrap_or(lines[0]);
+    let trouble =
+        Trouble::new(Cause::SlowNetwork, vec![member], times(lines), gravity, what).shown_by([proof, lines[0].0]);
+    Trouble {
+        amount: slowest.fact.value / 2,
+        ..trouble.doubting("Whether the network was slow, or the member that should receive them.")
+    }
 }
 
 fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {

@@ -90,7 +90,7 @@ impl Heap {
             stream.series.clear();
         }
         let text = if matches!(fact.kind, Kind::Alive | Kind::About) { Box::default() } else { text_of(line) };
-        let event = Event { fact, at, until: at, count: 1, file: stream.file, line: number, text };
+        let event = Event { fact, at, until: at, count: 1, file: stream.file, first_line: number, line: number, text };
         self.bytes += size(&event);
         stream.events.push((event, basis));
         if self.bytes > BYTES_MAX {

@@ -44,7 +44,10 @@ const SURE: &[(&[&str], Meaning)] = &[
         Some(Fact::new(Kind::Became(Role::Follower)).own(id(m.after)).term(past(m.after, " term: ").and_then(number)).notes(peers))
     }),
     (&[" switched to configuration voters=("], |m| {
-        Some(m.raft(Kind::About)?.term(None).notes(m.after.split(')').next()?.split(' ').filter_map(number).map(Note::Peer)))
+        // Before 3.7 these ids are decimal.
+        let voters = m.after.split(')').next()?;
+        let read = if voters.contains(char::is_alphabetic) { id } else { number };
+        Some(m.raft(Kind::About)?.term(None).notes(voters.split(' ').filter_map(read).map(Note::Peer)))
     }),
     // Starts and stops.
     (&["starting an etcd server"], |m| m.settings()),
@@ -90,6 +93,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["dropped internal Raft message", "dropped internal raft message", "dropped Raft message", "sending buffer is full"], |m| {
         m.with_peer(if m.fields.get("remote-peer-active") == Some("false") { Kind::Alive } else { Kind::Congested })
     }),
+    (&["prober found high round-trip time"], |m| Some(m.with_peer(Kind::Congested)?.value(m.duration("rtt", "")))),
     (&["rejected connection"], |m| {
         let error = m.fields.get("error").unwrap_or(m.after);
         let is_tls = ["x509", "certificate", "does not match any"].iter().any(|words| error.contains(words));
@@ -106,6 +110,7 @@ const SURE: &[(&[&str], Meaning)] = &[
         Some(Fact::new(Kind::LateHeartbeat).value(m.duration("exceeded-duration", past(m.after, " for ").unwrap_or_default())))
     }),
     (&["apply request took too long", "apply entries took too long"], |m| m.lasting(Kind::SlowRequest, "took")),
+    (&["request stats"], |m| Some(Fact::new(Kind::SlowRequest).value(Some(m.duration("time spent", "")?)))),
     (&["request \""], |m| {
         let took = m.after.rsplit_once("took too long (")?.1;
         Some(Fact::new(Kind::SlowRequest).value(m.duration("took", took)))
@@ -168,13 +173,15 @@ const COMMON: &[(&[&str], Meaning)] = &[
     (&["out of memory", "cannot allocate memory"], |_| ended(Ending::OutOfMemory)),
     (&["address already in use", "cannot assign requested address", "permission denied", "no such file or directory", "flag provided but not defined"],
         |_| ended(Ending::Configuration)),
-    (&["invalid database", "invalid page type", "Page expected to be", "already freed", "unexpected fault address", "bucket not found"],
+    (&["invalid database", "invalid page type", "Page expected to be", "already freed", "unexpected fault address", "bucket not found", "proto: ", "wal: ", "walpb: "],
         |_| ended(Ending::Damaged)),
 ];
 
 /// The fields that are shown after a message.
-const SHOWN_FIELDS: [&str; 12] = [
+const SHOWN_FIELDS: [&str; 14] = [
     "took",
+    "time spent",
+    "rtt",
     "stalled-ms",
     "exceeded-duration",
     "clock-drift",

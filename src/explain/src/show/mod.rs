@@ -125,7 +125,7 @@ impl Night {
         match (broken.is_empty(), self.elections.len()) {
             (false, _) => format!("BROKEN: {}.", list(broken)),
             (true, 0) => "not checked; the logs have no election.".to_owned(),
-            (true, terms) => format!("they hold in {} and over {}.", count(terms, "term"), count(restarts, "restart")),
+            (true, terms) => format!("none is broken in {} and {}.", count(terms, "term"), count(restarts, "restart")),
         }
     }
 

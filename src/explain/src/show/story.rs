@@ -1,9 +1,9 @@
 //! The night as a list of short sentences, each with its time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::causes::Cause;
-use crate::event::{Kind, Micros, SECOND, Start};
+use crate::event::{Ending, Kind, Micros, SECOND, Start};
 use crate::member::{Exit, Standing};
 use crate::night::Night;
 use crate::words::{list, span};
@@ -33,9 +33,16 @@ impl Night {
                 let how = match down.exit {
                     Exit::Stopped => "is stopped",
                     Exit::Vanished => "is gone",
+                    Exit::Failed(Ending::Removed) => "ends: it is no member",
+                    Exit::Failed(Ending::Killed | Ending::OutOfMemory) => "is killed",
                     Exit::Failed(_) => "ends with an error",
                 };
-                add(down.from, format!("{name} {how}"));
+                // A start that fails may log nothing but its error.
+                let failed = self.event(down.proof).at;
+                if matches!(down.exit, Exit::Failed(_)) && failed - down.from > SECOND {
+                    add(down.from, format!("{name} is stopped"));
+                }
+                add(if down.exit == Exit::Vanished { down.from } else { failed }, format!("{name} {how}"));
             }
             let is_learner = member.learner_until.is_some();
             member
@@ -74,7 +81,10 @@ impl Night {
                     Start::Again => "",
                     Start::Forced => " with --force-new-cluster",
                 };
-                add(together[0].0, format!("{} {verb}{how}", list(together.iter().map(|(_, name)| name))));
+                add(
+                    together[0].0,
+                    format!("{} {verb}{how}", list(together.iter().map(|(_, name)| name).collect::<BTreeSet<_>>())),
+                );
             }
         }
         for trouble in self.troubles.iter().filter(|trouble| trouble.matters() || trouble.is_absence()) {

@@ -33,6 +33,9 @@ const LOOK_LATER: Duration = Duration::from_secs(30);
 /// A larger difference of the clocks gives a warning.
 const DIFFERENCE_MAX_NS: i128 = 1_000_000_000;
 
+/// A longer round trip gives a warning. A slow network that causes no election would leave no other line.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+
 /// Probes `peer`. Runs until it is dropped.
 pub async fn probe(peer: Arc<Peer>) {
     let mut connection = None;
@@ -50,7 +53,13 @@ pub async fn probe(peer: Arc<Peer>) {
             let result = ask(&peer, &mut connection).await;
             let mut probed = peer.probed.lock().unwrap_or_else(PoisonError::into_inner);
             match result {
-                Ok(answer) => probed.record(answer.round_trip, answer.theirs_ns, answer.received),
+                Ok(answer) => {
+                    if answer.round_trip > ROUND_TRIP_MAX {
+                        let rtt = GoDuration::from(answer.round_trip);
+                        tracing::warn!(remote_peer_id = %peer.id(), %rtt, "prober found high round-trip time");
+                    }
+                    probed.record(answer.round_trip, answer.theirs_ns, answer.received);
+                }
                 Err(error) => {
                     connection = None;
                     probed.fail(error.to_string());

@@ -105,6 +105,7 @@ pub fn all(program: &str) -> Command {
                 .arg(wal_dir())
                 .arg(value("to", "DIR", "The new directory").value_hint(ValueHint::DirPath)),
         )
+        .subcommand(explain())
         .subcommand(command("version", "Prints the version"))
         .subcommand(
             command("completion", "Prints the completion script of a shell")
@@ -114,6 +115,20 @@ pub fn all(program: &str) -> Command {
                 ))
                 .arg(words("SHELL")),
         )
+}
+
+fn explain() -> Command {
+    command("explain", "Tells from the logs of the members what happened to a cluster, and why")
+        .long_about(
+            "Tells from the logs of the members what happened to a cluster, and why. It reads the logs of etcd 2 to 3.7, k3s \
+             and Quorate, also gzipped or behind the prefixes of journald, Docker and kubectl. A LOG is a file, a directory, \
+             or - for the standard input. Every format except json prints text.",
+        )
+        .arg(words("LOG"))
+        .arg(value("report", "FILE", "Also write a page with a timeline").value_hint(ValueHint::FilePath))
+        .arg(switch("all", "Leave nothing out to fit a screen"))
+        .arg(switch("unplaced", "Only list the lines that are not recognised as a member's"))
+        .arg(value("cluster", "ID", "The cluster, if the logs are of several (default: the one with the most logs)"))
 }
 
 fn restore() -> Command {

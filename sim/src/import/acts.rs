@@ -1,0 +1,377 @@
+//! Turns what the logs tell into the steps of a timeline.
+
+use std::collections::BTreeSet;
+
+use quorate_explain::{Cause, Down, Ending, Exit, Micros, Night, Proof, SECOND, Trouble, count};
+
+use super::cast::Cast;
+
+/// A scenario has at most this many acts, those around the likely cause.
+const ACTS_MAX: usize = 12;
+
+/// The quota in a scenario. One put of a little more exceeds it.
+const QUOTA_BYTES: u64 = 1_000_000;
+
+/// A usual sync of the simulated disk takes about this many microseconds.
+const SYNC: Micros = 700;
+
+/// One line of the timeline.
+pub struct Step {
+    /// Its time in the logs.
+    pub at: Micros,
+    /// Its words.
+    pub deed: String,
+    /// The log line from which it comes.
+    pub proof: Option<Proof>,
+    /// For an expectation: what happened then.
+    pub outcome: Option<String>,
+    /// Why it failed when it was played.
+    pub unmet: Option<String>,
+}
+
+/// The steps of one trouble, one restart or one change of members.
+#[derive(Default)]
+struct Act {
+    steps: Vec<Step>,
+    /// The member to which it happens.
+    member: Option<usize>,
+    /// True if that member takes no part afterwards.
+    is_final: bool,
+    /// The number of elections that it caused, if that is to be expected again.
+    elections: Option<usize>,
+}
+
+impl Act {
+    fn on(member: usize) -> Self {
+        Self { member: Some(member), ..Self::default() }
+    }
+
+    fn at(mut self, at: Micros, deed: impl Into<String>, proof: Option<Proof>) -> Self {
+        self.steps.push(Step { at, deed: deed.into(), proof, outcome: None, unmet: None });
+        self
+    }
+
+    fn then(self, deed: impl Into<String>) -> Self {
+        let at = self.until();
+        self.at(at, deed, None)
+    }
+
+    fn expecting(self, condition: impl AsRef<str>, outcome: impl Into<String>) -> Self {
+        let mut act = self.then(format!("expect {}", condition.as_ref()));
+        act.steps.last_mut().expect("one was just added").outcome = Some(outcome.into());
+        act
+    }
+
+    fn losing(self, machine: &str) -> Self {
+        Self { is_final: true, ..self.then(format!("lose {machine}")) }
+    }
+
+    fn from(&self) -> Micros {
+        self.steps.first().map_or(0, |step| step.at)
+    }
+
+    fn until(&self) -> Micros {
+        self.steps.last().map_or(0, |step| step.at)
+    }
+}
+
+/// The `option` lines.
+pub fn settings(night: &Night) -> Vec<String> {
+    let mut settings = Vec::new();
+    let election = night.election_timeout as u64 / 1000;
+    // A member refuses an election timeout of less than five heartbeats.
+    let heartbeat = night.setting("heartbeat-interval").unwrap_or(100).min(election / 5).max(1);
+    settings.extend([format!("heartbeat-interval {heartbeat}"), format!("election-timeout {}", election.max(5))]);
+    let is_old = |program: &str| {
+        ["etcd 2.", "etcd 3.0.", "etcd 3.1.", "etcd 3.2.", "etcd 3.3.", "etcd 3.4."]
+            .iter()
+            .any(|old| program.starts_with(old))
+    };
+    let has_old_default = night.members.iter().filter_map(|member| member.program()).any(is_old);
+    if night.setting("pre-vote").map_or(has_old_default, |value| value == 0) {
+        settings.push("pre-vote false".to_owned());
+    }
+    settings.extend(
+        night.setting("snapshot-count").filter(|count| *count > 0).map(|count| format!("snapshot-count {count}")),
+    );
+    if night.troubles.iter().any(|trouble| trouble.cause == Cause::QuotaFull) {
+        settings.push(format!("quota-backend-bytes {QUOTA_BYTES}"));
+    }
+    settings
+}
+
+/// The steps in their order, and what was left out.
+pub fn steps(night: &Night, cast: &Cast) -> (Vec<Step>, Vec<String>) {
+    let (mut acts, mut left_out) = (Vec::new(), BTreeSet::new());
+    for trouble in &night.troubles {
+        match of_trouble(night, cast, trouble) {
+            Some(act) if act.steps.is_empty() => {}
+            Some(act) => acts.push(act),
+            None if trouble.cause == Cause::Unknown => {
+                drop(left_out.insert("elections whose reason the logs lack".to_owned()))
+            }
+            None => drop(left_out.insert(trouble.cause.title().to_owned())),
+        }
+    }
+    for (at, member) in night.members.iter().enumerate() {
+        let Some(machine) = cast.machine(at) else { continue };
+        acts.extend(member.downs.iter().filter_map(|down| of_down(night, at, &machine, down)));
+        acts.extend(changes(night, at, &machine));
+    }
+    acts.sort_by_key(Act::from);
+    let cause = night.cause().map_or(night.end, |cause| cause.from);
+    let first =
+        acts.partition_point(|act| act.from() < cause).saturating_sub(3).min(acts.len().saturating_sub(ACTS_MAX));
+    if acts.len() > ACTS_MAX {
+        left_out.insert(format!("{} further from the cause", count(acts.len() - ACTS_MAX, "event")));
+    }
+    let mut acts: Vec<Act> = acts.into_iter().skip(first).take(ACTS_MAX).collect();
+    // Every run ends with a cluster that serves, so a majority must stay.
+    let mut gone = BTreeSet::new();
+    acts.retain(|act| match act.member {
+        Some(member) if gone.contains(&member) => false,
+        Some(_) if act.is_final && 2 * (gone.len() + 1) >= cast.founders => {
+            left_out.insert("the loss of a majority for good".to_owned());
+            false
+        }
+        member => {
+            gone.extend(member.filter(|_| act.is_final));
+            true
+        }
+    });
+    let ends: Vec<_> = acts.iter().filter(|act| act.is_final).map(|act| (act.member, act.from())).collect();
+    for act in acts.iter_mut().filter(|act| !act.is_final) {
+        act.steps.retain(|step| !ends.iter().any(|(member, end)| *member == act.member && step.at >= *end));
+    }
+    (timeline(night, cast, acts), Vec::from_iter(left_out))
+}
+
+/// Puts the leader of the logs in place before each act, and expects its elections after it.
+fn timeline(night: &Night, cast: &Cast, mut acts: Vec<Act>) -> Vec<Step> {
+    acts.retain(|act| !act.steps.is_empty());
+    let times: Vec<_> = acts.iter().map(|act| (act.from(), act.until())).collect();
+    let (mut steps, mut end) = (Vec::new(), night.begin);
+    for (number, mut act) in acts.into_iter().enumerate() {
+        let (from, until) = times[number];
+        let is_first = times[..number].iter().all(|(_, other)| *other < from - 2 * SECOND);
+        let is_alone = is_first && times.get(number + 1).is_none_or(|(next, _)| *next > until + 2 * SECOND);
+        let mut before = Act::default();
+        if let Some(leader) =
+            night.leader_at(from).and_then(|leader| cast.machine(leader)).filter(|_| is_first && cast.founders > 1)
+        {
+            before = before.at(from - SECOND, format!("try move leader to {leader}"), None);
+        }
+        let term = format!("T{}", number + 1);
+        if let Some(elections) = act.elections.filter(|elections| is_first && (is_alone || *elections > 0)) {
+            before = before.at(from, format!("let {term} be term of the leader"), None);
+            act = match elections {
+                0 => act
+                    .at(until + 2 * SECOND, "wait", None)
+                    .expecting(format!("term of the leader is {term}"), "the leader stayed"),
+                _ => act.expecting(format!("term of the leader is at least {term} + 1 within 10s"), "a new election"),
+            };
+        }
+        end = end.max(act.until());
+        steps.extend(before.steps.into_iter().chain(act.steps));
+    }
+    steps.retain(|step| step.deed != "wait" || step.proof.is_some());
+    steps.sort_by_key(|step| step.at);
+    let patience = 20 + 10 * night.election_timeout / SECOND;
+    steps.extend(Act::default().at(end + 2 * SECOND, format!("expect all serves within {patience}s"), None).steps);
+    steps
+}
+
+/// `None` if the simulator cannot play the trouble. An act without steps is not needed.
+fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
+    let (from, proof) = (trouble.from, trouble.proofs.first().copied());
+    let until = if trouble.is_over {
+        trouble.until
+    } else {
+        trouble.until.max(night.end).max(from + 5 * night.election_timeout)
+    };
+    let member = trouble.members.first().copied();
+    let is_away = matches!(trouble.cause, Cause::FrozenMember | Cause::MemberDown | Cause::MemberUnreachable);
+    let is_played_as_down =
+        member.is_some_and(|member| night.members[member].downs.iter().any(|down| down.from == from));
+    let one = || Some((Act::on(member?), cast.machine(member?)?));
+    let act = match trouble.cause {
+        _ if !trouble.matters() && !is_away => return Some(Act::default()),
+        Cause::MemberCrashed | Cause::OutOfMemory | Cause::BadConfiguration | Cause::DiskError => {
+            return Some(Act::default());
+        }
+        Cause::MemberDown if is_played_as_down => return Some(Act::default()),
+        // The founders are not started at the same instant.
+        _ if is_away && !trouble.matters() && night.leader_at(from).is_none() && trouble.is_over => {
+            return Some(Act::default());
+        }
+        Cause::MemberDown => {
+            one().map(|(act, m)| act.at(from, format!("kill {m}"), proof).at(until, format!("start {m}"), None))?
+        }
+        Cause::FrozenMember => {
+            one().map(|(act, m)| act.at(from, format!("pause {m}"), proof).at(until, format!("resume {m}"), None))?
+        }
+        Cause::TlsFailure if trouble.until == from && trouble.is_over => return None,
+        Cause::MemberUnreachable | Cause::TlsFailure => {
+            one().map(|(act, m)| act.at(from, format!("isolate {m}"), proof).at(until, "mend all links", None))?
+        }
+        Cause::Partition | Cause::OneWayLink => {
+            let mut act = Act::default();
+            for &(sender, receiver) in &trouble.links {
+                let (a, b, proof) =
+                    (cast.machine(sender)?, cast.machine(receiver)?, proof.filter(|_| act.steps.is_empty()));
+                act = match trouble.cause {
+                    Cause::Partition if sender > receiver => act,
+                    Cause::Partition => act.at(from, format!("partition {a} from {b}"), proof),
+                    _ => act.at(from, format!("cut {a} -> {b}"), proof),
+                };
+            }
+            act.at(until, "mend all links", None)
+        }
+        Cause::SlowDisk | Cause::Overload => {
+            let (act, m) = one()?;
+            let percent = trouble.amount.clamp(SECOND / 10, 30 * SECOND) / SYNC / 10 * 1000;
+            let until = if trouble.cause == Cause::SlowDisk {
+                until.max(from + 2 * trouble.amount.min(30 * SECOND))
+            } else {
+                until
+            };
+            let act = act.at(from, format!("slow disk of {m} to {percent}%"), proof).at(
+                until,
+                format!("mend disk of {m}"),
+                None,
+            );
+            match trouble.cause {
+                Cause::SlowDisk => act.expecting(
+                    format!("log of {m} has \"slow fdatasync\" within 5s"),
+                    format!("{m} warned of its disk"),
+                ),
+                _ => act,
+            }
+        }
+        Cause::SlowNetwork => {
+            let latency = (trouble.amount / 1500).max(night.election_timeout / 4000);
+            Act::default().at(from, format!("network latency {latency}ms spread {latency}ms"), proof).at(
+                until,
+                "mend network",
+                None,
+            )
+        }
+        Cause::LostMajority => {
+            let act = Act::default().at(
+                from + (until - from).min(4 * night.election_timeout) - SECOND / 10,
+                "wait",
+                trouble.proofs.last().copied(),
+            );
+            return Some(act.expecting("no leader within 1s", "no member led"));
+        }
+        Cause::QuotaFull => {
+            let act =
+                Act::default().at(from, format!("try put large = 1 padded to {} bytes", QUOTA_BYTES * 11 / 10), proof);
+            return Some(refusing_writes(act).at(until, "disarm alarms", None));
+        }
+        Cause::DiskFull => {
+            let (act, m) = one()?;
+            let mut act = act.at(from, format!("leave 1024 bytes on disk of {m}"), proof);
+            act = if is_played_as_down {
+                act.expecting(format!("{m} ended within 5s"), format!("{m} ended"))
+            } else {
+                refusing_writes(act)
+            };
+            return Some(act.at(until, format!("free disk of {m}"), None));
+        }
+        Cause::ClockDrift => {
+            let (act, m) = one()?;
+            let act = act.at(
+                night.begin,
+                format!("move clock of {m} by {:+}ms", trouble.amount.clamp(-YEAR, YEAR) / 1000),
+                proof,
+            );
+            let ahead = if trouble.amount > 0 { m } else { format!("all but {m}") };
+            let act = act.at(night.end + SECOND, "wait", None);
+            return Some(act.expecting(
+                format!("log of {ahead} has \"the clock difference against peer\" within 40s"),
+                "the clocks were seen to differ",
+            ));
+        }
+        Cause::WipedMember => {
+            let (act, m) = one()?;
+            let act = act.at(from, format!("wipe {m}"), proof);
+            return Some(
+                act.expecting(
+                    format!("start {m} fails with \"has already been bootstrapped\""),
+                    format!("{m} could not take part again"),
+                )
+                .losing(&m),
+            );
+        }
+        Cause::CorruptData => {
+            let (act, m) = one()?;
+            let act = act.at(from, format!("stop {m}"), proof).then(format!("flip a bit in the log of {m}"));
+            return Some(act.expecting(format!("start {m} fails"), format!("{m} refused its files")).losing(&m));
+        }
+        Cause::ForeignCluster => {
+            // A stranger has the URLs of this cluster only if it takes the place of a member.
+            let is_follower = |at: &usize| cast.machine(*at).is_some() && night.leader_at(from) != Some(*at);
+            let member = member
+                .filter(|at| cast.machine(*at).is_some())
+                .or_else(|| (0..night.members.len()).rfind(is_follower))?;
+            let m = cast.machine(member)?;
+            let act = Act::on(member)
+                .at(from, format!("lose {m}"), proof)
+                .then(format!("start {m} with --initial-cluster-token=other"));
+            let act = act.expecting(
+                format!("log of all but {m} has \"cluster ID mismatch\" within 10s"),
+                "the members refused the stranger",
+            );
+            return Some(act.at(until, "wait", None).losing(&m));
+        }
+        Cause::RemovedMember => {
+            let (act, m) = one()?;
+            return Some(
+                act.at(from, format!("kill {m}"), proof)
+                    .expecting(format!("start {m} fails with \"removed\""), format!("{m} was refused")),
+            );
+        }
+        Cause::TwoLeaders | Cause::LostWrites | Cause::ForcedNewCluster | Cause::Unknown => return None,
+    };
+    Some(Act { elections: Some(trouble.elections), ..act })
+}
+
+const YEAR: Micros = 365 * 86_400 * SECOND;
+
+fn refusing_writes(act: Act) -> Act {
+    let act = act.expecting("alarms of the leader is at least 1 within 5s", "an alarm was raised");
+    act.expecting("put x = 1 at the leader fails with \"database space exceeded\"", "writes were refused")
+}
+
+/// A stop or a crash, and the next start.
+fn of_down(night: &Night, member: usize, machine: &str, down: &Down) -> Option<Act> {
+    let is_missed =
+        |trouble: &Trouble| trouble.members.contains(&member) && trouble.until >= down.from && trouble.matters();
+    let is_shutdown = down.until.is_none() && down.exit == Exit::Stopped && !night.troubles.iter().any(is_missed);
+    let has_left = night.members[member].left.is_some_and(|left| left <= down.from + SECOND);
+    if is_shutdown || has_left || down.exit == Exit::Failed(Ending::DiskFull) {
+        return None;
+    }
+    let verb = if down.exit == Exit::Stopped { "stop" } else { "kill" };
+    let until = down.until.unwrap_or(night.end.max(down.from + 5 * night.election_timeout));
+    let act = Act::on(member).at(down.from, format!("{verb} {machine}"), Some(down.proof));
+    let crash = night.troubles.iter().find(|trouble| trouble.from == down.from && trouble.members == [member]);
+    Some(Act { elections: crash.map(|crash| crash.elections), ..act.at(until, format!("start {machine}"), down.back) })
+}
+
+/// The addition, the promotion and the removal of a member.
+fn changes(night: &Night, member: usize, machine: &str) -> Vec<Act> {
+    let (own, mut acts) = (&night.members[member], Vec::new());
+    if let Some(joined) = own.joined {
+        let learner = if own.learner_until.is_some() { " as learner" } else { "" };
+        acts.push(Act::on(member).at(joined, format!("add {machine}{learner}"), None).then(format!("start {machine}")));
+        let promoted = own.learner_until.filter(|at| (joined..=night.end).contains(at));
+        acts.extend(promoted.map(|at| Act::on(member).at(at, format!("promote {machine}"), None)));
+    }
+    if let Some(left) = own.left {
+        let act = Act::on(member).at(left.max(night.begin - 5 * SECOND), format!("remove {machine}"), None);
+        acts.push(act.then(format!("expect {machine} ended with \"removed\" within 20s")));
+    }
+    acts
+}

@@ -1,0 +1,54 @@
+//! Gives each member of the logs a machine of the simulator.
+
+use quorate_explain::{Cause, Member, Micros, Night, Standing};
+
+/// Further members get no machine.
+const FOUNDERS_MAX: usize = 9;
+const SPARES_MAX: usize = 4;
+
+/// The machines of a scenario.
+pub struct Cast {
+    /// The number of members at the beginning.
+    pub founders: usize,
+    /// The number of members that are added later.
+    pub spares: usize,
+    /// The number of each member's machine, by the member's index.
+    numbers: Vec<Option<usize>>,
+}
+
+impl Cast {
+    /// The founders come first, in the order of their names.
+    pub fn of(night: &Night) -> Self {
+        let calls_again = |at: usize| {
+            night.troubles.iter().any(|trouble| trouble.cause == Cause::RemovedMember && trouble.members == [at])
+        };
+        let takes_part = |(at, member): &(usize, &Member)| {
+            member.standing == Standing::Member && (member.left != Some(Micros::MIN) || calls_again(*at))
+        };
+        let (mut first, mut later): (Vec<_>, Vec<_>) =
+            night.members.iter().enumerate().filter(takes_part).partition(|(_, member)| member.joined.is_none());
+        first.truncate(FOUNDERS_MAX);
+        later.truncate(SPARES_MAX);
+        let founders = first.len().max(night.voters_and_quorum(night.begin).0).min(FOUNDERS_MAX);
+        let mut numbers = vec![None; night.members.len()];
+        for ((at, _), number) in first.iter().zip(1..).chain(later.iter().zip(founders + 1..)) {
+            numbers[*at] = Some(number);
+        }
+        Self { founders, spares: later.len(), numbers }
+    }
+
+    /// The machine of a member, such as `m2`.
+    pub fn machine(&self, member: usize) -> Option<String> {
+        self.numbers[member].map(|number| format!("m{number}"))
+    }
+
+    /// What a member is called in comments.
+    pub fn alias(&self, member: usize) -> String {
+        self.machine(member).unwrap_or_else(|| "another".to_owned())
+    }
+
+    /// The aliases of several members.
+    pub fn all(&self, members: &[usize]) -> String {
+        members.iter().map(|&member| self.alias(member)).collect::<Vec<_>>().join(", ")
+    }
+}
