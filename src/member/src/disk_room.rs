@@ -40,7 +40,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmType, InternalRaftRequest};
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
-use quorate_runtime::{Rt, mark};
+use quorate_runtime::{Rt, bug, mark};
 use quorate_store::StoreReader;
 use quorate_types::{Error, MemberId};
 
@@ -94,9 +94,13 @@ fn log_bytes_max(volume_bytes: u64) -> u64 {
     volume_bytes / LOG_VOLUME_PART
 }
 
+/// etcd's line for an alarm that the quota causes.
+const OVER_QUOTA: &str = "message exceeded backend quota; raising alarm";
+
 /// Raises the NOSPACE alarm of the member `own`, which has applied an entry that did not fit its quota. Does not wait
 /// until the alarm is applied.
 pub fn raise_for_quota(proposer: &Arc<Proposer>, own: MemberId) {
+    tracing::warn!("{OVER_QUOTA}");
     proposer.raise_alarm(AlarmType::Nospace, own);
 }
 
@@ -112,10 +116,11 @@ pub async fn admit_to_quota(
     }
     mark!("quota_used_up");
     // The client gets its error even if this fails. The next write that exceeds the quota will try again.
-    if !is_raised_by(reader, own)
-        && let Err(error) = proposer.propose_alarm(AlarmAction::Activate, AlarmType::Nospace, own).await
-    {
-        tracing::warn!(%error, "failed to raise the NOSPACE alarm");
+    if !is_raised_by(reader, own) && !bug!("quota-refuses-without-an-alarm") {
+        tracing::warn!("{OVER_QUOTA}");
+        if let Err(error) = proposer.propose_alarm(AlarmAction::Activate, AlarmType::Nospace, own).await {
+            tracing::warn!(%error, "failed to raise the NOSPACE alarm");
+        }
     }
     Err(Error::NoSpace)
 }
