@@ -23,6 +23,8 @@ BUILD_ALL := env OUTER_RUSTC_WRAPPER=$(RUSTC_WRAPPER) RUSTC_WRAPPER=$(abspath pa
 
 # The debug build of the simulator, because it builds fastest. `make nightly` uses the build that runs fastest.
 SIMULATOR := $(TARGET)/debug/quorate-sim
+# The program for the scenarios that need real processes.
+REAL_SERVER := --server $(TARGET)/debug/quorate-with-bugs --logs $(TARGET)/logs
 
 # What `make install` and the packages contain. BINARY=path replaces the release build by another program.
 PROGRAM := $(or $(BINARY),$(TARGET)/release/quorate)
@@ -31,8 +33,8 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 
 # Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
 # that keep a core busy.
-SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
-CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration moves take-over chaos flaws
+SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl player go python bolt wal tokens durability syscalls
+CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration real incidents moves take-over chaos flaws
 
 .PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak coverage mutants same-trace nightly clean
 
@@ -101,11 +103,11 @@ unit: ## run unit, golden and property tests, and the simulator's chaos seeds
 sim: ## run only the simulator's chaos seeds (SIM_SEEDS=n for more, SIM_SEED=n for a single seed)
 	$(CARGO) test $(WORKSPACE) --test chaos -- --nocapture
 
-scenarios: sim-binary ## every scenario on 50 seeds, then with each seeded bug that it must catch
-	$(SIMULATOR) scenario scenarios --seeds 50 --bug-seeds 200
+scenarios: sim-binary server-with-bugs ## every scenario on 50 seeds, then with each seeded bug that it must catch
+	$(SIMULATOR) scenario scenarios --seeds 50 --bug-seeds 200 $(REAL_SERVER)
 
-bugs: sim-binary ## how many seeds it takes to catch each seeded bug
-	$(SIMULATOR) bugs
+bugs: sim-binary server-with-bugs ## how many seeds it takes to catch each seeded bug
+	$(SIMULATOR) bugs $(REAL_SERVER)
 
 fuzz-smoke: ## a short run of every fuzz target, with fixed seeds
 	$(STEP) "build" $(BUILD_ALL)

@@ -35,6 +35,7 @@ import discovery
 import durability
 import flaws
 import gateway
+import incidents
 import lease
 import logins
 import maintenance
@@ -44,6 +45,7 @@ import packages
 import postgres
 import procfile
 import proxies
+import real
 import syscalls
 import take_over
 import tls
@@ -91,6 +93,9 @@ GROUPS = {
     "syscalls": ("no answer before its fdatasync", syscalls.check),
     "cluster": ("membership changes with etcdctl", cluster.check),
     "proxy": ("proxies in front of quorate and etcd", proxies.check),
+    "player": ("quorate-sim plays a scenario on real processes", real.check_player),
+    "real": ("the documented failures on real processes", real.check_failures),
+    "incidents": ("staged incidents are explained and imported", incidents.check),
     "procfile": ("the cluster of the Procfile", procfile.check),
     "durability": ("kill -9 under load", durability.check),
     "mixed": ("quorate and etcd in one cluster", mixed.check),
@@ -133,7 +138,10 @@ def main():
     signal.signal(signal.SIGINT, signal.default_int_handler)
     options = parse_options()
     # Some programs are needed by one group only.
-    needed = {"sim": ["chaos"], "ctl": ["ctl", "ctl2"], "utl": ["utl", "moves"], "server_with_bugs": ["flaws"]}
+    needed = {
+        "sim": ["chaos", "player", "real", "incidents"], "ctl": ["ctl", "ctl2"], "utl": ["utl", "moves", "incidents"],
+        "server_with_bugs": ["flaws", "real"],
+    }
     needed = [name for name, groups in needed.items() if set(groups) & set(options.only)]
     for name in ["server", "wal_dump", "bolt_copy", "snapshot_copy", "many_calls", *needed]:
         # The tools are links to the server, which acts by their names. So links stay.

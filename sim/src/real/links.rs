@@ -1,12 +1,12 @@
 //! The network of real members. A member advertises the addresses of two proxies, for clients and for peers, and listens
-//! at two others. The proxies listen only while the member runs, so a dead member refuses connections.
+//! at two others. The proxies listen only while the member does, so a dead member refuses connections.
 //!
 //! A cut link delivers no byte in its direction and closes no connection, like a network that drops packets. Waiting
 //! bytes arrive after the repair. As in the simulator, a new connection needs both directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use quorate_sim::world::dice::Dice;
 use quorate_sim::world::net::{MachineId, NetKnobs};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
@@ -26,6 +26,12 @@ const OUTSIDER: MachineId = 0;
 
 /// The delay of a lost packet, as in the simulator.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
+
+/// The pause between two attempts to reach a member that starts, or to listen.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+
+/// How long a proxy waits for its port. A child of another run has the old socket until it executes its program.
+const PORT_WAIT: Duration = Duration::from_secs(10);
 
 /// The most bytes that are read at once, and the most such pieces that are under way in one direction.
 const PIECE_BYTES: usize = 32 << 10;
@@ -49,7 +55,13 @@ impl Ports {
     /// Chooses ports that are free at `ip`. The kernel gives them to no outgoing connection while the member is down,
     /// because those come from 127.0.0.1.
     pub fn free_at(ip: Ipv4Addr) -> io::Result<Self> {
-        let held = (0..4).map(|_| StdListener::bind((ip, 0))).collect::<io::Result<Vec<_>>>()?;
+        // A child of another run may inherit these sockets for a moment. They must not block the ports then.
+        let hold = |_| {
+            let socket = TcpSocket::new_v4()?;
+            socket.set_reuseaddr(true)?;
+            socket.bind((ip, 0).into()).map(|()| socket)
+        };
+        let held = (0..4).map(hold).collect::<io::Result<Vec<_>>>()?;
         let port = |first: usize| {
             io::Result::Ok(Port { advertised: held[first].local_addr()?, listening: held[first + 1].local_addr()? })
         };
@@ -106,9 +118,16 @@ impl Links {
 
     /// Serves a port of the machine `to`, until the future is dropped. Open connections outlast it.
     pub async fn serve(self: &Arc<Self>, to: MachineId, port: Port, is_for_peers: bool) -> io::Error {
-        let listener = match TcpListener::bind(port.advertised).await {
-            Ok(listener) => listener,
-            Err(error) => return error,
+        while TcpStream::connect(port.listening).await.is_err() {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+        let deadline = Instant::now() + PORT_WAIT;
+        let listener = loop {
+            match TcpListener::bind(port.advertised).await {
+                Ok(listener) => break listener,
+                Err(error) if Instant::now() > deadline => return error,
+                Err(_) => tokio::time::sleep(RETRY_AFTER).await,
+            }
         };
         loop {
             match listener.accept().await {

@@ -134,7 +134,8 @@ pub(super) fn figure(words: &mut LineWords) -> Result<NumberExpression, Scenario
     }
 }
 
-pub(super) const QUANTITIES: [&str; 13] = [
+pub(super) const QUANTITIES: [&str; 14] = [
+    "files",
     "term",
     "revision",
     "applied-index",
@@ -153,8 +154,8 @@ pub(super) const QUANTITIES: [&str; 13] = [
 /// Takes the name of a quantity, such as `term`. `None` if the next word names no quantity.
 pub(super) fn quantity(words: &mut LineWords) -> Option<Quantity> {
     use Quantity::{
-        Alarms, Applied, AuthRevision, Learners, LeasedKeys, Leases, Members, OwnAlarms, Revision, Roles, Term, Users,
-        V2Index,
+        Alarms, Applied, AuthRevision, Files, Learners, LeasedKeys, Leases, Members, OwnAlarms, Revision, Roles, Term,
+        Users, V2Index,
     };
     let all = [
         Term,
@@ -170,7 +171,7 @@ pub(super) fn quantity(words: &mut LineWords) -> Option<Quantity> {
         V2Index,
         Alarms,
         OwnAlarms,
-        Quantity::Files,
+        Files,
     ];
     all.into_iter().find(|quantity| words.take(&quantity.to_string()))
 }
