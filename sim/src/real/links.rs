@@ -30,7 +30,8 @@ const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// The pause between two attempts to reach a member that starts, or to listen.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 
-/// How long a proxy waits for its port. A child of another run has the old socket until it executes its program.
+/// How long a proxy waits for its port. The proxy of the previous process may still have it, or a child of another run
+/// that has not executed its program yet.
 const PORT_WAIT: Duration = Duration::from_secs(10);
 
 /// The most bytes that are read at once, and the most such pieces that are under way in one direction.

@@ -4,16 +4,22 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use quorate_runtime::Rt;
 use quorate_sim::scenario::processes::RaftView;
 use quorate_sim::world::loss::DeclaredLoss;
+use tokio::time::{sleep, timeout};
 
 use super::disk::DiskFaults;
 use super::links::Ports;
 use super::lock;
 use super::observer::Observer;
 use super::process::Process;
+
+/// How long a timeline waits for a start, and how often it asks.
+const STARTS_WITHIN: Duration = Duration::from_secs(60);
+const ASK_EVERY: Duration = Duration::from_millis(20);
 
 /// A machine. It outlives its processes.
 pub struct Machine {
@@ -31,6 +37,8 @@ pub struct Machine {
 pub struct State {
     /// The last process, unless the timeline has ended it.
     pub process: Option<Arc<Process>>,
+    /// The last process, if the timeline has killed it. The kernel may still be closing its files.
+    pub killed: Option<Arc<Process>>,
     /// The length of the log when the last process started.
     pub log_bytes_before: u64,
     /// True if the last process has ended by itself.
@@ -60,6 +68,30 @@ impl Machine {
         lock(&self.state).process.clone().filter(|process| process.end().is_none())
     }
 
+    /// Waits until a killed process has given up its files and ports.
+    pub async fn is_free(&self) {
+        let killed = lock(&self.state).killed.take();
+        if let Some(killed) = killed {
+            killed.ended().await;
+        }
+    }
+
+    /// Waits until the process answers its peers or has ended, but not for ever. A simulated start takes next to no time,
+    /// so the times of a timeline leave none for a real one.
+    pub async fn has_started(&self) {
+        let Some(process) = self.process() else { return };
+        let answers = async {
+            while self.observer.members().await.is_err() {
+                sleep(ASK_EVERY).await;
+            }
+        };
+        quorate_runtime::select! {
+            biased;
+            _ = process.ended() => {}
+            _ = timeout(STARTS_WITHIN, answers) => {}
+        }
+    }
+
     /// Opens the log for a new process.
     pub fn open_log(&self) -> io::Result<fs::File> {
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
@@ -82,7 +114,10 @@ impl Machine {
         let log = self.log_from(start);
         let last_with = |words: &str| log.lines().rfind(|line| line.contains(words));
         // A panic of Go ends with its stack.
-        let line = wanted.and_then(last_with).or_else(|| last_with("panic: ")).or_else(|| log.lines().last());
+        let line = wanted
+            .and_then(last_with)
+            .or_else(|| last_with("panic: "))
+            .or_else(|| log.lines().rfind(|line| !line.is_empty()));
         line.unwrap_or_default().to_owned()
     }
 

@@ -1,34 +1,34 @@
 //! The [`Processes`] of real members. The simulator's [`Cluster`] has no process in such a run. It still keeps the
 //! addresses, which machines are spare, and the complaints.
 
-use std::future::{pending, ready};
+mod launch;
+
+use std::future::ready;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::process::Command;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_sim::actions::Action;
 use quorate_sim::faults::Stage;
-use quorate_sim::history::revision_of;
 use quorate_sim::scenario::processes::{Processes, RaftView};
 use quorate_sim::scenario::{Deed, MachineSelector, Quantity, Scenario, Setting, rot};
 use quorate_sim::world::clock::{self, SimTime};
-use quorate_sim::world::cluster::{Cluster, FORCE_NEW_CLUSTER, machine_name};
+use quorate_sim::world::cluster::{Cluster, machine_name};
 use quorate_sim::world::dice::Dice;
 use quorate_sim::world::disk::Death;
 use quorate_sim::world::loss::DeclaredLoss;
 use quorate_sim::world::net::{MachineId, NetKnobs};
 use rustix::process::Signal;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::disk::Fuse;
 use super::links::Links;
 use super::machine::Machine;
 use super::process::Process;
-use super::program::{Programs, SEEDED_BUG};
+use super::program::Programs;
 use super::{abilities, lock, wall_clock};
 
 /// How long a member may take to stop after it was asked to.
@@ -39,12 +39,6 @@ const FUSE_WAIT: Duration = Duration::from_secs(5);
 
 /// The pause between two looks at something that is about to happen.
 const MOMENT: Duration = Duration::from_millis(10);
-
-/// The clock of a new process is moved this many times, a moment apart: a script may still execute the real program.
-const CLOCK_SETTINGS: usize = 100;
-
-/// The words with which etcd and quorate end after their removal. The timeline may learn of it only later.
-const REMOVED: &str = "permanently removed";
 
 /// The machines of a run, with everything that starts and harms their processes.
 pub struct Members {
@@ -98,6 +92,17 @@ impl Members {
         self.me.upgrade().expect("it is in use")
     }
 
+    /// Starts all members at the same time, and waits for them.
+    pub async fn found(&self) -> Result<(), String> {
+        for machine in self.cluster().members() {
+            self.launch(machine.machine, &[], false).await?;
+        }
+        for machine in &self.machines {
+            machine.has_started().await;
+        }
+        Ok(())
+    }
+
     /// Repairs everything, and starts every member.
     pub async fn heal(&self) {
         self.links.mend_all();
@@ -121,149 +126,6 @@ impl Members {
         processes.iter().for_each(|process| process.signal(Signal::KILL));
     }
 
-    async fn launch(&self, number: MachineId, flags: &[Setting], may_refuse: bool) -> Result<(), String> {
-        let machine = self.machine(number);
-        if machine.process().is_some() {
-            return Ok(());
-        }
-        let mut command = self.command(number, flags).await;
-        let disk = abilities::needs_disk_calls(&self.scenario).then(|| Arc::clone(&machine.disk));
-        machine.disk.set_fuse(Fuse::Out);
-        let process = machine.open_log().and_then(|log| {
-            command.stdout(log.try_clone()?).stderr(log);
-            Process::start(command, disk)
-        });
-        let path = &self.programs.of(number).path;
-        let process = Arc::new(process.map_err(|error| format!("cannot start {path} as {}: {error}", machine.name))?);
-        let forces = flags.iter().any(|flag| flag.name == FORCE_NEW_CLUSTER && flag.value == "true");
-        {
-            let mut state = lock(&machine.state);
-            (state.process, state.has_ended, state.paused) = (Some(Arc::clone(&process)), false, None);
-            state.kept_when_forced = state.kept_when_forced.filter(|_| !forces);
-        }
-        self.links.runs(number, process.id());
-        let with = flags.iter().filter_map(|flag| self.programs.of(number).flag_for(flag));
-        let with: String = with.map(|flag| format!(" {flag}")).collect();
-        self.tell(number, &format!("starts{with} (process {} of {path})", process.id()));
-        let members = self.shared();
-        tokio::spawn(async move { members.attend(number, process, may_refuse, forces).await });
-        Ok(())
-    }
-
-    /// The command that starts a member. If a flag is given twice, the last one counts.
-    async fn command(&self, number: MachineId, flags: &[Setting]) -> Command {
-        let (machine, program, known) =
-            (self.machine(number), self.programs.of(number), self.cluster().machine(number));
-        let config = self.cluster().settings(known, &[]);
-        let mut listed = config.initial_cluster;
-        if config.initial_cluster_state == quorate_member::ClusterState::Existing && !machine.data_dir.exists() {
-            listed = self
-                .members_now()
-                .await
-                .filter(|now| now.iter().any(|(name, _)| *name == known.name))
-                .unwrap_or(listed);
-        }
-        let listed: Vec<_> =
-            listed.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}"))).collect();
-        let mut command = program.command();
-        command.arg("--data-dir").arg(&machine.data_dir).args([
-            format!("--name={}", machine.name),
-            format!("--listen-client-urls=http://{}", machine.ports.clients.listening),
-            format!("--advertise-client-urls=http://{}", machine.ports.clients.advertised),
-            format!("--listen-peer-urls=http://{}", machine.ports.peers.listening),
-            format!("--initial-advertise-peer-urls={}", known.peer_url),
-            format!("--initial-cluster={}", listed.join(",")),
-            format!("--initial-cluster-state={}", config.initial_cluster_state.name()),
-        ]);
-        command.args(program.flag("bcrypt-cost", &config.bcrypt_cost.to_string()));
-        let with_urls = |flag: String| {
-            let machines = self.cluster().machines.iter();
-            machines.fold(flag, |flag, other| flag.replace(&format!("{{{}}}", other.name), &other.peer_url))
-        };
-        let settings = self.scenario.settings.iter().chain(flags);
-        command.args(settings.filter_map(|setting| program.flag_for(setting)).map(with_urls));
-        command.envs(self.bug.map(|bug| (SEEDED_BUG, bug)));
-        command
-    }
-
-    /// The name and the peer URL of each member that the leader knows, as an operator would look them up.
-    async fn members_now(&self) -> Option<Vec<(String, Vec<String>)>> {
-        let machines = self.cluster().members();
-        let views = join_all(machines.iter().map(|machine| self.raft(machine.machine))).await;
-        let leading =
-            machines.iter().zip(views).filter_map(|(machine, view)| Some((machine, view.filter(RaftView::leads)?)));
-        let (leader, _) = leading.max_by_key(|(_, view)| view.term)?;
-        let members = self.machine(leader.machine).observer.members().await.ok()?;
-        let named = |member: &serde_json::Value| {
-            let machine = self.cluster().machines.iter().find(|it| member["peerURLs"][0] == it.peer_url.as_str())?;
-            Some((machine.name.clone(), vec![machine.peer_url.clone()]))
-        };
-        members.iter().map(named).collect()
-    }
-
-    /// Serves the addresses of a process for as long as it lives, and judges its end.
-    async fn attend(&self, number: MachineId, process: Arc<Process>, may_refuse: bool, forces: bool) {
-        let machine = self.machine(number);
-        let clients = async {
-            if forces {
-                self.note_what_was_kept(machine).await;
-            }
-            self.links.serve(number, machine.ports.clients, false).await
-        };
-        let clock = async {
-            for _ in 0..CLOCK_SETTINGS {
-                let offset_ns = lock(&machine.state).clock_offset_ns;
-                // It fails while the kernel still loads the program.
-                drop((offset_ns != 0).then(|| wall_clock::set_offset(process.id(), offset_ns)));
-                sleep(MOMENT).await;
-            }
-            pending().await
-        };
-        let failed = |error| self.cluster().complain(format!("the proxy of {} cannot listen: {error}", machine.name));
-        let end = quorate_runtime::select! {
-            biased;
-            end = process.ended() => end,
-            () = clock => unreachable!("it waits for ever"),
-            error = clients => return failed(error),
-            error = self.links.serve(number, machine.ports.peers, true) => return failed(error),
-        };
-        // If the machine has no process or another one, the timeline has ended this one.
-        if !lock(&machine.state).process.as_ref().is_some_and(|last| Arc::ptr_eq(last, &process)) {
-            return;
-        }
-        if machine.disk.fuse() == Fuse::Blown {
-            self.kill(number).await;
-            return;
-        }
-        lock(&machine.state).has_ended = true;
-        let status = end.map_or_else(|| "by a signal".to_owned(), |code| format!("with status {code}"));
-        let how = format!("has ended {status}: {}", machine.last_words(None));
-        if may_refuse
-            || self.cluster().machine(number).is_spare()
-            || machine.last_words(Some(REMOVED)).contains(REMOVED)
-        {
-            self.tell(number, &how);
-        } else {
-            self.cluster().complain(format!("{} {how}", machine.name));
-        }
-    }
-
-    /// Waits until a member that was forced to be a cluster has applied its whole log, and notes its revision. No
-    /// client can have reached it yet.
-    async fn note_what_was_kept(&self, machine: &Machine) {
-        loop {
-            if let Ok(status) = machine.observer.status().await
-                && status.header.as_ref().is_some_and(|header| header.member_id == status.leader)
-                && status.raft_applied_index >= status.raft_index
-            {
-                let kept = DeclaredLoss { at: clock::now(), revision: revision_of(status.header.as_ref()) };
-                lock(&machine.state).kept_when_forced = Some(kept);
-                return;
-            }
-            sleep(MOMENT).await;
-        }
-    }
-
     /// Takes the process from its machine, so that its end is no complaint.
     fn take(&self, number: MachineId) -> Option<Arc<Process>> {
         let mut state = lock(&self.machine(number).state);
@@ -271,14 +133,13 @@ impl Members {
         state.process.take()
     }
 
-    async fn kill(&self, number: MachineId) -> bool {
+    /// Does not wait for the end, so that `kill all` hits all members at the same moment.
+    fn kill(&self, number: MachineId) -> bool {
         let Some(process) = self.take(number) else { return false };
         process.signal(Signal::KILL);
         self.tell(number, "dies: Kill");
-        process.ended().await;
         lock(&self.crashes).push(clock::now());
-        // The proxies of this process must close before those of the next one listen.
-        tokio::task::yield_now().await;
+        lock(&self.machine(number).state).killed = Some(process);
         true
     }
 
@@ -312,7 +173,7 @@ impl Members {
 
     async fn perform(&self, action: &Action) -> Result<bool, String> {
         match *action {
-            Action::Kill(number) | Action::Crash(number) => return Ok(self.kill(number).await),
+            Action::Kill(number) | Action::Crash(number) => return Ok(self.kill(number)),
             Action::Pause(number) => return Ok(self.pause(number).await),
             Action::Resume(number) => return Ok(self.resume(number)),
             Action::CrashAfter(number, _) if self.machine(number).process().is_none() => return Ok(false),
@@ -355,7 +216,11 @@ impl Processes for Members {
         flags: &'a [Setting],
         may_refuse: bool,
     ) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.launch(number, flags, may_refuse))
+        Box::pin(async move {
+            self.launch(number, flags, may_refuse).await?;
+            self.machine(number).has_started().await;
+            Ok(())
+        })
     }
 
     fn stop(&self, number: MachineId) -> BoxFuture<'_, ()> {
@@ -371,7 +236,6 @@ impl Processes for Members {
                 process.ended().await;
             }
             self.tell(number, "dies: Exit");
-            tokio::task::yield_now().await;
         })
     }
 
@@ -381,8 +245,11 @@ impl Processes for Members {
 
     fn wipe(&self, number: MachineId, _death: Death) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.kill(number).await;
-            match std::fs::remove_dir_all(&self.machine(number).data_dir) {
+            self.kill(number);
+            self.machine(number).is_free().await;
+            // The proxies of the other members run on this thread.
+            let data_dir = self.machine(number).data_dir.clone();
+            match spawn_blocking(|| std::fs::remove_dir_all(data_dir)).await.expect("it does not panic") {
                 Ok(()) => self.tell(number, "loses its disk"),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => self.cluster().complain(format!("cannot wipe {}: {error}", machine_name(number))),
@@ -415,7 +282,7 @@ impl Processes for Members {
             }
             let has_blown = !machine.disk.put_out();
             if has_blown {
-                self.kill(number).await;
+                self.kill(number);
             }
             has_blown
         })

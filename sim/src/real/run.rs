@@ -18,7 +18,6 @@ use quorate_sim::run::{
     EXPECT, LogCollector, NO_PANIC, Options, Plan, RECOVERY_LIMIT, Report, audit, by, complained, farewell,
 };
 use quorate_sim::scenario::play::Player;
-use quorate_sim::scenario::processes::Processes;
 use quorate_sim::scenario::{Scenario, TimelineCaller};
 use quorate_sim::timeline::DeedLog;
 use quorate_sim::workloads::{Knowledge, SimClient, auth};
@@ -115,11 +114,11 @@ async fn play(rt: Rt, world: Arc<World>, setup: &Setup, options: &Options, folde
         SimClient::new(number, rt.clone(), stage, recorder.clone(), knowledge, manners)
     };
 
+    if plan.starts {
+        members.found().await.map_err(io::Error::other)?;
+    }
     clock::follow(&rt);
     let began = SystemTime::now();
-    for machine in cluster.members().iter().filter(|_| plan.starts) {
-        members.start(machine.machine, &[], false).await.map_err(io::Error::other)?;
-    }
     // The clients after those of the workloads have the same numbers as in the simulator.
     let auditor_number = plan.clients.len() as u64;
     let (mut numbers, mut playing) = (vec![auditor_number], Vec::new());
