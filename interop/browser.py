@@ -19,7 +19,7 @@ CROWDED = f"""title:   {MARKUP}
 source:  a test
 then:    nothing
 cluster: 3 members, core
-load:    6 register every 2ms padding 10
+load:    7 register every 2ms padding 10
 
 at 0s     put needle = {MARKUP}
 at 10s    isolate m2
@@ -38,9 +38,10 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     chromium = install.debian_tool("chromium", "chromium")
     (work / "crowded.scenario").write_text(CROWDED)
     install.run([str(options.sim), "demo"], "the demo", cwd=work)
-    done = subprocess.run([options.sim, "scenario", "crowded.scenario", "--report", "crowded.html", "--reports", "all"], cwd=work, capture_output=True)
-    if not (work / "crowded.html").exists():
-        raise Problem(f"the scenario has left no report:\n{done.stderr.decode()}")
+    for words in ("crowded.scenario --report crowded.html", "demo.scenario --bug ack-before-fsync --reports all"):
+        done = subprocess.run([options.sim, "scenario", *words.split()], cwd=work, capture_output=True, text=True)
+        if "The report is in" not in done.stderr:
+            raise Problem(f"scenario {words} has left no report:\n{done.stdout[-2000:]}{done.stderr}")
     clicked = subprocess.run(["node", "click.js", chromium, work, MARKUP], cwd=tools(), capture_output=True, text=True)
     for line in clicked.stdout.splitlines():
         verdict, name, *why = line.split("\t")

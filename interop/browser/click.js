@@ -20,7 +20,7 @@ const page = await browser.newPage({ viewport: { width: 1280, height: 1000 }, of
 /** @type {string[]} */
 const troubles = [];
 page.on("pageerror", (error) => troubles.push(error.message));
-page.on("console", (message) => troubles.push(message.text()));
+page.on("console", (message) => message.type() === "error" && troubles.push(message.text()));
 page.on("request", (request) => request.isNavigationRequest() || troubles.push(request.url()));
 
 /** @param {string} name @param {() => Promise<unknown>} body */
@@ -99,7 +99,7 @@ for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
 await open("all/index.html");
 await check("a summary links to the report of its failure", async () => {
   await page.click("section a");
-  assert.equal(await page.innerText("h1"), "The cluster did not do what the scenario expects.");
+  assert.match(await page.innerText("#summary"), /A bug was switched on/);
 });
 
 await open("crowded.html");

@@ -107,8 +107,8 @@ fn a_longer_election_timeout_sits_out_a_frozen_leader() {
         let row = said.lines().find_map(|line| line.strip_prefix(name)).unwrap();
         row.split_whitespace().step_by(4).map(|mean| mean.parse().unwrap()).collect()
     };
-    assert!(matches!(means("elections")[..], [1.0.., 0.0]), "{said}");
-    assert!(matches!(means("seconds without service")[..], [0.5.., 7.5..]), "{said}");
+    assert!(matches!(means("elections")[..], [(1.0..), 0.0]), "{said}");
+    assert!(matches!(means("seconds without service")[..], [(0.5..), (7.5..)]), "{said}");
     assert!(read(directory.path(), "a.html").contains("<h1>With election-timeout=10000: 0.0 elections instead of"));
 
     let (code, said) = program(directory.path(), "scenario a.scenario --option election-time=5");

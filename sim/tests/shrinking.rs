@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_sim::run::shrink::shrink;
+use quorate_sim::run::shrink::{is_fair, shrink};
 use quorate_sim::run::{Options, run};
-use quorate_sim::scenario::parse;
+use quorate_sim::scenario::{Scenario, parse};
 
 #[test]
 fn a_failing_run_is_cut_down_to_a_short_scenario() {
@@ -29,4 +29,19 @@ fn a_failing_run_is_cut_down_to_a_short_scenario() {
     assert_eq!(replayed.violations, shrunk.report.violations);
     let without_the_bug = run(&Options::of_scenario(Arc::new(again.clone()), again.seed));
     assert!(without_the_bug.is_good(), "{without_the_bug}");
+}
+
+#[test]
+fn a_candidate_that_fails_with_a_correct_product_is_not_tried() {
+    let text = "title: T\nsource: none\nthen: nothing\ncluster: 3 members\n\nat 5s lose m2, m3\nthen kill m1\n\
+                then start m1 with --force-new-cluster\nthen declare lost what m1 lacks\n";
+    let whole = parse("whole.scenario", text).unwrap();
+    let is_fair_without = |line: usize| {
+        let mut candidate = whole.clone();
+        candidate.lines.remove(line);
+        is_fair(&candidate, &whole)
+    };
+    assert_eq!([0, 1, 2, 3].map(is_fair_without), [false, true, true, false]);
+    assert!(!is_fair(&Scenario { founders: 1, ..whole.clone() }, &whole), "m2 and m3 are gone");
+    assert!(is_fair(&Scenario { founders: 1, spares: 2, ..whole.clone() }, &whole));
 }

@@ -70,6 +70,10 @@ pub fn options_of(shrunk: &ShrunkRun, options: &Options, file: Option<&Path>) ->
 
 /// The page of what remains of a run with `options`.
 pub fn page_of(shrunk: &ShrunkRun, options: &Options, matches: &ArgMatches) -> Page {
-    let title = format!("Simulated run, seed {}, cut down to what its failure needs", options.seed);
-    Page { title, ..page::play(&options_of(shrunk, options, path_of(matches, "save"))) }
+    Page { title: title(options.seed), ..page::play(&options_of(shrunk, options, path_of(matches, "save"))) }
+}
+
+/// The title of the page of what remains of the run with `seed`.
+pub fn title(seed: u64) -> String {
+    format!("Simulated run, seed {seed}, cut down to what its failure needs")
 }

@@ -13,6 +13,9 @@ use crate::world::lock;
 /// Keys and values are cut after this many characters.
 const BYTES_SHOWN: usize = 24;
 
+/// The keys of an answer are named if there are at most this many.
+const KEYS_SHOWN: usize = 4;
+
 /// Requests and answers of other services than KV are cut after this many characters.
 const MESSAGE_SHOWN: usize = 120;
 
@@ -72,18 +75,33 @@ pub fn cut(text: &str, characters: usize) -> String {
     text.char_indices().nth(characters).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
-/// A message without its header, which is long and seldom matters.
+/// A message as its variant and its fields: `KeepAlive id: 7, ttl: 0`. Its header is long and seldom matters.
 fn brief<M: Debug>(message: &M) -> String {
-    let text = format!("{message:?}");
-    let around = text.split_once("header: Some(").and_then(|(before, rest)| Some((before, rest.split_once("})")?.1)));
-    cut(
-        &around.map_or(text.clone(), |(before, after)| [before, after.trim_start_matches(", ")].concat()),
-        MESSAGE_SHOWN,
-    )
+    let mut text = format!("{message:?}");
+    if let Some((before, rest)) = text.split_once("header: Some(")
+        && let Some((_, after)) = rest.split_once("})")
+    {
+        text = [before, after.trim_start_matches(", ")].concat();
+    }
+    if let Some((variant, rest)) = text.split_once('(').filter(|(variant, _)| !variant.contains(' '))
+        && let Some((_, fields)) = rest.strip_suffix(" })").and_then(|inner| inner.split_once(" {"))
+    {
+        text = format!("{variant} {}", fields.trim());
+    }
+    cut(text.trim_end(), MESSAGE_SHOWN)
 }
 
 fn text(bytes: &Bytes) -> String {
     cut(&bytes[..bytes.len().min(BYTES_SHOWN + 1)].escape_ascii().to_string(), BYTES_SHOWN)
+}
+
+/// A value without the padding that workloads put after its last slash.
+fn value(bytes: &Bytes) -> String {
+    let padding = bytes.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    match padding.len() > 3 && padding.iter().all(|byte| *byte == padding[0]) {
+        true => format!("{}…", text(&bytes.slice(..bytes.len() - padding.len() + 1))),
+        false => text(bytes),
+    }
 }
 
 fn keys(key: &Bytes, end: &Bytes) -> String {
@@ -102,7 +120,7 @@ fn request_words(request: &KvRequest) -> String {
             let old = if range.revision > 0 { format!(" of revision {}", range.revision) } else { String::new() };
             format!("{local}get {}{old}", keys(&range.key, &range.range_end))
         }
-        KvRequest::Put(put) => format!("put {} = \"{}\"", text(&put.key), text(&put.value)),
+        KvRequest::Put(put) => format!("put {} = \"{}\"", text(&put.key), value(&put.value)),
         KvRequest::Delete(delete) => format!("delete {}", keys(&delete.key, &delete.range_end)),
         KvRequest::Txn(txn) if txn.compare.is_empty() => "transaction".to_owned(),
         KvRequest::Txn(txn) => {
@@ -118,9 +136,13 @@ fn answer_words(answer: &KvAnswer) -> String {
         KvAnswer::Range(range) => match &range.kvs[..] {
             [] if range.count == 0 => "nothing".to_owned(),
             [row] if range.count == 1 => match KeyValue::decode(row.clone()) {
-                Ok(row) => format!("{} = \"{}\"", text(&row.key), text(&row.value)),
+                Ok(row) => format!("{} = \"{}\"", text(&row.key), value(&row.value)),
                 Err(_) => "a damaged row".to_owned(),
             },
+            rows if rows.len() as i64 == range.count && rows.len() <= KEYS_SHOWN => {
+                let keys = rows.iter().map(|row| text(&KeyValue::decode(row.clone()).unwrap_or_default().key));
+                format!("only {}", keys.collect::<Vec<_>>().join(", "))
+            }
             _ => format!("{} keys", range.count),
         },
         KvAnswer::Delete(delete) => format!("{} deleted", delete.deleted),

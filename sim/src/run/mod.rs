@@ -221,6 +221,7 @@ async fn play(
     let numbered = workloads.iter().zip(0..).filter(|(workload, _)| workload.is_some());
     let client_numbers = numbered.map(|(_, number)| number).chain([auditor_number]).collect();
 
+    world.tell("the run ends, and stops all members");
     for machine in &cluster.machines {
         cluster.stop(machine).await;
     }

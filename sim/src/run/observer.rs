@@ -10,7 +10,7 @@ use super::log::{LogCollector, LogLine};
 use crate::history::Recorder;
 use crate::history::shown::ShownCall;
 use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{Cluster, MemberMachine};
+use crate::world::cluster::{Cluster, MemberMachine, machine_name};
 use crate::world::net::MachineId;
 use crate::world::{lock, whose};
 
@@ -23,6 +23,14 @@ pub struct Observed {
     pub(super) log: Vec<LogLine>,
     /// When the first report of a member contradicted Raft's rules, and on which machine.
     pub(super) contradiction: Option<(SimTime, MachineId)>,
+}
+
+impl Observed {
+    /// Returns `text` with the name of its machine in place of each member's id.
+    pub(super) fn with_names(&self, text: &str) -> String {
+        let ids = self.members.iter().flat_map(|(&machine, course)| course.ids.iter().map(move |id| (id, machine)));
+        ids.fold(text.to_owned(), |text, (id, machine)| text.replace(&format!("{id:x}"), &machine_name(machine)))
+    }
 }
 
 /// The changes of the members on one machine, each with its time.
@@ -86,8 +94,12 @@ impl MemberCourse {
                 if self.ids.last() != Some(&member.id().0) {
                     self.ids.push(member.id().0);
                 }
-                note(&mut self.commit, status.committed.0);
-                note(&mut self.applied, status.applied.0);
+                // A member that starts shows zero until its loops have run.
+                for (line, index) in [(&mut self.commit, status.committed.0), (&mut self.applied, status.applied.0)] {
+                    if index > 0 {
+                        note(line, index);
+                    }
+                }
                 let role = match status.leader {
                     None => Role::Candidate,
                     Some(leader) if leader == member.id() => Role::Leader,

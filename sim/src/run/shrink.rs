@@ -1,5 +1,4 @@
-//! Cuts a failing run down to the steps that are needed for the failure. The commands `run` and `soak` of `quorate-sim`
-//! call it after a failure.
+//! Cuts a failing run down to the steps that are needed for the failure.
 //!
 //! First the run is written as a scenario ([`told`]): its cluster, its load, and everything that was done to the world
 //! and its members, each with its time. If the scenario fails like the run, lines, clients, members and settings are
@@ -14,9 +13,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Options, Plan, Report, run};
-use crate::scenario::{Deed, Load, Scenario, Setting, TimelineLine, When};
+use super::{Options, Plan, Report, page, run};
+use crate::scenario::{Deed, Load, Scenario, Setting, TimelineCall, TimelineLine, When};
 use crate::world::clock::SimTime;
+use crate::world::cluster::{FORCE_NEW_CLUSTER, machine_number};
 
 /// The number of seeds with which a candidate is tried: its own and those after it.
 const SEEDS_TRIED: u64 = 2;
@@ -76,7 +76,7 @@ pub fn told(options: &Options, report: &Report) -> Scenario {
         path: format!("seed-{}.scenario", options.seed),
         title: format!("Seed {} finds {}", options.seed, violation.map_or("nothing", |violation| violation.checker)),
         source: "found by the simulator".to_owned(),
-        then: violation.map_or_else(|| "nothing".to_owned(), |violation| first_line(&violation.what)),
+        then: violation.map_or_else(|| "nothing".to_owned(), |violation| page::headline(violation.checker).to_owned()),
         founders: plan.members,
         spares: plan.spares,
         has_users: plan.has_users,
@@ -101,9 +101,26 @@ pub fn told(options: &Options, report: &Report) -> Scenario {
     numbered(scenario)
 }
 
-fn first_line(text: &str) -> String {
-    let line = text.lines().map(str::trim).find(|line| !line.is_empty());
-    line.unwrap_or("the failure has no description").chars().take(200).collect()
+/// False if `candidate`, which is a part of `whole`, would fail with a correct product, too. Such a failure must not
+/// take the place of the real one.
+pub fn is_fair(candidate: &Scenario, whole: &Scenario) -> bool {
+    let is_missing = |word: &str| {
+        word.starts_with('m')
+            && machine_number(word).is_some_and(|number| number > candidate.founders + candidate.spares)
+    };
+    let names_missing = |line: &TimelineLine| line.deed.to_string().split([' ', ',']).any(is_missing);
+    // A forced start loses writes on purpose. The lines that tell the checkers so must stay as long as it does.
+    let forces = |line: &TimelineLine| match &line.deed {
+        Deed::Call { call: TimelineCall::Start(_, flags), .. } => {
+            flags.iter().any(|flag| flag.name == FORCE_NEW_CLUSTER)
+        }
+        _ => false,
+    };
+    let losses = |scenario: &Scenario| {
+        scenario.lines.iter().filter(|line| matches!(line.deed, Deed::Lose(_) | Deed::DeclareLost(_))).count()
+    };
+    let hides_a_loss = candidate.lines.iter().any(forces) && losses(candidate) < losses(whole);
+    !hides_a_loss && !candidate.lines.iter().any(names_missing)
 }
 
 fn line_at(at: SimTime, deed: Deed) -> TimelineLine {
@@ -159,7 +176,9 @@ impl<F: Fn(usize)> Shrinker<'_, F> {
     fn try_change(&mut self, change: impl FnOnce(&mut Scenario)) -> bool {
         let mut candidate = self.best_scenario().clone();
         change(&mut candidate);
-        candidate != *self.best_scenario() && self.fails(candidate, SEEDS_TRIED)
+        candidate != *self.best_scenario()
+            && is_fair(&candidate, self.best_scenario())
+            && self.fails(candidate, SEEDS_TRIED)
     }
 
     fn drop_lines(&mut self) {
@@ -195,7 +214,7 @@ impl<F: Fn(usize)> Shrinker<'_, F> {
     }
 
     /// Tries fewer founders, and then no spare machines. The numbers of spare machines follow those of founders, so a
-    /// line may then name another machine, or a missing one.
+    /// line may then name another machine.
     fn drop_members(&mut self) {
         for founders in [1, 3] {
             if founders < self.best_scenario().founders && self.try_change(|scenario| scenario.founders = founders) {
@@ -206,6 +225,8 @@ impl<F: Fn(usize)> Shrinker<'_, F> {
     }
 
     fn drop_settings(&mut self) {
+        self.try_change(|scenario| scenario.has_users = false);
+        self.try_change(|scenario| scenario.has_tls = false);
         let mut index = 0;
         while index < self.best_scenario().settings.len() {
             if !self.try_change(|scenario| drop(scenario.settings.remove(index))) {

@@ -1,11 +1,19 @@
 // Draws the lanes on a canvas, and finds what is under the pointer.
-import { LOOKS, SECOND, bandText, countUntil, timeText } from "./model.js";
+import { LOOKS, NOTABLE, SECOND, bandText, countUntil, timeText } from "./model.js";
 
 /** @import { Happening, Lane, Model, Period, Point, Span } from "./model.js" */
 
 /**
- * Where the parts of a lane begin, in pixels from the top. A part ends where the next one begins.
- * @typedef {{lane: Lane, bands: number, spans: number, events: number, lines: number, end: number, rows: Span[][]}} Place
+ * @typedef {object} Place Where the parts of a lane begin, in pixels from the top. A part ends where the next one begins.
+ * @property {Lane} lane
+ * @property {number} bands
+ * @property {number} spans
+ * @property {number} events
+ * @property {number} lines
+ * @property {number} end
+ * @property {Span[][]} rows The spans, in rows in which they do not overlap.
+ * @property {Happening[][]} layers The events of each kind in `ORDER`.
+ * @property {Happening[]} notable
  * @typedef {{view: Period, selected: Happening | null, matches: Happening[]}} Shown
  * @typedef {{lane: Lane, period: Period, text: string, event?: Happening}} Hit
  */
@@ -45,7 +53,9 @@ function placesOf(lanes) {
     const lines = events + (lane.events.length ? SIZE.events : 0);
     const end = lines + (lane.commit.length + lane.applied.length ? SIZE.lines : 0);
     top = Math.max(end, bands + (lane.detail ? 32 : SIZE.events)) + SIZE.gap / 2;
-    return { lane, bands, spans, events, lines, end: top, rows };
+    const layers = ORDER.map((kind) => lane.events.filter((event) => event.kind === kind));
+    const notable = lane.events.filter((event) => NOTABLE.includes(event.kind));
+    return { lane, bands, spans, events, lines, end: top, rows, layers, notable };
   });
 }
 
@@ -121,7 +131,7 @@ export class Chart {
     for (const place of this.places) {
       this.drawPeriods(place);
       this.drawLines(place, range);
-      for (const kind of ORDER) this.drawEvents(place, kind, place.lane.events.filter((event) => event.kind === kind));
+      ORDER.forEach((kind, index) => this.drawEvents(place, kind, place.layers[index]));
       this.drawEvents(place, "match", matches.filter((event) => event.lane === place.lane));
     }
     this.drawMoment();
@@ -183,9 +193,9 @@ export class Chart {
   indexRange() {
     let [low, high] = [Infinity, 0];
     for (const points of this.model.lanes.flatMap((lane) => [lane.commit, lane.applied])) {
-      for (const [, index] of this.visiblePoints(points)) {
-        low = Math.min(low, index);
-        high = Math.max(high, index);
+      for (const point of this.visiblePoints(points)) {
+        low = Math.min(low, point[1]);
+        high = Math.max(high, point[1]);
       }
     }
     return { low, high };
@@ -200,15 +210,14 @@ export class Chart {
       const points = this.visiblePoints(lane[name]);
       if (points.length === 0) continue;
       pen.beginPath();
-      let [lastX, lastY] = [this.x(points[0][0]), y(points[0][1])];
-      pen.moveTo(lastX, lastY);
-      for (const [at, index] of points) {
+      let lastY = y(points[0][1]);
+      pen.moveTo(this.x(points[0][0]), lastY);
+      for (const point of points) {
         // A step is drawn only if it can be seen.
-        if (Math.abs(y(index) - lastY) < 0.4) continue;
-        lastX = this.x(at);
-        pen.lineTo(lastX, lastY);
-        lastY = y(index);
-        pen.lineTo(lastX, lastY);
+        if (Math.abs(y(point[1]) - lastY) < 0.4) continue;
+        pen.lineTo(this.x(point[0]), lastY);
+        lastY = y(point[1]);
+        pen.lineTo(this.x(point[0]), lastY);
       }
       pen.lineTo(this.width, lastY);
       this.use(name);
@@ -267,21 +276,28 @@ export class Chart {
   drawLabels(place) {
     const { pen } = this;
     const y = place.events + SIZE.events / 2;
-    const visible = place.lane.events.filter((event) => (event.kind === "proof" || event.kind === "action") && this.isVisible(event));
+    const visible = place.notable.filter((event) => this.isVisible(event));
     const proofs = visible.filter((event) => event.kind === "proof");
     this.drawEvents(place, "proof", proofs);
     if (proofs.length > LABELS_MAX) return;
-    // Of the events at one place, a proof or else the last one gets the room.
-    const isNearProof = (/** @type {Happening} */ event) => proofs.some((proof) => Math.abs(this.x(proof.to) - this.x(event.to)) < 12);
-    const labelled = visible.filter((event) => event.kind === "proof" || !isNearProof(event));
+    // Events at one place share one text: that of a proof, or else those of the actions.
+    /** @type {Happening[]} */
+    const labelled = [];
+    for (const event of visible) {
+      const last = labelled.at(-1);
+      if (!last || this.x(event.to) - this.x(last.to) >= 12) labelled.push(event);
+      else if (NOTABLE.indexOf(event.kind) > NOTABLE.indexOf(last.kind)) labelled.splice(-1, 1, event);
+      else if (event.kind === last.kind && last.text.length < 200) labelled.splice(-1, 1, { ...last, text: `${last.text}; ${event.text}` });
+    }
     let taken = SIZE.names;
     labelled.forEach((event, index) => {
       const x = this.x(event.to);
       const isProof = event.kind === "proof";
       const after = (index + 1 < labelled.length ? this.x(labelled[index + 1].from) : this.width) - x - 22;
-      const before = this.x(event.from) - taken - 22;
+      // A text before an action would seem to belong to the action before it.
+      const before = isProof ? this.x(event.from) - taken - 22 : 0;
       taken = Math.max(taken, x);
-      if (Math.max(after, before) < 60) return;
+      if (event.kind === "warning" || Math.max(after, before) < 60) return;
       const wanted = pen.measureText(event.text.slice(0, 200)).width;
       const isBefore = after < wanted && before > after;
       const width = Math.min(wanted, isBefore ? before : after);
@@ -320,7 +336,7 @@ export class Chart {
     if (y < place.lines) {
       // Among near events, the one that is drawn on top wins.
       const rank = (/** @type {Happening} */ event) =>
-        distance(event) - SIZE.reach * ["warning", "action", "proof"].indexOf(event.kind);
+        distance(event) - SIZE.reach * NOTABLE.indexOf(event.kind);
       const [event] = lane.events.filter((each) => distance(each) <= SIZE.reach).sort((a, b) => rank(a) - rank(b));
       return event && { lane, period: event, text: event.text, event };
     }

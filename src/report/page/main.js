@@ -1,6 +1,6 @@
 // Connects the chart, the list of events and the controls. Texts reach the page only as `textContent`.
 import { Chart } from "./chart.js";
-import { LOOKS, dateText, lengthText, modelOf, openingPeriod, timeText } from "./model.js";
+import { LOOKS, NOTABLE, dateText, lengthText, modelOf, openingPeriod, timeText } from "./model.js";
 
 /** @import { Happening, Period } from "./model.js" */
 
@@ -48,7 +48,7 @@ function show({ from, to }) {
   tip.hidden = true;
   redraw();
   clearTimeout(listTimer);
-  listTimer = setTimeout(fillList, LIST_DELAY_MS);
+  listTimer = window.setTimeout(fillList, LIST_DELAY_MS);
 }
 
 /** @param {number} factor @param {number} [fixed] The time that stays in its place. */
@@ -67,8 +67,7 @@ function move(by) {
 /** The events that the list and the keys n and p know, in the whole time. */
 function listed() {
   if (search.value.trim()) return shown.matches;
-  const isNotable = (/** @type {Happening} */ event) => ["proof", "action", "warning"].includes(event.kind);
-  return model.events.filter((event) => everything.checked || event === shown.selected || isNotable(event));
+  return model.events.filter((event) => everything.checked || event === shown.selected || NOTABLE.includes(event.kind));
 }
 
 /** The position of the event that the list should show. @param {Happening[]} events */
@@ -196,8 +195,9 @@ function listenToPointer() {
   });
 }
 
+const fifth = () => (shown.view.to - shown.view.from) / 5;
+
 function listenToControls() {
-  const fifth = () => (shown.view.to - shown.view.from) / 5;
   /** @type {[button: string | null, keys: string[], action: () => void][]} */
   const controls = [
     ["moment", ["m"], () => show(openingPeriod(model))],

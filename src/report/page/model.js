@@ -22,6 +22,9 @@
 
 export const SECOND = 1e6;
 
+/** The kinds of events that stand out, from the least to the most. */
+export const NOTABLE = ["warning", "action", "proof"];
+
 /** The name of each role and kind, and its sign in the legend. The style sheet has a colour of the same name. */
 export const LOOKS = {
   leader: ["leader", "█"],
@@ -42,9 +45,10 @@ export const LOOKS = {
   proof: ["evidence", "●"],
 };
 
+const byTime = (/** @type {Period} */ a, /** @type {Period} */ b) => a.from - b.from;
+
 /** @param {Timeline} timeline @returns {Model} */
 export function modelOf(timeline) {
-  const byTime = (/** @type {Period} */ a, /** @type {Period} */ b) => a.from - b.from;
   const whole = { from: Infinity, to: -Infinity };
   const cover = (/** @type {Period} */ period) => {
     whole.from = Math.min(whole.from, period.from);
@@ -103,11 +107,13 @@ export function countUntil(points, time) {
 }
 
 /** The period in which the page opens: the moment, with what led to it. @param {Model} model @returns {Period} */
-export function openingPeriod({ moment, events, whole }) {
+export function openingPeriod({ clock, moment, events, whole }) {
   if (!moment) return whole;
   // A cause often lies seconds before its effect. The last actions before the moment are the best guess.
-  const causes = events.filter((event) => event.kind === "action" && event.from <= moment.from).slice(-2);
-  const lead = Math.min(moment.from - (causes[0] ?? moment).from, 8 * SECOND);
-  const margin = Math.max((lead + moment.to - moment.from) / 4, SECOND / 2);
+  const isCause = (/** @type {Happening} */ event) =>
+    event.kind === "action" && event.from < moment.from && event.from > moment.from - 8 * SECOND;
+  const lead = moment.from - (events.filter(isCause).slice(-3)[0] ?? moment).from;
+  // Logs are sparse, so their view is wider than that of a run.
+  const margin = Math.max((lead + moment.to - moment.from) / 3, clock === "utc" ? 5 * SECOND : SECOND / 2);
   return { from: Math.max(whole.from, moment.from - lead - margin), to: Math.min(whole.to, moment.to + margin) };
 }

@@ -7,7 +7,6 @@ use crate::checkers::Violation;
 use crate::history::shown::cut;
 use crate::run::{EXPECT, NO_PANIC, Observed, Report};
 use crate::world::clock::SimTime;
-use crate::world::cluster::machine_name;
 use crate::world::net::MachineId;
 
 /// The words are cut after this many characters. The whole text is at the end of the page.
@@ -25,6 +24,7 @@ const HEADLINES: &[(&str, &str)] = &[
     ("equal_hashes", "Members ended with different data."),
     ("equal_states", "Members had different states after the same entry."),
     ("equal_tellings", "Members told clients different things about the cluster."),
+    ("exam", "A part of the member failed its test before the run."),
     ("leases", "A lease ended too early or too late."),
     ("linearizable", "A client got a stale or wrong answer."),
     ("liveness", "The cluster did not recover after the faults were over."),
@@ -75,11 +75,7 @@ impl Finding {
                 times.extend([call.start, call.end]);
             }
         }
-        for (&machine, course) in &observed.members {
-            for id in &course.ids {
-                words = words.replace(&format!("{id:x}"), &machine_name(machine));
-            }
-        }
+        let words = observed.with_names(&words);
         let place = place(violation, report, observed);
         times.extend(place.map(|(at, _)| at));
         if times.is_empty() {

@@ -21,6 +21,14 @@ const LINE_SHOWN: usize = 400;
 const DEATHS: [(&str, &str); 3] =
     [("dies: PowerFailure", "loses its power"), ("dies: Kill", "is killed"), ("dies: Exit", "exits")];
 
+/// A sentence of the story, for a reader who does not know the words of scenarios.
+fn plain(sentence: &str) -> String {
+    match sentence.strip_prefix("crash ").and_then(|rest| rest.split_once(" after ")) {
+        Some((machine, calls)) => format!("the power of {machine} is set to fail after {calls}"),
+        None => DEATHS.iter().fold(sentence.to_owned(), |text, (old, new)| text.replace(old, new)),
+    }
+}
+
 /// The first member that `sentence` names.
 pub(super) fn member_in(sentence: &str, observed: &Observed) -> Option<MachineId> {
     let mut named = sentence.split(|letter: char| !letter.is_alphanumeric()).filter_map(machine_number);
@@ -37,11 +45,14 @@ pub(super) fn all(report: &Report, observed: &Observed, finding: Option<&Finding
     }
     let mut add = |machine: Option<MachineId>, at, kind, text: &str| {
         let lane = lanes.get_mut(&machine.filter(|machine| observed.members.contains_key(machine)));
-        lane.expect("each member has a lane").events.push(Event::at(micros(at), kind, cut(text, LINE_SHOWN)));
+        lane.expect("each member has a lane").events.push(Event::at(
+            micros(at),
+            kind,
+            cut(&observed.with_names(text), LINE_SHOWN),
+        ));
     };
     for (at, sentence) in report.story.iter().filter(|(_, sentence)| !sentence.starts_with("COMPLAINT")) {
-        let plain = DEATHS.iter().fold(sentence.clone(), |text, (old, new)| text.replace(old, new));
-        add(member_in(sentence, observed), *at, Kind::Action, &plain);
+        add(member_in(sentence, observed), *at, Kind::Action, &plain(sentence));
     }
     for line in &observed.log {
         add(line.machine, line.at, if line.is_warning { Kind::Warning } else { Kind::Info }, &line.text);

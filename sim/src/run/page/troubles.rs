@@ -106,7 +106,12 @@ impl Troubles {
                 let is_so = |&other: &MachineId| {
                     (self.cuts.contains(&(machine, other)), self.cuts.contains(&(other, machine))) == *directions
                 };
-                let names: Vec<_> = others.iter().copied().filter(is_so).map(machine_name).collect();
+                let names: Vec<_> = others
+                    .iter()
+                    .copied()
+                    .filter(is_so)
+                    .map(|other| machine_name(other).replace('c', "client "))
+                    .collect();
                 (!names.is_empty()).then(|| format!("{words} {}", names.join(", ")))
             });
             let text = parts.collect::<Vec<_>>().join("; ");
