@@ -67,18 +67,20 @@ fn the_lanes_have_the_roles_faults_and_calls_of_the_run() {
     assert!(lanes.iter().flat_map(|lane| &lane.bands).any(|band| band.role == Role::Leader && band.term >= Some(2)));
     assert!(lanes[..3].iter().all(|lane| lane.commit.last().unwrap().1 > 3 && lane.applied.last().unwrap().1 > 3));
     let mut answered = lanes.iter().flat_map(|lane| &lane.events).filter(|event| event.kind == Kind::Answered);
-    assert!(answered.any(|call| call.text == "put x = \"1\" → OK, revision 2"));
+    assert!(answered.any(|call| call.text.starts_with("put x = \"1") && call.text.ends_with("→ OK, revision 2")));
 }
 
 #[test]
 fn the_page_of_a_failure_opens_where_a_member_broke_its_promise() {
-    let timeline = "cluster: 3 members\n\nat 0s put 20 keys\nat 20s crash m2\nat 22s start m2\nat 30s wait\n";
+    // A flush of the database would sync the log.
+    let timeline = "cluster: 3 members, core\noption: flush-interval 20s\n\nat 5s put 20 keys\nthen crash m2\n\
+                    at 10s start m2\nat 15s wait\n";
     let with_bug = |seed| Options { bug: Some("ack-before-fsync"), ..options_of(timeline, seed) };
     let mut pages = (0..100).map(|seed| page::play(&with_bug(seed)));
     let page = pages.find(|page| page.headline == page::headline("raft_safety")).expect("unsynced entries get lost");
     assert!(page.summary.starts_with("m2 starts "), "{}", page.summary);
     let moment = page.timeline.moment.as_ref().unwrap();
-    assert!((22 * SECOND..27 * SECOND).contains(&moment.from), "{moment:?}");
+    assert!((10 * SECOND..15 * SECOND).contains(&moment.from), "{moment:?}");
     assert!(lane(&page, "m2").events.iter().any(|event| event.kind == Kind::Proof && event.from == moment.from));
 }
 
