@@ -34,7 +34,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
 CLUSTERS := v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration moves take-over chaos flaws
 
-.PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak same-trace nightly clean
+.PHONY: help run cluster install packages dist deb rpm image reference program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench profiled soak same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -111,6 +111,10 @@ fuzz-smoke: ## a short run of every fuzz target, with fixed seeds
 	$(STEP) "build" $(BUILD_ALL)
 	$(STEP) "fuzz smoke" $(TARGET)/debug/quorate-fuzz smoke
 
+fuzz: ## fuzz all targets side by side for ten minutes, guided by coverage (FUZZ_SECONDS=n, FUZZ_TARGETS="v2 wal"); needs g++
+	packaging/fuzz.sh build $(TARGET) $(WORKSPACE)
+	packaging/fuzz.sh run $(TARGET) $(or $(FUZZ_SECONDS),600) $(FUZZ_TARGETS)
+
 $(TOOLS)/installed: packaging/tools.txt
 	python3 -m venv --clear $(TOOLS)
 	$(TOOLS)/bin/pip install --quiet --disable-pip-version-check --require-hashes --only-binary :all: --requirement $<
@@ -172,7 +176,7 @@ soak: profiled ## simulate 2,000 random runs, then as many with membership chang
 	$(TARGET)/profiled/quorate-sim soak --seeds $(or $(SEEDS),2000)
 	$(TARGET)/profiled/quorate-sim soak --seeds $(or $(SEEDS),2000) --membership
 
-nightly: interop-full bench soak same-trace ## everything that takes too long for the gate, also scenarios and bugs
+nightly: interop-full bench fuzz soak same-trace ## everything that takes too long for the gate, also scenarios and bugs
 	$(MAKE) scenarios bugs SIMULATOR=$(TARGET)/profiled/quorate-sim
 
 same-trace: sim-binary profiled ## check that the debug build and the build of `make soak` run each seed identically

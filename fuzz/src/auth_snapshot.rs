@@ -3,8 +3,6 @@
 //! Half of the inputs flip bits of the file. The others change key-value pairs in its buckets: the values and names of
 //! users and roles, and whether authentication is on. Either the import is refused, or the new store has exactly the
 //! users and roles of the changed file. Exporting that store and importing the result must give an equal store.
-//!
-//! `main` runs it through its table of targets.
 
 use std::collections::BTreeMap;
 use std::path::Path;

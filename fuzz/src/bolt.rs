@@ -4,8 +4,6 @@
 //! The others are valid files with changes: flipped bits, zeroed ranges, truncation, copied pages, and redirected
 //! elements. Reading must end with pairs in ascending order of their keys, or with an error. Memory use must be
 //! proportional to the size of the file.
-//!
-//! `main` runs it through its table of targets.
 
 use std::path::Path;
 

@@ -4,15 +4,14 @@
 //! A server that sends a valid certificate is trusted, unless the list of revoked certificates names it. If a bit of
 //! the signed part differs, the certificate must be refused. If the authority's certificate or the list was changed,
 //! any result is acceptable, but memory use must be proportional to the size of the files.
-//!
-//! `main` runs it through its table of targets.
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use quorate_tls::fuzzing::{PeerFiles, judge};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationList, CertificateRevocationListParams, IsCa, Issuer,
-    KeyIdMethod, KeyPair, PKCS_ED25519, RevokedCertParams, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationList, CertificateRevocationListParams, CidrSubnet,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, NameConstraints, PKCS_ED25519,
+    RevokedCertParams, SerialNumber, date_time_ymd,
 };
 
 use crate::allocation::largest_during;
@@ -42,10 +41,30 @@ struct IssuedCertificates {
     revoked: [Vec<u8>; 3],
 }
 
+static VALID: LazyLock<IssuedCertificates> = LazyLock::new(issue);
+
+/// True if the valid certificate of a server is trusted by this file of authorities.
+pub fn is_trusted_by(trusted: &[u8]) -> bool {
+    judge(&PeerFiles { trusted, revoked: &VALID.revoked[1] }, std::slice::from_ref(&VALID.server), HOST, NOW_SECS)
+        .is_ok()
+}
+
+/// The authority's certificate in DER, with limits on what it may issue.
+pub fn constrained_authority() -> Vec<u8> {
+    let mut authority = CertificateParams::default();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    authority.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let network = GeneralSubtree::IpAddress(CidrSubnet::from_v4_prefix([10, 0, 0, 0], 8));
+    authority.name_constraints = Some(NameConstraints {
+        permitted_subtrees: vec![GeneralSubtree::DnsName("example".into()), network],
+        excluded_subtrees: vec![GeneralSubtree::DnsName(".b.example".into()), GeneralSubtree::Rfc822Name("a@b".into())],
+    });
+    authority.self_signed(&key(1)).expect("valid parameters").der().to_vec()
+}
+
 /// Runs the target on one input.
 pub fn run(input: &[u8]) {
-    static VALID: OnceLock<IssuedCertificates> = OnceLock::new();
-    let valid = VALID.get_or_init(issue);
+    let valid = &*VALID;
     let mut source = FuzzInput::new(input);
     let list = usize::from(source.byte()) % valid.revoked.len();
     let mut files = [valid.authority_pem.clone().into_bytes(), valid.revoked[list].clone()];

@@ -3,8 +3,6 @@
 //!
 //! A changed token must be refused, and so must one that another key or another method has signed. If the right key has
 //! signed a token, the token is valid exactly in the period that its claims `nbf` and `exp` give.
-//!
-//! `main` runs it through its table of targets.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -3,8 +3,6 @@
 //! Half of the inputs are arbitrary bytes, the others are valid streams with changes. The decoder must not panic, and
 //! its memory must be proportional to the input. It must return the same frames and the same error, however the stream
 //! is split into pieces.
-//!
-//! `main` runs it through its table of targets.
 
 use bytes::{Bytes, BytesMut};
 use quorate_proto::raftpb;

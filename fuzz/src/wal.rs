@@ -4,8 +4,6 @@
 //! bits, zeroed ranges, truncation, moved bytes, and exchanged segments. Opening must return a log or an error, and
 //! memory use must be proportional to the size of the files. A log that opens must be consistent: its entries are
 //! consecutive, entries can be appended, and it has the same content when it is opened again.
-//!
-//! `main` runs it through its table of targets.
 
 use std::path::{Path, PathBuf};
 

@@ -3,8 +3,6 @@
 //! A slow model (`model`) says which entries must be refused, and which users and roles there are afterwards. Now and
 //! then the store is closed and opened again: its whole state must be the same. A member must remember a simple token
 //! from its login until a later entry invalidates it, and no longer.
-//!
-//! `main` runs it through its table of targets.
 
 pub mod bench;
 mod model;

@@ -168,7 +168,7 @@ async fn receive_and_admit<Q>(
     learner_may: fn(&Q) -> bool,
 ) -> Result<AdmittedCall<Q>, Status>
 where
-    Q: Message + Default,
+    Q: Message + Default + 'static,
 {
     let (parts, body) = request.into_parts();
     let encoding = Encoding::of(&parts.headers)?;

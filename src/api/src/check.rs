@@ -15,12 +15,7 @@ use quorate_types::Error;
 use tonic::Status;
 
 use crate::errors;
-
-/// How deep transactions may be nested.
-///
-/// A decoder refuses more than 100 levels of messages. Each nested transaction takes two levels, and the log entry adds
-/// one level. Every later version must be able to read a proposed entry, so this limit stays well below.
-const TXN_DEPTH_MAX: usize = 32;
+use crate::grpc::nested::TXN_DEPTH_MAX;
 
 /// Checks a Range request.
 pub fn range(request: &RangeRequest) -> Result<(), Error> {
@@ -125,14 +120,16 @@ fn changes(ops: &[RequestOp]) -> Result<(BTreeSet<Bytes>, KeyRanges), Error> {
         let Some(Op::RequestTxn(request)) = &op.request else { continue };
         let (puts_then, deletes_then) = changes(&request.success)?;
         let (puts_else, deletes_else) = changes(&request.failure)?;
-        if puts_then.iter().any(|key| puts.contains(key) || deletes.contains(key)) {
+        if [&puts_then, &puts_else].into_iter().any(|keys| !keys.is_disjoint(&puts) || deletes.contains_any(keys)) {
             return Err(Error::DuplicateKey);
         }
-        if puts_else.iter().any(|key| puts.contains(key) || deletes.contains(key)) {
-            return Err(Error::DuplicateKey);
+        for mut keys in [puts_then, puts_else] {
+            // The smaller set moves, or each key would move once for each level above it.
+            if keys.len() > puts.len() {
+                std::mem::swap(&mut keys, &mut puts);
+            }
+            puts.extend(keys);
         }
-        puts.extend(puts_then);
-        puts.extend(puts_else);
         deletes.extend(deletes_then);
         deletes.extend(deletes_else);
     }
@@ -186,15 +183,32 @@ impl KeyRanges {
         self.ends.insert(start, end);
     }
 
-    fn extend(&mut self, other: KeyRanges) {
+    fn extend(&mut self, mut other: KeyRanges) {
+        if other.ends.len() > self.ends.len() {
+            std::mem::swap(self, &mut other);
+        }
         for (start, end) in other.ends {
             self.insert(start, end);
+        }
+    }
+
+    fn contains_any(&self, keys: &BTreeSet<Bytes>) -> bool {
+        match keys.len() < self.ends.len() {
+            true => keys.iter().any(|key| self.contains(key)),
+            false => self.ends.iter().any(|(start, end)| keys.range::<Bytes, _>(start..end).next().is_some()),
         }
     }
 
     fn contains(&self, key: &Bytes) -> bool {
         self.ends.range::<Bytes, _>(..=key).next_back().is_some_and(|(_, end)| key < end)
     }
+}
+
+/// True if a transaction has more than `levels` levels, the outermost included.
+pub fn is_deeper_than(request: &TxnRequest, levels: usize) -> bool {
+    let Some(levels) = levels.checked_sub(1) else { return true };
+    let is_deeper = |op: &RequestOp| matches!(&op.request, Some(Op::RequestTxn(txn)) if is_deeper_than(txn, levels));
+    request.success.iter().chain(&request.failure).any(is_deeper)
 }
 
 /// True if every operation is a serializable range, which needs no agreement with the cluster.

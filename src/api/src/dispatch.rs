@@ -33,10 +33,13 @@ pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody
         Err(status) => return now(respond::refuse(status)),
     };
     let deadline = time_limit.map(|limit| api.deadline(method, limit));
-    let answer = answer_method(GrpcCall { api, method, remote, deadline, request });
+    let call = GrpcCall { api, method, remote, deadline, request };
     match encoding {
-        Encoding::Identity => answer,
-        packed => Box::pin(async move { Ok(respond::pack(packed, answer.await?)) }),
+        Encoding::Identity => answer_method(call),
+        Encoding::Gzip => {
+            let (budget, answer) = (call.api.answers.clone(), answer_method(call));
+            Box::pin(async move { Ok(respond::pack_within(&budget, answer.await?).await) })
+        }
     }
 }
 

@@ -8,14 +8,12 @@ use prost_reflect::{Kind, MessageDescriptor};
 use quorate_types::Error;
 use tonic::Status;
 
+use crate::grpc::nested::MESSAGE_DEPTH_MAX;
 use crate::method::Method;
 use crate::{descriptors, errors};
 
 /// The limit, unless `--max-txn-ops` is very high.
 const ELEMENTS_MAX: usize = 1 << 16;
-
-/// The decoder refuses a message with more levels.
-const DEPTH_MAX: usize = 100;
 
 /// The most elements in all lists of a request. `txn_ops_max` is the limit for each of the three lists of a
 /// transaction.
@@ -32,12 +30,15 @@ pub fn too_many(method: Method) -> Status {
 pub fn check(method: Method, message: &[u8], elements_max: usize) -> Result<(), Status> {
     // An element takes at least two bytes.
     let may_exceed = message.len() / 2 > elements_max;
-    if may_exceed && descriptors::of(method).is_some_and(|it| count(&it.input(), message, DEPTH_MAX) > elements_max) {
+    if may_exceed
+        && descriptors::of(method).is_some_and(|it| count(&it.input(), message, MESSAGE_DEPTH_MAX) > elements_max)
+    {
         return Err(too_many(method));
     }
     Ok(())
 }
 
+/// Does not count below `depth_left` levels, which the decoder refuses.
 fn count(kind: &MessageDescriptor, message: &[u8], depth_left: usize) -> usize {
     let Some(depth_left) = depth_left.checked_sub(1) else { return 0 };
     let in_field = |wire: WireField<'_>| {

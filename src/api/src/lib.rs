@@ -51,6 +51,8 @@ mod descriptors;
 mod dispatch;
 mod elements;
 mod errors;
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 mod gateway;
 pub mod grpc;
 mod grpc_health;
@@ -101,6 +103,7 @@ pub use pprof::{PREFIX as PROFILES_PATH, answer as answer_profiles};
 pub use process::{CpuSamples, Process, Profiler, SetLogLevel, TellVariables};
 pub use quorate_http::ConnectionLimit;
 pub use quorate_member::Credentials;
+pub use scrape::metrics_response;
 pub use server::{AUTHORITIES, BoxError, ServerOptions, serve, serve_clients, serve_each, serve_member, serve_peers};
 pub use service::{ApiService, Traffic, service};
 pub use state::{Api, ApiOptions};

@@ -16,6 +16,7 @@ use quorate_proto::etcdserverpb::{DeleteRangeResponse, RangeResponse, TxnRequest
 use quorate_runtime::clock::MonoTime;
 use quorate_types::GoDuration;
 
+use crate::grpc::frame;
 use crate::message_text::request_text;
 use crate::method::Method;
 use crate::state::{Api, ClientAddress};
@@ -132,8 +133,9 @@ impl Stats {
                 (0, size(request), DeleteRangeResponse::decode(response).map_or(0, |deleted| deleted.deleted))
             }
             Method::Txn => {
-                let succeeded = TxnResponse::decode(response).is_ok_and(|txn| txn.succeeded);
-                let txn = TxnRequest::decode(request.clone()).unwrap_or_default();
+                let answer = frame::decode::<TxnResponse>(Bytes::copy_from_slice(response));
+                let succeeded = answer.is_ok_and(|txn| txn.succeeded);
+                let txn = frame::decode::<TxnRequest>(request.clone()).unwrap_or_default();
                 // Only the branch that ran counts.
                 let done = if succeeded { txn.success } else { txn.failure };
                 let bytes: usize = done.iter().map(prost::Message::encoded_len).sum();

@@ -18,7 +18,7 @@ pub struct RequestStream {
 
 impl RequestStream {
     /// The next request. `None` after the client's last one.
-    pub async fn next<Q: Message + Default>(&mut self) -> Result<Option<Q>, Status> {
+    pub async fn next<Q: Message + Default + 'static>(&mut self) -> Result<Option<Q>, Status> {
         let Some(message) = self.requests.next().await? else { return Ok(None) };
         self.counter.add(message.len());
         frame::decode(message).map(Some)

@@ -23,7 +23,7 @@ pub fn answer(api: &Api, headers: &HeaderMap) -> Response<ApiBody> {
         TextEncoder::new().encode_to_string(&families)
     });
     match text {
-        Ok(text) => metrics_response(text, headers),
+        Ok(text) => metrics_response(text.into(), headers),
         Err(failure) => {
             tracing::error!(error = %failure, "failed to print the metrics");
             error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to print the metrics: {failure}"))
@@ -32,19 +32,19 @@ pub fn answer(api: &Api, headers: &HeaderMap) -> Response<ApiBody> {
 }
 
 /// The response with the `text` of metrics. It is compressed if the request's `headers` accept gzip.
-fn metrics_response(text: String, headers: &HeaderMap) -> Response<ApiBody> {
+pub fn metrics_response(text: Bytes, headers: &HeaderMap) -> Response<ApiBody> {
     if !accepts_gzip(headers) {
-        return respond(StatusCode::OK, PROMETHEUS, Bytes::from(text));
+        return respond(StatusCode::OK, PROMETHEUS, text);
     }
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    let packed = encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish());
+    let packed = encoder.write_all(&text).and_then(|()| encoder.finish());
     let mut response = respond(StatusCode::OK, PROMETHEUS, packed.expect("writing to memory cannot fail").into());
     response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     response
 }
 
 /// True if `Accept-Encoding` names gzip, and not with the weight 0.
-fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub fn accepts_gzip(headers: &HeaderMap) -> bool {
     let lists = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     lists.flat_map(|list| list.split(',')).any(|offer| {
         let (name, weight) = offer.split_once(';').unwrap_or((offer, ""));

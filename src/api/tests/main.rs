@@ -6,6 +6,7 @@ mod concurrency;
 mod ends_of_calls;
 mod frames;
 mod member;
+mod nested;
 mod room;
 mod routes;
 mod serve;

@@ -7,6 +7,7 @@ use futures_util::{StreamExt, stream};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt, Full, StreamBody};
 use prost::Message;
+use quorate_api::grpc::compression::Encoding;
 use quorate_api::{ApiBody, ApiOptions, ApiService};
 use quorate_client::Connection;
 use quorate_member::MemberConfig;
@@ -232,5 +233,26 @@ fn a_write_is_answered_even_if_no_memory_is_free() {
         served.kv().put(put("large", 600 << 10)).await.unwrap();
         let answer = served.kv().put(before).await.unwrap().into_inner();
         assert!(answer.prev_kv.len() > 600 << 10);
+    });
+}
+
+#[test]
+fn a_compressed_response_keeps_its_memory_until_it_is_sent() {
+    with_member(narrow, 1, async |served| {
+        // These bytes cannot be compressed.
+        let noise = std::iter::successors(Some(1_u64), |x| Some(x.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1)));
+        let value: Vec<u8> = noise.map(|x| (x >> 56) as u8).take(600 << 10).collect();
+        served.put("a", value.clone()).await;
+        let request = http::Request::post("/etcdserverpb.KV/Range").header("content-type", "application/grpc");
+        let range_of_a = Full::new(framed(&RangeRequest { key: "a".into(), ..Default::default() }));
+        let request = request.header("grpc-encoding", "gzip").body(range_of_a).unwrap();
+        let mut first = served.service.clone().call(request).await.unwrap().into_body();
+        let begun = first.frame().await.unwrap().unwrap().into_data().unwrap();
+        let mut second = Box::pin(range(&served.service, 0));
+        served.expect_waiting(&mut second).await;
+        let packed = [begun, first.collect().await.unwrap().to_bytes()].concat();
+        let message = Encoding::Gzip.unpack(Bytes::from(packed).slice(5..)).unwrap().all(1 << 20).await.unwrap();
+        assert!(message.windows(64).any(|window| window == &value[value.len() - 64..]));
+        assert_eq!(rows(second.await.unwrap()).await, 1);
     });
 }

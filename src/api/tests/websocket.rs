@@ -323,3 +323,29 @@ fn shutdown_cuts_off_a_websocket_that_does_not_end_in_time() {
         served.within("the end of the connection", stream.read_to_end(&mut rest)).await.unwrap();
     });
 }
+
+#[test]
+fn a_large_response_is_one_message_unless_its_client_is_in_the_way_of_others() {
+    with_member(
+        |config, _| config.inflight_bytes_max = 4 << 20,
+        2,
+        async |served| {
+            // More than the buffers of a socket take.
+            for number in 0..12 {
+                served.put(&format!("a{number}"), vec![b'v'; 1 << 20]).await;
+            }
+            let all = json!({"key": "YQ==", "range_end": "Yg=="}).to_string();
+            let mut stalled = served.websocket("/v3/kv/range").await;
+            stalled.send(&all).await;
+            served.within("the answer", stalled.socket.get_mut().read_u8()).await.unwrap();
+            let mut reader = served.websocket("/v3/kv/range").await;
+            reader.send(&all).await;
+            assert_eq!(reader.next().await["kvs"].as_array().unwrap().len(), 12);
+            let mut rest = Vec::new();
+            // The server closes with the code 1008, in the middle of the message.
+            while !rest.ends_with(b"\x88\x02\x03\xf0") {
+                assert!(served.within("more", stalled.socket.get_mut().read_buf(&mut rest)).await.unwrap() > 0);
+            }
+        },
+    );
+}

@@ -17,6 +17,8 @@ pub mod cli;
 mod client;
 mod commands;
 pub mod failure;
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 mod log;
 mod offline;
 mod options;

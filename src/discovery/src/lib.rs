@@ -14,6 +14,8 @@
 mod backoff;
 mod form;
 mod founders;
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 pub mod server;
 pub mod srv;
 pub mod token;

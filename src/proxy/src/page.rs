@@ -1,11 +1,11 @@
 //! Builds responses of plain HTTP, with the headers of Go's server.
-//!
-//! The pages of the gRPC proxy (`grpc::pages`) and the proxy for plain HTTP (`v2`) use it.
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
-use http::{Response, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use http_body_util::Full;
+use prometheus::{Registry, TextEncoder};
+use quorate_api::metrics_response;
 use tonic::body::Body;
 
 /// The content type of text.
@@ -31,4 +31,14 @@ pub fn refuse_method() -> Response<Body> {
     let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
     response
+}
+
+/// The page with the metrics of `registries`. It is compressed if the request's `headers` accept gzip.
+pub fn metrics(registries: &[Registry], headers: &HeaderMap) -> Response<Body> {
+    let mut families: Vec<_> = registries.iter().flat_map(Registry::gather).collect();
+    families.sort_by(|left, right| left.name().cmp(right.name()));
+    match TextEncoder::new().encode_to_string(&families) {
+        Ok(text) => metrics_response(text.into(), headers).map(Body::new),
+        Err(failure) => error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to print the metrics: {failure}")),
+    }
 }

@@ -1,5 +1,7 @@
 //! Tests the gRPC proxy's cache, namespace, list of members, and size limits.
 
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
 use quorate_client::Connection;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -16,6 +18,7 @@ use quorate_proto::v3lockpb::lock_client::LockClient;
 use quorate_proxy::grpc::ProxyOptions;
 use quorate_types::Error;
 use tonic::Code;
+use tower_service::Service as _;
 
 use super::served::{ServedProxy, options, with_proxy};
 
@@ -127,5 +130,38 @@ fn large_messages_are_refused_with_the_texts_of_grpc_go() {
         served.kv().put(put(200_000)).await.unwrap();
         let refused = served.kv().range(all()).await.unwrap_err();
         assert!(refused.message().starts_with("grpc: received message larger than max ("), "{refused}");
+    });
+}
+
+/// Sends a request to the proxy. Returns the headers and the body of the response.
+async fn ask(served: &ServedProxy, request: http::request::Builder, body: Bytes) -> (http::HeaderMap, Bytes) {
+    let request = request.body(tonic::body::Body::new(Full::new(body))).unwrap();
+    let (head, body) = served.connection.clone().call(request).await.unwrap().into_parts();
+    (head.headers, body.collect().await.unwrap().to_bytes())
+}
+
+#[test]
+fn a_namespace_reaches_the_last_level_of_a_transaction() {
+    with_proxy(ProxyOptions { namespace: "n/".into(), ..options() }, 1, async |served, ports| {
+        served.put("deep", "old").await;
+        let txn = |request| TxnRequest { success: vec![RequestOp { request: Some(request) }], ..Default::default() };
+        let put = PutRequest { key: "deep".into(), value: "new".into(), prev_kv: true, ..Default::default() };
+        let deep = (1..128).fold(txn(Request::RequestPut(put)), |inner, _| txn(Request::RequestTxn(inner)));
+        let request = http::Request::post("http://p/etcdserverpb.KV/Txn").header("content-type", "application/grpc");
+        let (headers, answer) = ask(served, request, quorate_api::grpc::frame::encode(&deep).unwrap()).await;
+        assert!(answer.windows(6).any(|key| key == b"\x0a\x04deep"), "{headers:?}");
+        assert_eq!(read(&direct(served, &ports).await, all()).await, rows([("n/deep", "new")]));
+    });
+}
+
+#[test]
+fn metrics_are_compressed_for_a_client_that_accepts_it() {
+    with_proxy(options(), 1, async |served, _ports| {
+        for page in ["http://p/metrics", "http://p/proxy/metrics"] {
+            let (headers, packed) =
+                ask(served, http::Request::get(page).header("accept-encoding", "gzip"), Bytes::new()).await;
+            assert!(headers["content-encoding"] == "gzip" && packed.starts_with(b"\x1f\x8b"), "{page}");
+            assert!(ask(served, http::Request::get(page), Bytes::new()).await.1.starts_with(b"# HELP"), "{page}");
+        }
     });
 }

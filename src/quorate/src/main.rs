@@ -22,8 +22,6 @@ mod data_dir;
 mod descriptors;
 mod discovery;
 mod discovery_server;
-mod flags;
-mod go;
 mod go_runtime;
 mod lifecycle;
 mod listeners;
@@ -38,7 +36,6 @@ mod server_metrics;
 mod signals;
 mod tls;
 mod tools;
-mod urls;
 mod version;
 
 use std::collections::BTreeMap;
@@ -53,6 +50,7 @@ use lifecycle::ExitReason;
 use log::{LogConfig, RunningLog, fatal};
 use quorate_api::{Process, Profiler};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
+use quorate_settings::{flags, urls};
 use quorate_utl::Conversion;
 
 fn main() -> ExitCode {

@@ -160,18 +160,16 @@ fn the_limit_counts_the_longest_list_and_nested_transactions_share_the_rest() {
 }
 
 #[test]
-fn transactions_nested_deeper_than_32_are_refused() {
-    use prost::Message as _;
+fn each_level_of_a_transaction_counts_as_an_operation() {
     let deep = |levels: usize| {
         let leaf = TxnRequest { success: vec![set("k")], ..Default::default() };
         (1..levels).fold(leaf, |child, _| TxnRequest { success: vec![op(Op::RequestTxn(child))], ..Default::default() })
     };
     assert_eq!(txn(&deep(TXN_DEPTH_MAX), 1000), Ok(()));
     assert_eq!(txn(&deep(TXN_DEPTH_MAX + 1), 1000), Err(Error::TooManyOps));
-    let entry =
-        quorate_proto::etcdserverpb::InternalRaftRequest { txn: Some(deep(TXN_DEPTH_MAX)), ..Default::default() };
-    let encoded = entry.encode_to_vec();
-    assert!(quorate_proto::etcdserverpb::InternalRaftRequest::decode(encoded.as_slice()).is_ok());
+    assert_eq!(txn(&deep(128), 128), Ok(()));
+    assert_eq!(txn(&deep(129), 128), Err(Error::TooManyOps));
+    assert!(is_deeper_than(&deep(50), 49) && !is_deeper_than(&deep(49), 49));
 }
 
 #[test]

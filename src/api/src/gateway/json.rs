@@ -6,6 +6,8 @@
 //! A whole message in `prost_reflect`'s form takes many times its size. So large messages are converted part by part:
 //! requests by `json_request`, and responses here.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
@@ -18,6 +20,9 @@ use crate::method::Method;
 
 /// A response of up to this size is converted in one step.
 const WHOLE_BYTES_MAX: usize = 16 << 10;
+
+/// The same for the answer to a transaction. A level takes two bytes or more, and `prost_reflect` decodes 100 levels.
+const WHOLE_TXN_BYTES_MAX: usize = 190;
 
 /// The types of a method's messages.
 #[derive(Clone, Debug)]
@@ -41,12 +46,13 @@ impl MessageTypes {
     /// As in grpc-gateway, an empty text is an empty message, and text after the first JSON value is ignored.
     pub fn frame(&self, text: &[u8]) -> Result<Bytes, Status> {
         let message = match text.iter().all(u8::is_ascii_whitespace) {
-            true => Vec::new(),
+            true => VecDeque::new(),
             false => json_request::encode(text, self.method, &self.request, self.elements_max)?,
         };
         // The limit on the size of messages refuses this length, too.
         let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-        Ok([&[0][..], &length.to_be_bytes(), &message].concat().into())
+        let (front, back) = message.as_slices();
+        Ok([&[0][..], &length.to_be_bytes(), front, back].concat().into())
     }
 
     /// Converts a response, without its prefix, to JSON.
@@ -60,7 +66,8 @@ impl MessageTypes {
 
 /// Appends a message as JSON. The elements of a list must follow each other, as this server encodes them.
 fn write(kind: &MessageDescriptor, message: &Bytes, text: &mut Vec<u8>) -> Result<(), String> {
-    if message.len() <= WHOLE_BYTES_MAX {
+    let can_nest = matches!(kind.name(), "TxnResponse" | "ResponseOp");
+    if message.len() <= if can_nest { WHOLE_TXN_BYTES_MAX } else { WHOLE_BYTES_MAX } {
         return write_whole(kind, message.clone(), text);
     }
     let (mut fields, mut at) = (wire_fields(message).peekable(), 0);
@@ -96,6 +103,8 @@ fn write(kind: &MessageDescriptor, message: &Bytes, text: &mut Vec<u8>) -> Resul
     if at == message.len() { Ok(()) } else { Err(format!("an invalid field at byte {at}")) }
 }
 
+/// Not inlined, so that the stack does not have its variables at each level of a transaction.
+#[inline(never)]
 fn write_whole(kind: &MessageDescriptor, message: Bytes, text: &mut Vec<u8>) -> Result<(), String> {
     let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| error.to_string())?;
     let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(true);

@@ -4,7 +4,7 @@
 //! numbers, names and bytes of one object at a time.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 use prost::Message as _;
@@ -15,12 +15,28 @@ use serde_json::{Map, Value};
 use tonic::Status;
 
 use crate::elements;
+use crate::grpc::nested::MESSAGE_DEPTH_MAX;
 use crate::method::Method;
 
+/// Encoded fields. They grow at both ends, so that a large value is not copied once for each level around it.
+type Encoded = VecDeque<u8>;
+
+/// Appends `back` to `front`. The shorter one is copied.
+fn join(front: &mut Encoded, mut back: Encoded) {
+    if front.len() >= back.len() {
+        return front.append(&mut back);
+    }
+    front.iter().rev().for_each(|byte| back.push_front(*byte));
+    *front = back;
+}
+
 /// Encodes the first JSON value of `text` as a message of type `kind`.
-pub fn encode(text: &[u8], method: Method, kind: &MessageDescriptor, elements_max: usize) -> Result<Vec<u8>, Status> {
+pub fn encode(text: &[u8], method: Method, kind: &MessageDescriptor, elements_max: usize) -> Result<Encoded, Status> {
     let reading = Reading { method, elements_left: Cell::new(elements_max), refusal: Cell::new(None) };
-    let encoded = Object { kind, reading: &reading }.deserialize(&mut serde_json::Deserializer::from_slice(text));
+    let mut parser = serde_json::Deserializer::from_slice(text);
+    // `Object` has the limit instead. The parser skips unknown fields without recursion.
+    parser.disable_recursion_limit();
+    let encoded = Object { kind, reading: &reading, depth_left: MESSAGE_DEPTH_MAX }.deserialize(&mut parser);
     encoded.map_err(|error| reading.refusal.take().unwrap_or_else(|| Status::invalid_argument(error.to_string())))
 }
 
@@ -38,11 +54,28 @@ impl Reading {
         E::custom("refused")
     }
 
+    fn too_many<E: Error>(&self) -> E {
+        self.refuse(elements::too_many(self.method))
+    }
+
     fn count_element<E: Error>(&self) -> Result<(), E> {
         let left = self.elements_left.get().checked_sub(1);
-        self.elements_left.set(left.ok_or_else(|| self.refuse::<E>(elements::too_many(self.method)))?);
+        self.elements_left.set(left.ok_or_else(|| self.too_many::<E>())?);
         Ok(())
     }
+}
+
+/// Makes a visitor the seed that passes itself to this method of the parser.
+macro_rules! seed {
+    ($visitor:ident, $method:ident) => {
+        impl<'de> DeserializeSeed<'de> for $visitor<'_> {
+            type Value = <Self as Visitor<'de>>::Value;
+
+            fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Self::Value, D::Error> {
+                parser.$method(self)
+            }
+        }
+    };
 }
 
 /// Reads an object, and returns the encoded message.
@@ -50,25 +83,36 @@ impl Reading {
 struct Object<'a> {
     kind: &'a MessageDescriptor,
     reading: &'a Reading,
+    depth_left: usize,
 }
 
-impl<'de> DeserializeSeed<'de> for Object<'_> {
-    type Value = Vec<u8>;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Vec<u8>, D::Error> {
-        deserializer.deserialize_map(self)
+impl Object<'_> {
+    /// Encodes the object from its fields. Not inlined, so that the stack does not have its variables at each level.
+    #[inline(never)]
+    fn finish<E: Error>(self, plain: Map<String, Value>, nested: BTreeMap<u32, Encoded>) -> Result<Encoded, E> {
+        let options = DeserializeOptions::new().deny_unknown_fields(false);
+        let message = DynamicMessage::deserialize_with_options(self.kind.clone(), Value::Object(plain), &options);
+        let mut message =
+            message.map_err(|error| self.reading.refuse::<E>(Status::invalid_argument(error.to_string())))?;
+        nested.keys().for_each(|number| message.clear_field_by_number(*number));
+        let mut encoded = message.encode_to_vec().into();
+        nested.into_values().for_each(|field| join(&mut encoded, field));
+        Ok(encoded)
     }
 }
 
+seed!(Object, deserialize_map);
+
 impl<'de> Visitor<'de> for Object<'_> {
-    type Value = Vec<u8>;
+    type Value = Encoded;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a map")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Vec<u8>, A::Error> {
-        let Self { kind, reading } = self;
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Encoded, A::Error> {
+        let Self { kind, reading, depth_left } = self;
+        let depth_left = depth_left.checked_sub(1).ok_or_else(|| reading.too_many::<A::Error>())?;
         let (mut plain, mut nested) = (Map::new(), BTreeMap::new());
         while let Some(name) = members.next_key::<String>()? {
             let Some(field) = kind.get_field_by_json_name(&name).or_else(|| kind.get_field_by_name(&name)) else {
@@ -77,7 +121,7 @@ impl<'de> Visitor<'de> for Object<'_> {
             };
             let value = match field.kind() {
                 Kind::Message(kind) => {
-                    let object = Object { kind: &kind, reading };
+                    let object = Object { kind: &kind, reading, depth_left };
                     let encoded = members.next_value_seed(Nested { field: &field, object })?;
                     // An empty object stands in, so that `prost_reflect` finds two fields of one `oneof`.
                     let stands_in = !encoded.is_empty() && field.containing_oneof().is_some();
@@ -88,14 +132,7 @@ impl<'de> Visitor<'de> for Object<'_> {
             };
             plain.insert(name, value);
         }
-        let options = DeserializeOptions::new().deny_unknown_fields(false);
-        let message = DynamicMessage::deserialize_with_options(kind.clone(), Value::Object(plain), &options);
-        let mut message =
-            message.map_err(|error| reading.refuse::<A::Error>(Status::invalid_argument(error.to_string())))?;
-        nested.keys().for_each(|number| message.clear_field_by_number(*number));
-        let mut encoded = message.encode_to_vec();
-        nested.into_values().for_each(|field| encoded.extend(field));
-        Ok(encoded)
+        self.finish(plain, nested)
     }
 }
 
@@ -106,46 +143,42 @@ struct Nested<'a> {
 }
 
 impl Nested<'_> {
-    fn append(&self, message: &[u8], encoded: &mut Vec<u8>) {
-        encode_key(self.field.number(), WireType::LengthDelimited, encoded);
-        encode_varint(message.len() as u64, encoded);
-        encoded.extend_from_slice(message);
+    fn append(&self, message: Encoded, encoded: &mut Encoded) {
+        let mut head = Vec::new();
+        encode_key(self.field.number(), WireType::LengthDelimited, &mut head);
+        encode_varint(message.len() as u64, &mut head);
+        encoded.extend(head);
+        join(encoded, message);
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Nested<'_> {
-    type Value = Vec<u8>;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Vec<u8>, D::Error> {
-        deserializer.deserialize_option(self)
-    }
-}
+seed!(Nested, deserialize_option);
 
 impl<'de> Visitor<'de> for Nested<'_> {
-    type Value = Vec<u8>;
+    type Value = Encoded;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list")
     }
 
-    fn visit_none<E>(self) -> Result<Vec<u8>, E> {
-        Ok(Vec::new())
+    fn visit_none<E>(self) -> Result<Encoded, E> {
+        Ok(Encoded::new())
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Vec<u8>, D::Error> {
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Encoded, D::Error> {
         if self.field.is_list() {
             return deserializer.deserialize_seq(self);
         }
-        let mut encoded = Vec::new();
-        self.append(&self.object.deserialize(deserializer)?, &mut encoded);
+        let mut encoded = Encoded::new();
+        self.append(self.object.deserialize(deserializer)?, &mut encoded);
         Ok(encoded)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<u8>, A::Error> {
-        let mut encoded = Vec::new();
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Encoded, A::Error> {
+        let mut encoded = Encoded::new();
         while let Some(message) = elements.next_element_seed(self.object)? {
             self.object.reading.count_element()?;
-            self.append(&message, &mut encoded);
+            self.append(message, &mut encoded);
         }
         Ok(encoded)
     }
@@ -159,13 +192,7 @@ struct Plain<'a> {
     reading: &'a Reading,
 }
 
-impl<'de> DeserializeSeed<'de> for Plain<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
+seed!(Plain, deserialize_any);
 
 impl<'de> Visitor<'de> for Plain<'_> {
     type Value = Value;

@@ -11,6 +11,8 @@
 //! HTTP statuses and the bodies of errors are those of grpc-gateway's second version (`runtime/errors.go`), which etcd
 //! uses since 3.6.
 
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 mod json;
 mod json_request;
 pub mod openapi;

@@ -38,8 +38,8 @@ use quorate_runtime::{clock, select};
 use sha1::{Digest as _, Sha1};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::{Error as SocketError, ProtocolError};
-use tokio_tungstenite::tungstenite::protocol::frame::Utf8Bytes;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::{Frame as SocketFrame, Utf8Bytes};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig};
 
 use super::{JSON_LENGTH_FACTOR, routes};
@@ -119,7 +119,7 @@ fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
 }
 
 /// The response to the client's key, which proves that the server speaks the protocol. `None` if the key is invalid.
-fn accept_key(key: &HeaderValue) -> Option<HeaderValue> {
+pub fn accept_key(key: &HeaderValue) -> Option<HeaderValue> {
     KEY_ENCODING.decode(key).ok().filter(|key| key.len() == KEY_BYTES)?;
     let digest = Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize();
     HeaderValue::try_from(KEY_ENCODING.encode(digest)).ok()
@@ -138,7 +138,7 @@ fn post(asked: &Parts) -> Parts {
 
 /// The token from the cookie, or otherwise from the subprotocols. If the client lists subprotocols but no
 /// `Bearer, TOKEN`, the token is empty.
-fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+pub fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let bearer = |token: &str| HeaderValue::try_from(format!("{BEARER} {token}")).ok();
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut cookies = cookies.flat_map(|value| value.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
@@ -225,8 +225,8 @@ async fn serve(
         biased;
         code = receive(incoming, sender) => code,
         sent = call => match sent {
-            Ok(()) if api.is_draining() => Some(CloseCode::Away),
-            Ok(()) => Some(CloseCode::Normal),
+            Ok(CloseCode::Normal) if api.is_draining() => Some(CloseCode::Away),
+            Ok(code) => Some(code),
             Err(error) => code_for(&error),
         }
     }
@@ -262,13 +262,18 @@ async fn receive(incoming: &mut SplitStream<Socket>, mut sender: Option<mpsc::Se
     }
 }
 
-/// Sends each line of `body` as a text message.
-async fn send(body: ApiBody, sink: &mut SplitSink<Socket, Message>) -> Result<(), SocketError> {
+/// Sends each line of `body` as a text message. Returns the code with which to close the WebSocket.
+async fn send(mut body: ApiBody, sink: &mut SplitSink<Socket, Message>) -> Result<CloseCode, SocketError> {
+    if let ApiBody::LargePlain(mut answer) = body {
+        // One message in many frames, so that the memory budget keeps the rest, and can drop it.
+        let mut kind = Data::Text;
+        while let Some(piece) = answer.next() {
+            let kind = OpCode::Data(std::mem::replace(&mut kind, Data::Continue));
+            sink.send(Message::Frame(SocketFrame::message(piece, kind, answer.left_bytes() == 0))).await?;
+        }
+        return Ok(if answer.left_bytes() == 0 { CloseCode::Normal } else { CloseCode::Policy });
+    }
     // The frames of all other bodies consist of whole lines.
-    let mut body = match body {
-        ApiBody::LargePlain(answer) => answer.into_rest().map_or(ApiBody::Empty, |(text, _)| ApiBody::Plain(text)),
-        body => body,
-    };
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
         for line in data.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
@@ -277,7 +282,7 @@ async fn send(body: ApiBody, sink: &mut SplitSink<Socket, Message>) -> Result<()
             sink.send(Message::Text(text)).await?;
         }
     }
-    Ok(())
+    Ok(CloseCode::Normal)
 }
 
 /// The close code that tells the client its mistake. `None` if the client cannot receive it any more.

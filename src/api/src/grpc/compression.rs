@@ -19,6 +19,7 @@ use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body, Frame};
+use http_body_util::Full;
 use quorate_runtime::spawn::yield_once;
 use tonic::Status;
 
@@ -132,6 +133,13 @@ impl Decompression {
         }
         Ok(None)
     }
+}
+
+/// Compresses one message with its prefix.
+pub(crate) async fn compressed(message: Bytes) -> Bytes {
+    let mut body = CompressedBody::new(Full::new(message));
+    let frame = std::future::poll_fn(|context| body.poll_next(context)).await;
+    frame.and_then(|frame| frame.ok()?.into_data().ok()).expect("a whole message yields a frame")
 }
 
 /// Compresses each message of another body.

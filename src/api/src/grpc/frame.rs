@@ -8,11 +8,15 @@
 //! `call`, the streaming handlers, the JSON gateway and the gRPC proxy (`quorate_proxy`) encode and decode messages
 //! with it.
 
+use std::any::Any;
+
 use bytes::{BufMut, Bytes, BytesMut};
-use prost::Message;
+use prost::{DecodeError, Message};
+use quorate_proto::etcdserverpb::{TxnRequest, TxnResponse};
 use quorate_types::Error;
 use tonic::Status;
 
+use super::nested::{self, NestedError};
 use crate::errors;
 
 /// The length of a message's prefix.
@@ -42,18 +46,34 @@ pub fn framed_bytes(answers: &[u8]) -> Option<usize> {
     Some(PREFIX_BYTES + u32::from_be_bytes(length) as usize)
 }
 
-/// Decodes a request. Errors are those of grpc-go.
-///
-/// The decoder refuses more than 100 levels of messages. Only nested transactions get so deep, and they get the error
-/// for too many operations.
-pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    M::decode(message).map_err(|error| {
-        let text = error.to_string();
-        if text.ends_with("recursion limit reached") {
-            return errors::status(Error::TooManyOps);
-        }
-        Status::internal(format!("grpc: error unmarshalling request: {text}"))
+/// Decodes a message. Errors are those of grpc-go, and a transaction with too many levels has too many operations.
+pub fn decode<M: Message + Default + 'static>(message: Bytes) -> Result<M, Status> {
+    M::decode(message.clone()).or_else(|error| {
+        let mut decoded = M::default();
+        decode_deep(&mut decoded, message, error).map(|()| decoded)
     })
+}
+
+/// Decodes a message that prost has refused with `error`, if it is a transaction or an answer with many levels.
+fn decode_deep(into: &mut dyn Any, message: Bytes, error: DecodeError) -> Result<(), Status> {
+    let merged = if !is_too_deep(&error) {
+        Err(NestedError::Invalid(error))
+    } else if let Some(request) = into.downcast_mut::<TxnRequest>() {
+        nested::merge(request, message)
+    } else if let Some(response) = into.downcast_mut::<TxnResponse>() {
+        nested::merge(response, message)
+    } else {
+        Err(NestedError::Invalid(error))
+    };
+    merged.map_err(|error| match error {
+        NestedError::TooDeep => errors::status(Error::TooManyOps),
+        NestedError::Invalid(error) => Status::internal(format!("grpc: error unmarshalling request: {error}")),
+    })
+}
+
+/// True if prost has stopped at its limit of 100 levels of messages.
+pub(crate) fn is_too_deep(error: &DecodeError) -> bool {
+    error.to_string().ends_with("recursion limit reached")
 }
 
 /// Encodes a message with its prefix, in one allocation.
@@ -93,13 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn transactions_nested_beyond_the_decoders_limit_have_too_many_operations() {
+    fn transactions_are_decoded_up_to_the_limit_of_levels() {
         let nest = |child| TxnRequest {
             success: vec![RequestOp { request: Some(request_op::Request::RequestTxn(child)) }],
             ..Default::default()
         };
-        let deep = (0..80).fold(TxnRequest::default(), |child, _| nest(child));
-        let status = decode::<TxnRequest>(deep.encode_to_vec().into()).unwrap_err();
+        let deepest = (1..nested::TXN_DEPTH_MAX).fold(TxnRequest::default(), |child, _| nest(child));
+        assert!(decode::<TxnRequest>(deepest.encode_to_vec().into()).unwrap() == deepest);
+        let status = decode::<TxnRequest>(nest(deepest).encode_to_vec().into()).unwrap_err();
         assert_eq!(status.message(), Error::TooManyOps.message());
     }
 }

@@ -1,12 +1,11 @@
 //! gRPC's wire protocol over HTTP. It knows no particular service or method.
 //!
-//! `receive` reads messages from request bodies, and `frame` encodes and decodes them. `compression` handles gzip.
-//! `respond` makes HTTP responses, whose bodies are in `body`.
-//!
-//! `dispatch` and `call` serve calls with it, and so does the gRPC proxy (`quorate_proxy`).
+//! `receive` reads messages from request bodies, and `frame` encodes and decodes them, deep transactions with
+//! `nested`. `compression` handles gzip. `respond` makes HTTP responses, whose bodies are in `body`.
 
 pub mod compression;
 pub mod frame;
+pub(crate) mod nested;
 pub mod receive;
 pub mod respond;
 

@@ -9,8 +9,10 @@ use http::{Response, StatusCode};
 use tonic::Status;
 
 use super::CONTENT_TYPE_GRPC;
-use super::compression::{CompressedBody, Encoding, GRPC_ENCODING};
+use super::compression::{CompressedBody, Encoding, GRPC_ENCODING, compressed};
 use crate::body::ApiBody;
+use crate::large_answer;
+use crate::memory_budget::MemoryBudget;
 
 /// A response with messages in its body.
 pub fn answer(body: ApiBody) -> Response<ApiBody> {
@@ -55,6 +57,17 @@ pub fn refuse_path(path: &str, knows_service: impl Fn(&str) -> bool) -> Response
         Some((service, _)) => format!("unknown service {service}"),
     };
     refuse(Status::unimplemented(text))
+}
+
+/// Compresses the messages of a response. A large message keeps its place in `budget` until it is sent.
+pub(crate) async fn pack_within(budget: &MemoryBudget, response: Response<ApiBody>) -> Response<ApiBody> {
+    let (mut head, body) = response.into_parts();
+    let ApiBody::LargeMessage(answer) = body else { return pack(Encoding::Gzip, Response::from_parts(head, body)) };
+    let Some((message, mut reservation)) = answer.into_rest() else { return refuse(large_answer::dropped()) };
+    let message = compressed(message).await;
+    reservation.shrink_to(message.len());
+    head.headers.insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
+    Response::from_parts(head, large_answer::message(budget, message, reservation))
 }
 
 /// Compresses the messages of a response if the client has named a compression.

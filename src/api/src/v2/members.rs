@@ -127,7 +127,7 @@ async fn read_urls(api: &Api, headers: &HeaderMap, body: RequestBody) -> Result<
 }
 
 /// The field `peerURLs` of a JSON object. Errors have Go's texts.
-fn peer_urls(text: &[u8]) -> Result<Vec<String>, String> {
+pub fn peer_urls(text: &[u8]) -> Result<Vec<String>, String> {
     const FIELD: &str = "peerURLs";
     json_syntax::check(text)?;
     let wrong = |kind: &str, place: &str| format!("json: cannot unmarshal {kind} into Go {place}");

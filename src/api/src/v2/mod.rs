@@ -12,6 +12,8 @@
 mod auth;
 mod error;
 mod form;
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 pub mod guard;
 mod json;
 mod json_syntax;

@@ -21,7 +21,7 @@ mod move_leader;
 mod put;
 mod role;
 mod snapshot;
-mod txn;
+pub mod txn;
 mod user;
 mod watch;
 

@@ -103,7 +103,7 @@ fn part<T>(input: &mut impl BufRead, parse: impl Fn(&str) -> Result<T, Failure>)
 }
 
 /// Parses a line like `value("key") = "text"`.
-fn comparison(line: &str) -> Result<Compare, Failure> {
+pub fn comparison(line: &str) -> Result<Compare, Failure> {
     let malformed = |reason: &str| invalid(format!("malformed comparison: {line}{reason}"));
     let (target, rest) = line.split_once('(').ok_or_else(|| malformed(""))?;
     let (key, operator, value) = parts_of_comparison(rest);
@@ -151,7 +151,7 @@ fn parts_of_comparison(text: &str) -> (Option<Vec<u8>>, &str, Option<Vec<u8>>) {
 }
 
 /// Parses a line like `put key "some value" --lease 1234`.
-fn request(line: &str) -> Result<RequestOp, Failure> {
+pub fn request(line: &str) -> Result<RequestOp, Failure> {
     let given = split(line)?;
     if given.len() < 2 {
         return Err(invalid(format!("invalid txn compare request: {line}")));

@@ -8,12 +8,12 @@
 //! 3. The command's file in `commands` sends requests through `client`, by HTTP/1.1.
 //! 4. `output` prints an answer about a key in the form that the user has chosen.
 
-mod cli;
-mod client;
+pub mod cli;
+pub mod client;
 mod commands;
 mod failure;
 mod fallback;
-mod options;
+pub mod options;
 mod output;
 
 use bytes::Bytes;

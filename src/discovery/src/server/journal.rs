@@ -60,7 +60,7 @@ pub fn open(rt: &Rt, dir: &Path) -> Result<(Vec<RegistryRecord>, Box<dyn FileLoc
 }
 
 /// Reads all lines, without an incomplete last one. The error is the number of a damaged line.
-fn read(contents: &[u8]) -> Result<Vec<RegistryRecord>, usize> {
+pub fn read(contents: &[u8]) -> Result<Vec<RegistryRecord>, usize> {
     let mut records = Vec::new();
     let lines: Vec<&[u8]> = contents.split(|byte| *byte == b'\n').collect();
     for (at, line) in lines.iter().enumerate() {

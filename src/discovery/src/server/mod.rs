@@ -5,7 +5,7 @@
 //! `answers` the routes.
 
 mod answers;
-mod journal;
+pub(crate) mod journal;
 mod registry;
 mod store;
 

@@ -143,7 +143,7 @@ impl Upstream {
     }
 
     /// Calls a method with a message, and decodes the answer.
-    pub async fn ask_for<A: Message + Default>(
+    pub async fn ask_for<A: Message + Default + 'static>(
         &self,
         method: Method,
         caller: &Caller,

@@ -68,7 +68,7 @@ impl Proxy {
 
     /// Passes a call on. `wrap` adds the prefix to the keys of the request, and `unwrap` removes it from those of the
     /// answer.
-    async fn relay<Q: Message + Default, A: Message + Default>(
+    async fn relay<Q: Message + Default + 'static, A: Message + Default + 'static>(
         &self,
         method: Method,
         caller: &Caller,

@@ -159,7 +159,11 @@ impl Proxy {
     }
 
     /// Changes the keys in an answer if there is a namespace.
-    fn translate<A: Message + Default>(&self, answer: Bytes, change: impl FnOnce(&mut A)) -> Result<Bytes, Status> {
+    fn translate<A: Message + Default + 'static>(
+        &self,
+        answer: Bytes,
+        change: impl FnOnce(&mut A),
+    ) -> Result<Bytes, Status> {
         if self.namespace.is_empty() {
             return Ok(answer);
         }

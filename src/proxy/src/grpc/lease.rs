@@ -66,7 +66,7 @@ impl Proxy {
 fn all<B, Q>(requests: MessageReader<B>) -> impl Stream<Item = Result<Q, Status>> + Send
 where
     B: Body<Data = Bytes, Error: Display> + Send + 'static,
-    Q: Message + Default,
+    Q: Message + Default + 'static,
 {
     stream::unfold(Some(requests), async |requests| {
         let mut requests = requests?;

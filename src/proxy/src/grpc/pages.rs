@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
-use prometheus::TextEncoder;
+use quorate_api::metrics_response;
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use quorate_runtime::clock::timeout;
@@ -18,7 +18,7 @@ use tonic::body::Body;
 use super::call::Caller;
 use super::state::Proxy;
 use crate::http1;
-use crate::page::{TEXT, error, page, refuse_method};
+use crate::page::{TEXT, error, metrics, page, refuse_method};
 
 /// How long the parts of a health check may take, as in etcd's proxy.
 const READ_LIMIT: Duration = Duration::from_secs(1);
@@ -32,19 +32,19 @@ const METRICS_BYTES_MAX: usize = 64 << 20;
 const CHECKED_KEY: &[u8] = b"a";
 
 /// Answers a request for a page.
-pub async fn answer(proxy: &Arc<Proxy>, method: &Method, uri: &Uri) -> Response<Body> {
+pub async fn answer(proxy: &Arc<Proxy>, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<Body> {
     match uri.path() {
         "/health" | "/proxy/health" if method != Method::GET => refuse_method(),
         "/health" => health(check_members(proxy).await),
         "/proxy/health" => health(check_proxy(proxy).await),
         "/metrics" => match members_metrics(proxy).await {
-            Ok(text) => page(StatusCode::OK, "text/plain; version=0.0.4", text),
+            Ok(text) => metrics_response(text, headers).map(Body::new),
             Err(reason) => {
                 tracing::warn!(error = reason, "cannot read the metrics of a member");
                 error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
             }
         },
-        "/proxy/metrics" => own_metrics(proxy),
+        "/proxy/metrics" => metrics(&proxy.registries, headers),
         _ => error(StatusCode::NOT_FOUND, "404 page not found"),
     }
 }
@@ -108,13 +108,4 @@ async fn members_metrics(proxy: &Proxy) -> Result<Bytes, String> {
         Ok(body.collect().await.map_err(|error| error.to_string())?.to_bytes())
     };
     timeout(&**rt, METRICS_LIMIT, reading).await.unwrap_or_else(|_| Err("no answer in time".into()))
-}
-
-fn own_metrics(proxy: &Proxy) -> Response<Body> {
-    let mut families: Vec<_> = proxy.registries.iter().flat_map(prometheus::Registry::gather).collect();
-    families.sort_by(|left, right| left.name().cmp(right.name()));
-    match TextEncoder::new().encode_to_string(&families) {
-        Ok(text) => page(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
-        Err(failure) => error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to print the metrics: {failure}")),
-    }
 }

@@ -105,7 +105,7 @@ where
                 let (parts, body) = request.into_parts();
                 return Ok(boxed(answer_profiles(&proxy.upstream.rt, &process, pending(), &parts, body).await));
             }
-            Ok(pages::answer(&proxy, request.method(), request.uri()).await)
+            Ok(pages::answer(&proxy, request.method(), request.uri(), request.headers()).await)
         })
     }
 }

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use http::header::{HOST, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt as _, Full, Limited};
-use prometheus::{Registry, TextEncoder};
+use prometheus::Registry;
 use quorate_api::Access;
 use quorate_api::grpc::is_grpc;
 use quorate_runtime::net::Address;
@@ -33,7 +33,7 @@ use quorate_runtime::{BoxFuture, Rt};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::page::{TEXT, error, page, refuse_method};
+use crate::page::{TEXT, page, refuse_method};
 use cluster::Cluster;
 use endpoints::V2Endpoints;
 use metrics::{DropReason, Metrics};
@@ -128,7 +128,7 @@ impl V2Proxy {
                 .into_http();
         }
         if request.uri().path() == "/metrics" {
-            return self.metrics_page();
+            return crate::page::metrics(&self.registries, request.headers());
         }
         let origin = request.headers().get(http::header::ORIGIN).cloned();
         let mut response = if self.options.is_readonly && request.method() != Method::GET {
@@ -213,17 +213,6 @@ impl V2Proxy {
         }
         let urls: Vec<String> = self.endpoints.available(self.rt.mono_now()).iter().map(ToString::to_string).collect();
         page(StatusCode::OK, TEXT, format!("{}\n", serde_json::json!({ "endpoints": urls })))
-    }
-
-    fn metrics_page(&self) -> Response<Body> {
-        let mut families: Vec<_> = self.registries.iter().flat_map(Registry::gather).collect();
-        families.sort_by(|left, right| left.name().cmp(right.name()));
-        match TextEncoder::new().encode_to_string(&families) {
-            Ok(text) => page(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
-            Err(failure) => {
-                error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to print the metrics: {failure}"))
-            }
-        }
     }
 }
 

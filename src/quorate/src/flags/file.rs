@@ -187,7 +187,8 @@ pub fn load(path: &str) -> Result<ConfigFile, String> {
     read(&file).map_err(|why| format!("{path}: {why}"))
 }
 
-fn read(file: &[u8]) -> Result<ConfigFile, String> {
+/// Reads the content of a file.
+pub fn read(file: &[u8]) -> Result<ConfigFile, String> {
     let explained = |why: String| match yaml::no_break_space(file) {
         Some(line) => format!("{why}; line {line} has a no-break space where YAML needs a normal space"),
         None => why,

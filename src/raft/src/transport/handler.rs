@@ -128,6 +128,7 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
         );
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
+    peer.set_names_program(PeerProgram::is_named_in(headers));
     StreamBody::attach(peer, kind, PeerProgram::of_request(headers)).ok_or(not_found)
 }
 

@@ -330,6 +330,13 @@ impl Transport {
         })
     }
 
+    /// A member that may run Quorate 0.1.0: it did not name its program when it last dialed a stream of this member, or
+    /// it has not dialed one yet.
+    pub fn maybe_first_release(&self) -> Option<MemberId> {
+        let peers = self.peers();
+        peers.by_id.iter().find(|(_, handle)| handle.is_member && !handle.peer.names_program()).map(|(id, _)| *id)
+    }
+
     /// The status of each peer, in order of their ids.
     pub fn status(&self) -> BTreeMap<MemberId, PeerStatus> {
         let peers: Vec<_> = {

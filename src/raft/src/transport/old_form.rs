@@ -63,10 +63,14 @@ impl PeerProgram {
     /// An etcd that reads no entry in the old form.
     pub const STRICTEST: Self = Self::Etcd(EtcdVersion::new(3, 7));
 
+    /// True if the sender of a request names its program. Go does so in each request. Quorate 0.1.0 sends neither header.
+    pub(super) fn is_named_in(headers: &HeaderMap) -> bool {
+        headers.contains_key(headers::QUORATE) || headers.contains_key(USER_AGENT)
+    }
+
     /// The program that has sent a request with these headers.
     pub(super) fn of_request(headers: &HeaderMap) -> Self {
-        // Go names itself in each request. Quorate 0.1.0 sends neither header.
-        if headers.contains_key(headers::QUORATE) || !headers.contains_key(USER_AGENT) {
+        if headers.contains_key(headers::QUORATE) || !Self::is_named_in(headers) {
             return Self::Quorate;
         }
         let version = headers::text(headers, &headers::SERVER_VERSION).and_then(EtcdVersion::parse);

@@ -80,6 +80,8 @@ struct Reachability {
     disconnects: u64,
     /// The program that has dialed a stream last.
     program: Option<PeerProgram>,
+    /// True if that program has named itself.
+    names_program: bool,
 }
 
 impl Peer {
@@ -171,6 +173,14 @@ impl Peer {
     /// The program that has last dialed a stream of this member under the peer's id.
     pub(super) fn program(&self) -> Option<PeerProgram> {
         self.activity().program
+    }
+
+    pub(super) fn names_program(&self) -> bool {
+        self.activity().names_program
+    }
+
+    pub(super) fn set_names_program(&self, is_named: bool) {
+        self.activity().names_program = is_named;
     }
 
     pub(super) fn set_program(&self, program: PeerProgram) {

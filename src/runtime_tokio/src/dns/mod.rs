@@ -7,7 +7,7 @@
 
 #[doc(hidden)]
 pub mod message;
-mod settings;
+pub mod settings;
 
 use std::env;
 use std::fs;

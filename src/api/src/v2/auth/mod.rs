@@ -9,8 +9,8 @@
 pub mod access;
 mod directory;
 mod fields;
-mod role;
-mod user;
+pub mod role;
+pub mod user;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};

@@ -1,0 +1,67 @@
+//! Gives any bytes to this crate's parsers, without a member. Each function panics if a parser misbehaves.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use futures_util::{Stream, stream};
+use http::request::Parts;
+use http_body::Frame;
+use http_body_util::StreamBody;
+use prost::Message as _;
+use quorate_proto::etcdserverpb::{TxnRequest, TxnResponse};
+
+pub use crate::gateway::fuzzing::{json_request, json_stream};
+use crate::grpc::nested::{self, Nesting};
+pub use crate::v2::fuzzing::{v2_account, v2_keys, v2_member};
+use crate::{Access, Method, check, clean_path, deadline, elements, gateway, grpc, login, query, scrape};
+
+/// Much less than a member's limit, so that short inputs reach it.
+pub(crate) const ELEMENTS_MAX: usize = 2000;
+
+/// A body that delivers `bytes` in pieces of `piece_bytes`.
+pub fn body(
+    bytes: &[u8],
+    piece_bytes: usize,
+) -> StreamBody<impl Stream<Item = Result<Frame<Bytes>, Infallible>> + use<>> {
+    let bytes = Bytes::copy_from_slice(bytes);
+    let starts = (0..bytes.len()).step_by(piece_bytes);
+    StreamBody::new(stream::iter(
+        starts.map(move |at| Ok(Frame::data(bytes.slice(at..bytes.len().min(at + piece_bytes))))),
+    ))
+}
+
+/// Reads the path, the query and all headers that have a syntax.
+pub fn head(parts: &Parts) {
+    let Parts { method, uri, headers, .. } = parts;
+    let _ = (grpc::is_grpc(headers), grpc::compression::Encoding::of(headers), deadline::time_limit(headers));
+    let _ = (login::token(headers), login::basic(headers), scrape::accepts_gzip(headers));
+    let _ = (query::values(uri, "exclude").count(), query::has(uri, "verbose"), Method::from_path(uri.path()));
+    let _ = Access { origins: Vec::new(), hosts: vec!["localhost".to_owned()] }.refuse_host(parts);
+    let _ = clean_path::redirect(method, uri, &["/debug/pprof/"]);
+    let clean = clean_path::clean(uri.path());
+    assert_eq!(clean_path::clean(&clean), clean, "a redirect leads to another one");
+    gateway::fuzzing::head(parts);
+}
+
+/// Decodes and checks `message` as a transaction, and decodes it as the answer to one.
+pub fn transaction(message: &[u8]) {
+    if elements::check(Method::Txn, message, ELEMENTS_MAX).is_err() {
+        return;
+    }
+    let message = Bytes::copy_from_slice(message);
+    assert_agrees_with_prost::<TxnRequest>(&message);
+    assert_agrees_with_prost::<TxnResponse>(&message);
+    if let Ok(txn) = grpc::frame::decode::<TxnRequest>(message.clone()) {
+        let _ = (check::txn(&txn, 128), crate::request_text(Method::Txn, message));
+        assert!(grpc::frame::decode(txn.encode_to_vec().into()).ok() == Some(txn), "it changes when it is encoded");
+    }
+}
+
+fn assert_agrees_with_prost<T: Nesting + PartialEq>(message: &Bytes) {
+    let mut ours = T::default();
+    let is_valid = nested::merge(&mut ours, message.clone()).is_ok();
+    match T::decode(message.clone()) {
+        Ok(theirs) => assert!(is_valid && ours == theirs, "prost reads something else"),
+        Err(error) => assert!(!is_valid || grpc::frame::is_too_deep(&error), "prost refuses it: {error}"),
+    }
+}
