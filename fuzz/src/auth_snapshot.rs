@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use prost::Message as _;
+use bytes::Bytes;
 use quorate_bolt::testing::Image;
 use quorate_bolt::{PAGE_BYTES, Planner, Reader, Writer};
 use quorate_proto::authpb::{Role, User};
+use quorate_proto::lenient;
 use quorate_raft::wal::test_disk::TestDisk;
 use quorate_store::{AuthInfo, Command, Replicated, Store, import_snapshot};
 
@@ -57,10 +58,18 @@ fn check(file: &[u8]) {
     let read = ["auth", "authUsers", "authRoles"];
     let buckets = buckets_of(file, |name| read.iter().any(|one| one.as_bytes() == name)).expect("it was imported");
     let of = |name: &str| buckets.get(name.as_bytes()).into_iter().flatten();
-    let users = of("authUsers").map(|(_, value)| User::decode(&value[..]).expect("a user"));
-    assert!(first.auth.users().values().cloned().eq(users));
-    let roles = of("authRoles").map(|(_, value)| Role::decode(&value[..]).expect("a role"));
-    assert!(first.auth.roles().values().cloned().eq(roles));
+    // etcd allows names that are not UTF-8. They get stand-ins, which can change their order.
+    let text = |name: &[u8]| Bytes::from(lenient::text(name));
+    let users = of("authUsers").map(|(_, value)| {
+        let user: User = lenient::decode(".authpb.User", value.clone().into()).expect("a user");
+        (text(&user.name), User { name: text(&user.name), ..user })
+    });
+    assert!(first.auth.users().values().eq(BTreeMap::from_iter(users).values()));
+    let roles = of("authRoles").map(|(_, value)| {
+        let role: Role = lenient::decode(".authpb.Role", value.clone().into()).expect("a role");
+        (text(&role.name), Role { name: text(&role.name), ..role })
+    });
+    assert!(first.auth.roles().values().eq(BTreeMap::from_iter(roles).values()));
     let enabled = of("auth").find(|(key, _)| *key == b"authEnabled").map(|(_, value)| value[..] == [1]);
     assert_eq!(first.auth.is_enabled(), enabled.unwrap_or(false));
     // Checking a right must not panic, whatever permissions were imported.

@@ -31,14 +31,15 @@ pub fn run(input: &[u8]) {
     assert_eq!(outcome, decode(kind, &stream, stream.len().max(1)));
 }
 
-fn decode(kind: StreamKind, stream: &[u8], piece_bytes: usize) -> (Vec<Frame>, Result<(), CodecError>) {
+/// Returns the frames. A link heartbeat has one byte, so it is `None`, which takes little memory.
+fn decode(kind: StreamKind, stream: &[u8], piece_bytes: usize) -> (Vec<Option<Box<Frame>>>, Result<(), CodecError>) {
     let mut decoder = Decoder::new(kind, MemberId(1), MemberId(2), LIMITS);
     let mut frames = Vec::new();
     for piece in stream.chunks(piece_bytes) {
         decoder.push(Bytes::copy_from_slice(piece));
         loop {
             match decoder.next_frame() {
-                Ok(Some(frame)) => frames.push(frame),
+                Ok(Some(frame)) => frames.push((frame != Frame::LinkHeartbeat).then(|| Box::new(frame))),
                 Ok(None) => break,
                 Err(error) => return (frames, Err(error)),
             }

@@ -238,6 +238,13 @@ func listTxn() []Request {
 	old.Revision = 2
 	previous := put("x1", "p")
 	previous.PrevKv = true
+	levels := func(count int) *etcdserverpb.TxnRequest {
+		txn := won(put("deep", "v"))
+		for range count - 1 {
+			txn = won(txn)
+		}
+		return txn
+	}
 	many := func(count int) *etcdserverpb.TxnRequest {
 		var all []proto.Message
 		for number := range count {
@@ -265,7 +272,7 @@ func listTxn() []Request {
 		won(&etcdserverpb.RangeRequest{Key: b("x"), RangeEnd: b("y"), CountOnly: true}, &etcdserverpb.RangeRequest{Key: b("x"), RangeEnd: b("y"), KeysOnly: true, SortOrder: 2}),
 		won(&etcdserverpb.RangeRequest{Key: b("x1"), Serializable: true}), won(&etcdserverpb.DeleteRangeRequest{Key: b("n"), RangeEnd: b("o")}),
 		many(128), many(129), del("n", "o"), won(many(127)), won(many(128)), won(many(1), many(1)), lost(many(127)), del("n", "o"),
-		won(won(won(won(won(put("deep", "v")))))), get("deep", ""),
+		won(won(won(won(won(put("deep", "v")))))), get("deep", ""), levels(50), levels(128), levels(129),
 	)
 }
 

@@ -1,5 +1,7 @@
 //! Fuzz target `settings`: the configuration file, flags and variables of the server, and the input of `quoratectl`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_jwt::token_kind;
 use quorate_member::TokenKind;
@@ -23,10 +25,11 @@ pub const PARSERS: &[Parser] = &[
             examples.push(b"\xff\xfea\0:\0 \0b\0".to_vec());
             examples
         },
-        // Aliases may make 100,000 values. Each unknown key is compared with all known ones, by code that is not optimised.
+        // Aliases may make 100,000 values, and the library that reads YAML is not optimised.
         allowance: Allowance {
-            fixed_bytes: 32 << 20,
-            time_per_byte: Allowance::DECISIONS.time_per_byte,
+            fixed_bytes: 96 << 20,
+            fixed_time: Duration::from_secs(1),
+            time_per_byte: Duration::from_micros(100),
             ..Allowance::TREE
         },
     },

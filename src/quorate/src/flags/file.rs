@@ -79,6 +79,12 @@ const LISTS: &[&str] = &[
     "peer-cert-allowed-hostname",
 ];
 
+/// A longer unknown key gets one warning, however many keys are below it.
+const KEY_BYTES_MAX: usize = 256;
+
+/// Only this many warnings name a similar key. The search is slow, and aliases can make 100,000 keys from a few lines.
+const HINTS_MAX: usize = 100;
+
 /// The content of a configuration file.
 #[derive(Debug)]
 pub struct ConfigFile {
@@ -269,12 +275,13 @@ impl SettingsBuilder {
 
     /// Adds a warning for an unknown key, or for each key below it.
     fn pass_over(&mut self, key: String, value: &YamlNode) {
+        let is_short = key.len() <= KEY_BYTES_MAX;
         match value {
-            YamlNode::Mapping(members) if !members.is_empty() => {
+            YamlNode::Mapping(members) if !members.is_empty() && is_short => {
                 members.iter().for_each(|(inner, value)| self.pass_over(format!("{key}.{inner}"), value));
             }
             _ => {
-                let nearest = nearest(&key);
+                let nearest = if is_short && self.warnings.len() < HINTS_MAX { nearest(&key) } else { None };
                 self.warnings.push(FileWarning::Unknown { key, nearest });
             }
         }
@@ -402,6 +409,15 @@ mod tests {
 
     fn settings(text: &str) -> Settings {
         read(text.as_bytes()).unwrap_or_else(|why| panic!("{why}\n{text}")).settings
+    }
+
+    #[test]
+    fn warnings_stay_in_proportion_to_the_file() {
+        let keys: String = (0..1000).map(|number| format!("name{number}: 1,")).collect();
+        assert_eq!(read(format!("{}: {{{keys}}}", "x".repeat(1000)).as_bytes()).unwrap().warnings.len(), 1);
+        let warnings = read(format!("{{{keys}}}").as_bytes()).unwrap().warnings;
+        let hints = warnings.iter().filter(|warning| matches!(warning, FileWarning::Unknown { nearest: Some(_), .. }));
+        assert_eq!((warnings.len(), hints.count()), (1000, HINTS_MAX));
     }
 
     #[test]

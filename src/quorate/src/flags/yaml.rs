@@ -17,6 +17,9 @@ use crate::go::number::{parse_int, parse_uint};
 /// refer to many other aliases.
 const NODES_MAX: usize = 100_000;
 
+/// A long text counts as one more value for this many bytes, because each alias copies it.
+const NODE_BYTES: usize = 256;
+
 /// A value of the file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum YamlNode {
@@ -181,6 +184,7 @@ impl<'a> YamlReader<'a> {
         let mut size = self.count(1)?;
         let (node, anchor) = match event {
             Event::Scalar(text, style, anchor, tag) => {
+                size += self.count(text.len() / NODE_BYTES)?;
                 let scalar = scalar(text.into_owned(), style, tag.as_deref());
                 (YamlNode::Scalar(scalar.map_err(|why| format!("line {line}: {why}"))?), anchor)
             }
@@ -234,6 +238,8 @@ impl<'a> YamlReader<'a> {
             other => return Err(format!("line {line}: unexpected {other:?}")),
         };
         if anchor != 0 {
+            // Anchors inside each other keep a copy each.
+            self.count(size)?;
             self.anchors.insert(anchor, (node.clone(), size));
         }
         Ok((node, size))
@@ -471,6 +477,11 @@ mod tests {
             bomb += &format!("a{level}: &a{level} [{}]\n", [format!("*a{}", level - 1).as_str(); 10].join(", "));
         }
         assert_eq!(read(&bomb).unwrap_err(), "document contains excessive aliasing");
+        let long = format!("a: &a {}\nb: [{}]", "x".repeat(20_000), "*a,".repeat(5000));
+        let anchors = format!("a: {}{}{}", "&a [".repeat(100), "1,".repeat(2000), "]".repeat(100));
+        for copies in [long, anchors] {
+            assert_eq!(read(&copies).err().as_deref(), Some("document contains excessive aliasing"));
+        }
         assert!(read("a: &a [*a]").unwrap_err().starts_with("line 1: "));
     }
 

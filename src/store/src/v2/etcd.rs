@@ -78,6 +78,9 @@ impl V2Replay {
         let rest = rest.strip_prefix(',').ok_or("nothing follows the keys")?;
         let StoreJson { watcher_hub, current_index } =
             serde_json::from_str(&format!("{{{rest}")).map_err(|error| error.to_string())?;
+        if i64::try_from(current_index).is_err() {
+            return Err(format!("the index {current_index} is too large"));
+        }
         replay.membership = cluster.membership()?;
         replay.state.index = current_index;
         replay.state.history = watcher_hub.event_history.read(current_index);
@@ -281,14 +284,14 @@ impl HistoryJson {
         let Self { queue: QueueJson { events, size, front }, .. } = self;
         let mut events = events.unwrap_or_default();
         let (places, mut read) = (events.len(), Vec::new());
-        for place in (front..).take(size.min(places)) {
+        for place in (front % places.max(1)..).take(size.min(places)) {
             let Some(event) = events[place % places].take() else { continue };
             let index = event.node.as_ref().map_or(0, |node| node.modified_index);
             match event.read() {
                 Some(event) if super::is_in_reach(&event.node.key) && index <= current_index => read.push(event),
                 Some(_) => {}
                 None => {
-                    from = index + 1;
+                    from = index.saturating_add(1);
                     read.clear();
                 }
             }
@@ -442,7 +445,7 @@ fn nanos_since_1970(text: &str) -> Option<i64> {
     let zone_mins = match zone.strip_prefix(['+', '-']) {
         Some(offset) => {
             let (hours, minutes) = offset.split_once(':')?;
-            let minutes = hours.parse::<i64>().ok()? * 60 + minutes.parse::<i64>().ok()?;
+            let minutes = i64::from(hours.parse::<u8>().ok()?) * 60 + i64::from(minutes.parse::<u8>().ok()?);
             if zone.starts_with('-') { -minutes } else { minutes }
         }
         None => 0,

@@ -151,6 +151,19 @@ fn damaged_snapshots_are_refused() {
 }
 
 #[test]
+fn huge_numbers_in_a_snapshot_do_not_overflow() {
+    let read = |json: String| V2Replay::from_snapshot(json.as_bytes()).map(drop);
+    let far = "2026-12-22T17:36:20+999999999999999999:00";
+    assert_eq!(read(snapshot(&[node("/1/a", 4, far, "v", None)], NO_EVENTS)), Err(format!("{far} is not a date")));
+    let last = u64::MAX;
+    let index = snapshot(&[], NO_EVENTS).replace(r#""CurrentIndex":9"#, &format!(r#""CurrentIndex":{last}"#));
+    assert_eq!(read(index), Err(format!("the index {last} is too large")));
+    let event = format!(r#"{{"action":"unknown","node":{{"modifiedIndex":{last}}}}}"#);
+    let events = format!(r#"{{"Queue":{{"Events":[{event}],"Size":1,"Front":{last}}},"StartIndex":1}}"#);
+    assert_eq!(read(snapshot(&[], &events)), Ok(()));
+}
+
+#[test]
 fn dates_are_read_as_go_writes_them() {
     for (text, nanos) in [
         ("1970-01-01T00:00:00Z", 0),
