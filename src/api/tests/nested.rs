@@ -64,9 +64,9 @@ fn a_transaction_has_as_many_levels_as_it_may_have_operations() {
 }
 
 #[test]
-fn a_transaction_has_at_most_512_levels() {
+fn a_transaction_has_at_most_256_levels() {
     let many = |config: &mut MemberConfig, _: &mut ApiOptions| config.max_txn_ops = 1_000_000;
-    with_member(many, 2, async |served| served.expect_levels_up_to(512).await);
+    with_member(many, 2, async |served| served.expect_levels_up_to(256).await);
 }
 
 #[test]

@@ -18,7 +18,11 @@ pub fn command_line(words: Vec<Bytes>) {
 pub fn txn_line(line: &[u8]) {
     assert_eq!(text::unquote(&text::quoted(line)), Some((line.to_vec(), "")));
     let line = String::from_utf8_lossy(line);
-    let _ = (txn::comparison(&line), txn::request(&line));
+    let _ = txn::comparison(&line);
+    // A `del` of a range prints a warning and waits.
+    if txn::split(&line).is_ok_and(|words| !words.iter().any(|word| word == "del")) {
+        let _ = txn::request(&line);
+    }
 }
 
 /// Reads an endpoint of the v2 API.

@@ -11,8 +11,8 @@ use quorate_proto::etcdserverpb::{RequestOp, ResponseOp, TxnRequest, TxnResponse
 
 /// The most levels of a client's transaction, the outermost included. Each level but the last uses up one of
 /// `--max-txn-ops`, so this limit counts only if that is raised. It bounds the stack of all code that follows the
-/// levels, and the time for encoding, which grows with their square.
-pub const TXN_DEPTH_MAX: usize = 512;
+/// levels: a level of JSON takes over 2 KiB of a reactor's 2 MiB.
+pub const TXN_DEPTH_MAX: usize = 256;
 
 /// The most levels of messages in a request: a transaction and an operation for each level, and the last one's content.
 pub const MESSAGE_DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;
