@@ -27,12 +27,16 @@
 //! [`parse`] reads a file, [`play`] plays it, and [`std::fmt::Display`] writes it so that it can be read again.
 
 mod calls;
+pub mod catalogue;
 mod etcd_peer;
 mod parse;
 pub mod play;
 mod print;
+pub mod processes;
 mod read;
-mod rot;
+pub mod rot;
+mod simulated;
+mod swap;
 
 use std::time::Duration;
 
@@ -40,8 +44,8 @@ use crate::thresholds::ThresholdOverride;
 use crate::world::cluster::Depth;
 
 pub use crate::timeline::{
-    Comparison, Condition, Deed, MachineSelector, NumberExpression, Patience, PermissionKind, Quantity, TimelineCall,
-    TimelineLine, UserChange, WantedResult, WatchedEvents, When,
+    Comparison, Condition, Deed, MachineSelector, MemberFiles, NumberExpression, Patience, PermissionKind, PutExtra,
+    Quantity, TimelineCall, TimelineLine, UserChange, WantedResult, WatchedEvents, When,
 };
 pub use crate::world::settings::{self as options, Setting};
 pub use calls::TimelineCaller;
@@ -159,6 +163,32 @@ fn must_wait(line: &TimelineLine) -> bool {
 }
 
 impl Scenario {
+    /// All lines of the timeline in the order of the file, also those inside blocks.
+    pub fn all_lines(&self) -> Vec<&TimelineLine> {
+        let (mut all, mut left): (_, Vec<_>) = (Vec::new(), self.lines.iter().rev().collect());
+        while let Some(line) = left.pop() {
+            all.push(line);
+            match &line.deed {
+                Deed::Repeat(_, inner) => left.extend(inner.iter().rev()),
+                Deed::OneOf(lists) => left.extend(lists.iter().flatten().rev()),
+                _ => {}
+            }
+        }
+        all
+    }
+
+    /// True if the simulator cannot play this scenario, because it is about the program's own flags or files.
+    pub fn needs_real_processes(&self) -> bool {
+        self.all_lines().iter().any(|line| match &line.deed {
+            Deed::Call { call: TimelineCall::Start(_, flags), .. } => flags.iter().any(Setting::is_verbatim),
+            Deed::LetNumber(_, quantity, _)
+            | Deed::Expect(Condition::Number(quantity, ..) | Condition::Same(quantity, _), _) => {
+                *quantity == Quantity::Files
+            }
+            _ => false,
+        })
+    }
+
     /// True if some lines are not played: they need a feature that the product lacks, or are only described in words
     /// (`later`).
     pub fn is_partial(&self) -> bool {

@@ -1,0 +1,95 @@
+//! Finds the machines that a line of a timeline names, such as `the leader`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Player;
+use crate::scenario::MachineSelector;
+use crate::scenario::processes::RaftView;
+use crate::world::clock;
+use crate::world::cluster::MemberMachine;
+use crate::world::net::MachineId;
+
+/// How long a line waits for a leader if it needs one.
+const LEADER_WAIT: Duration = Duration::from_secs(20);
+
+impl Player {
+    fn running(&self) -> impl Iterator<Item = &Arc<MemberMachine>> {
+        self.stage.cluster.machines.iter().filter(|machine| !machine.is_spare())
+    }
+
+    /// What each running member of the cluster knows about leadership.
+    pub(super) async fn raft_views(&self) -> Vec<(MachineId, RaftView)> {
+        let ask =
+            async |machine: &Arc<MemberMachine>| Some((machine.machine, self.processes.raft(machine.machine).await?));
+        join_all(self.running().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// The machine of the leader. If several members lead, the highest term counts.
+    pub(super) async fn leader(&self) -> Option<MachineId> {
+        let leading = self.raft_views().await.into_iter().filter(|(_, view)| view.leads());
+        leading.map(|(machine, view)| (view.term, machine)).max().map(|(_, machine)| machine)
+    }
+
+    pub(super) async fn one(&mut self, who: &MachineSelector) -> Result<MachineId, String> {
+        match self.which(who).await?[..] {
+            [machine] => Ok(machine),
+            ref machines => Err(format!("{who} must be one machine; it is {}", machines.len())),
+        }
+    }
+
+    pub(super) async fn machines_of(&mut self, who: &MachineSelector) -> Result<Vec<Arc<MemberMachine>>, String> {
+        Ok(self.which(who).await?.into_iter().map(|machine| Arc::clone(self.stage.cluster.machine(machine))).collect())
+    }
+
+    pub(super) async fn which(&mut self, who: &MachineSelector) -> Result<Vec<MachineId>, String> {
+        let members = || -> Vec<MachineId> { self.running().map(|machine| machine.machine).collect() };
+        Ok(match who {
+            MachineSelector::Machine(machine) => vec![*machine],
+            MachineSelector::All => members(),
+            MachineSelector::AnyMember => {
+                let members = members();
+                vec![*self.dice.pick(&members)]
+            }
+            MachineSelector::Leader => vec![self.some_leader().await?],
+            MachineSelector::Follower => {
+                let leader = self.some_leader().await?;
+                let all = self.raft_views().await.into_iter().map(|(machine, _)| machine);
+                let followers: Vec<_> = all.filter(|&machine| machine != leader).collect();
+                if followers.is_empty() {
+                    return Err("there is no follower".to_owned());
+                }
+                vec![*self.dice.pick(&followers)]
+            }
+            MachineSelector::AllBut(who) => {
+                let not = Box::pin(self.which(who)).await?;
+                self.running().map(|machine| machine.machine).filter(|machine| !not.contains(machine)).collect()
+            }
+            MachineSelector::Named(name) => {
+                self.machines.get(name).cloned().ok_or_else(|| format!("no machine has the name {name}"))?
+            }
+            MachineSelector::Several(whos) => {
+                let mut all = Vec::new();
+                for who in whos {
+                    all.extend(Box::pin(self.which(who)).await?);
+                }
+                all
+            }
+        })
+    }
+
+    pub(super) async fn some_leader(&self) -> Result<MachineId, String> {
+        let deadline = clock::now().plus(LEADER_WAIT);
+        loop {
+            if let Some(leader) = self.leader().await {
+                return Ok(leader);
+            }
+            if clock::now() >= deadline {
+                return Err(format!("no member has led for {LEADER_WAIT:?}"));
+            }
+            clock::sleep(self.processes.look_every()).await;
+        }
+    }
+}
