@@ -112,6 +112,13 @@ pub const TARGETS: &[FuzzTarget] = &[
         input_bytes_max: 2048,
         smoke_iterations: 4000,
     },
+    FuzzTarget {
+        name: "logs",
+        about: "Logs of members in all their forms: each is explained or refused, and no control character comes out",
+        code: Code::Parses(parsers::logs::PARSERS),
+        input_bytes_max: 4096,
+        smoke_iterations: 500,
+    },
 ];
 
 /// The target with this name.

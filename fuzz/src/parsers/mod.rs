@@ -4,6 +4,7 @@ pub mod entries;
 pub mod gateway;
 pub mod grpc;
 pub mod http;
+pub mod logs;
 pub mod settings;
 pub mod texts;
 pub mod v2;
