@@ -11,7 +11,7 @@ mod hunt;
 
 pub use hunt::{Hunt, hunt, hunt_in};
 
-use crate::run::{EXPECT, NO_PANIC};
+use crate::run::{EXAM, EXPECT, NO_PANIC};
 
 /// A seeded bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -838,6 +838,48 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "connections-take-all-descriptors",
+        source: "found with real clients",
+        what: "idle connections leave no descriptor for the log",
+        checker: EXAM,
+        membership: false,
+    },
+    Bug {
+        name: "slow-reader-keeps-its-memory",
+        source: "found with real clients",
+        what: "a client that stops reading keeps the memory that others wait for",
+        checker: EXAM,
+        membership: false,
+    },
+    Bug {
+        name: "memory-reserved-for-announced-bytes",
+        source: "found with real clients",
+        what: "a request takes memory for bytes that never come",
+        checker: EXAM,
+        membership: false,
+    },
+    Bug {
+        name: "bodies-without-a-deadline",
+        source: "found with real clients",
+        what: "a request that stops halfway is waited for without end",
+        checker: EXAM,
+        membership: false,
+    },
+    Bug {
+        name: "watch-answer-above-the-receive-limit",
+        source: "found with real clients",
+        what: "a watcher that is behind gets a larger message than clients take",
+        checker: EXAM,
+        membership: false,
+    },
+    Bug {
+        name: "stopped-waiter-told-unknown",
+        source: "found with real clients",
+        what: "a waiter whose member stops gets a code after which clients give up",
+        checker: EXAM,
+        membership: false,
+    },
+    Bug {
         name: "v2-slow-watcher-misses-events",
         source: "F-56",
         what: "a v2 watcher that reads too slowly misses events, and its stream goes on",
@@ -950,7 +992,7 @@ mod tests {
         for bug in ALL {
             assert_eq!(ALL.iter().filter(|other| other.name == bug.name).count(), 1, "{} is there twice", bug.name);
             assert!(
-                checkers.contains(&bug.checker) || [EXPECT, NO_PANIC].contains(&bug.checker),
+                checkers.contains(&bug.checker) || [EXAM, EXPECT, NO_PANIC].contains(&bug.checker),
                 "{}: there is no checker {}",
                 bug.name,
                 bug.checker

@@ -9,6 +9,8 @@
 //! 4. Each of the [`checkers`] decides if the answers that clients got can be true. They replay the writes on a
 //!    [`model`] of the store, which is simple and slow.
 //!
+//! Before all this, a second cluster sits one of the [`exams`], without faults.
+//!
 //! The modules form layers. The [`world`] uses no other part of the crate. Above it are [`actions`], which change the
 //! world, and [`timeline`], which records each step with its time. [`workloads`] and [`faults`] use these three.
 //! [`scenario`], which reads and plays files, and [`run`] use all of them.
@@ -26,6 +28,7 @@ compile_error!(
 pub mod actions;
 pub mod bugs;
 pub mod checkers;
+pub mod exams;
 pub mod faults;
 pub mod history;
 mod lists;

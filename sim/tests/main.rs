@@ -7,6 +7,7 @@
 
 mod discovery;
 mod documents;
+mod exams;
 mod faults;
 mod full_disk;
 mod leaving;

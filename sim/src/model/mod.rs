@@ -3,9 +3,11 @@
 //!
 //! It is simple and slow, and shares no code with `quorate-store`. It keeps every version of every key, and answers any
 //! request at any revision. Writes are executed in the order of their revisions, and reads at the revision in their
-//! header. The model knows nothing of the end of leases or of compacted revisions; the checkers judge these.
+//! header. The checkers judge the end of leases and compacted revisions. Only exams, which know when these happen, tell
+//! the model of them.
 
 mod range;
+mod shape;
 #[cfg(test)]
 mod tests;
 pub mod v2;
@@ -25,6 +27,7 @@ use crate::history::{KvAnswer, KvRequest, RevisionDiff};
 
 pub use crate::history::contains;
 pub(crate) use range::shows_all;
+pub use shape::{MAX_TXN_OPS, TXN_LEVELS_MAX, check_shape};
 
 /// The history of all keys.
 #[derive(Clone, Default)]
@@ -33,6 +36,8 @@ pub struct Model {
     keys: BTreeMap<Bytes, Vec<KeyVersion>>,
     /// The leases that may have been granted. The checkers judge when each of them existed.
     leases: BTreeSet<i64>,
+    /// The revision of the last compaction that the model was told of.
+    compacted: Option<i64>,
 }
 
 /// One version of a key. A version without a key-value is a deletion.
@@ -59,7 +64,7 @@ impl Model {
 
     /// An empty store in which keys can be attached to these leases at any time.
     pub fn with_leases(leases: BTreeSet<i64>) -> Self {
-        Self { revision: 1, keys: BTreeMap::new(), leases }
+        Self { revision: 1, keys: BTreeMap::new(), leases, compacted: None }
     }
 
     /// The newest revision.
@@ -75,16 +80,41 @@ impl Model {
     /// Executes a request as the next one, and also returns its changes.
     pub fn execute_and_tell(&mut self, request: &KvRequest) -> (Result<KvAnswer, Error>, KeyChanges) {
         let (answer, changes) = self.try_at(request, self.revision);
-        if !changes.is_empty() {
-            self.revision += 1;
-            for (key, alive) in &changes {
-                self.keys
-                    .entry(key.clone())
-                    .or_default()
-                    .push(KeyVersion { revision: self.revision, alive: alive.clone() });
-            }
-        }
+        self.commit(&changes);
         (answer, changes)
+    }
+
+    fn commit(&mut self, changes: &KeyChanges) {
+        self.revision += i64::from(!changes.is_empty());
+        for (key, alive) in changes {
+            self.keys
+                .entry(key.clone())
+                .or_default()
+                .push(KeyVersion { revision: self.revision, alive: alive.clone() });
+        }
+    }
+
+    /// Lets keys be attached to a lease from now on.
+    pub fn grant(&mut self, lease: i64) {
+        self.leases.insert(lease);
+    }
+
+    /// Ends a lease, and returns the deletions of its keys.
+    pub fn revoke(&mut self, lease: i64) -> KeyChanges {
+        self.leases.remove(&lease);
+        let changes = self.keys_of_lease(lease, self.revision).into_iter().map(|key| (key, None)).collect();
+        self.commit(&changes);
+        changes
+    }
+
+    /// Refuses reads below `revision` from now on.
+    pub fn compact(&mut self, revision: i64) {
+        self.compacted = Some(revision);
+    }
+
+    /// The revision of the last compaction, or -1 as in etcd.
+    pub fn compacted(&self) -> i64 {
+        self.compacted.unwrap_or(-1)
     }
 
     /// The answer and the changes that a request would have right after `revision`.
@@ -146,7 +176,7 @@ struct Execution<'a> {
 
 impl Execution<'_> {
     fn run(&mut self, request: &KvRequest) -> Result<KvAnswer, Error> {
-        check(request)?;
+        check_shape(request)?;
         match request {
             KvRequest::Range(range) => {
                 self.check_range(range)?;
@@ -164,6 +194,7 @@ impl Execution<'_> {
                 answer.header = header(self.revision_now());
                 Ok(KvAnswer::Txn(answer))
             }
+            KvRequest::Compact(compact) if compact.revision <= self.model.compacted() => Err(Error::Compacted),
             KvRequest::Compact(compact) if compact.revision > self.before => Err(Error::FutureRev),
             KvRequest::Compact(_) => Ok(KvAnswer::Compact(pb::CompactionResponse { header: header(self.before) })),
         }
@@ -197,7 +228,11 @@ impl Execution<'_> {
     }
 
     fn check_range(&self, range: &pb::RangeRequest) -> Result<(), Error> {
-        if range.revision > self.before { Err(Error::FutureRev) } else { Ok(()) }
+        match range.revision {
+            revision if revision > self.before => Err(Error::FutureRev),
+            revision if revision > 0 && revision < self.model.compacted() => Err(Error::Compacted),
+            _ => Ok(()),
+        }
     }
 
     fn check_put(&self, put: &pb::PutRequest) -> Result<(), Error> {
@@ -263,6 +298,10 @@ impl Execution<'_> {
         let mut used = 1;
         for op in branch(txn, path[0]) {
             match &op.request {
+                // Only inside a transaction does etcd compare a negative revision with the compacted one.
+                Some(request_op::Request::RequestRange(range)) if range.revision < self.model.compacted().min(0) => {
+                    return Err(Error::Compacted);
+                }
                 Some(request_op::Request::RequestRange(range)) => self.check_range(range)?,
                 Some(request_op::Request::RequestPut(put)) => self.check_put(put)?,
                 Some(request_op::Request::RequestTxn(inner)) => used += self.check_txn(inner, &path[used..])?,
@@ -315,7 +354,10 @@ fn compare_row(compare: &pb::Compare, row: &KeyValue) -> bool {
     let number = |target: i64, pick: fn(&TargetUnion) -> Option<i64>| {
         target.cmp(&compare.target_union.as_ref().and_then(pick).unwrap_or(0))
     };
+    // In etcd an unknown result always holds, and an unknown target is equal to everything.
+    let Ok(result) = CompareResult::try_from(compare.result) else { return true };
     let ordering = match compare.target() {
+        _ if CompareTarget::try_from(compare.target).is_err() => Ordering::Equal,
         CompareTarget::Value => match &compare.target_union {
             Some(TargetUnion::Value(value)) => row.value.cmp(value),
             _ => row.value.cmp(&Bytes::new()),
@@ -336,114 +378,10 @@ fn compare_row(compare: &pb::Compare, row: &KeyValue) -> bool {
             number(row.lease, |union| if let TargetUnion::Lease(at) = union { Some(*at) } else { None })
         }
     };
-    match compare.result() {
+    match result {
         CompareResult::Equal => ordering == Ordering::Equal,
         CompareResult::NotEqual => ordering != Ordering::Equal,
         CompareResult::Greater => ordering == Ordering::Greater,
         CompareResult::Less => ordering == Ordering::Less,
-    }
-}
-
-/// Checks the rules for a request that do not depend on the state of the store.
-fn check(request: &KvRequest) -> Result<(), Error> {
-    match request {
-        KvRequest::Range(range) if range.key.is_empty() => Err(Error::EmptyKey),
-        KvRequest::Delete(delete) if delete.key.is_empty() => Err(Error::EmptyKey),
-        KvRequest::Put(put) => check_put_shape(put),
-        KvRequest::Txn(txn) => check_txn_shape(txn, MAX_TXN_OPS).and_then(|()| check_overlap(txn)),
-        KvRequest::Range(_) | KvRequest::Delete(_) | KvRequest::Compact(_) => Ok(()),
-    }
-}
-
-/// etcd's default for `--max-txn-ops`.
-pub const MAX_TXN_OPS: usize = 128;
-
-fn check_put_shape(put: &pb::PutRequest) -> Result<(), Error> {
-    if put.key.is_empty() {
-        Err(Error::EmptyKey)
-    } else if put.ignore_value && !put.value.is_empty() {
-        Err(Error::ValueProvided)
-    } else if put.ignore_lease && put.lease != 0 {
-        Err(Error::LeaseProvided)
-    } else {
-        Ok(())
-    }
-}
-
-fn check_txn_shape(txn: &pb::TxnRequest, ops_max: usize) -> Result<(), Error> {
-    let ops = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
-    if ops > ops_max {
-        return Err(Error::TooManyOps);
-    }
-    if txn.compare.iter().any(|compare| compare.key.is_empty()) {
-        return Err(Error::EmptyKey);
-    }
-    for op in txn.success.iter().chain(&txn.failure) {
-        match &op.request {
-            Some(request_op::Request::RequestRange(range)) if range.key.is_empty() => return Err(Error::EmptyKey),
-            Some(request_op::Request::RequestDeleteRange(delete)) if delete.key.is_empty() => {
-                return Err(Error::EmptyKey);
-            }
-            Some(request_op::Request::RequestPut(put)) => check_put_shape(put)?,
-            Some(request_op::Request::RequestTxn(inner)) => check_txn_shape(inner, ops_max - ops)?,
-            Some(_) => {}
-            None => return Err(Error::KeyNotFound),
-        }
-    }
-    Ok(())
-}
-
-/// Checks that no key is put twice, or put and deleted, on one path through the transaction. Deleting twice is allowed.
-/// Here etcd takes a `range_end` of one zero byte literally, so such a range covers nothing; everywhere else it means
-/// "everything from the key on".
-fn check_overlap(txn: &pb::TxnRequest) -> Result<(), Error> {
-    written(&txn.success)?;
-    written(&txn.failure)?;
-    Ok(())
-}
-
-#[derive(Default)]
-struct WrittenKeys {
-    puts: Vec<Bytes>,
-    deletes: Vec<(Bytes, Bytes)>,
-}
-
-fn written(ops: &[pb::RequestOp]) -> Result<WrittenKeys, Error> {
-    let mut all = WrittenKeys::default();
-    for op in ops {
-        if let Some(request_op::Request::RequestDeleteRange(delete)) = &op.request {
-            all.deletes.push((delete.key.clone(), delete.range_end.clone()));
-        }
-    }
-    // Inner transactions come first. Their two branches exclude each other, but neither may overlap with an operation
-    // outside.
-    for op in ops {
-        let Some(request_op::Request::RequestTxn(inner)) = &op.request else { continue };
-        let (then, otherwise) = (written(&inner.success)?, written(&inner.failure)?);
-        let mut puts = then.puts;
-        puts.extend(otherwise.puts.into_iter().filter(|key| !puts.contains(key)).collect::<Vec<_>>());
-        for key in puts {
-            all.add_put(key)?;
-        }
-        all.deletes.extend(then.deletes);
-        all.deletes.extend(otherwise.deletes);
-    }
-    for op in ops {
-        if let Some(request_op::Request::RequestPut(put)) = &op.request {
-            all.add_put(put.key.clone())?;
-        }
-    }
-    Ok(all)
-}
-
-impl WrittenKeys {
-    fn add_put(&mut self, key: Bytes) -> Result<(), Error> {
-        let covers = |from: &Bytes, end: &Bytes| if end.is_empty() { key == from } else { *from <= key && key < *end };
-        let deleted = self.deletes.iter().any(|(from, end)| covers(from, end));
-        if deleted || self.puts.contains(&key) {
-            return Err(Error::DuplicateKey);
-        }
-        self.puts.push(key);
-        Ok(())
     }
 }

@@ -40,6 +40,40 @@ pub struct Change {
     pub removed: Vec<String>,
 }
 
+/// Whether a watcher gets an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventDelivery {
+    /// It must get the event.
+    Yes,
+    /// The watcher gets the event only if it is served from the history, not if the watch was open when the event
+    /// happened. That holds for a hidden key, and for the removal of a directory in which the watched key did not
+    /// exist.
+    Perhaps,
+    /// It must not get the event.
+    No,
+}
+
+/// Whether a watcher of `path` gets the event of `change`.
+pub fn gets(change: &Change, path: &str, is_recursive: bool) -> EventDelivery {
+    let is_below = |key: &str, dir: &str| key.strip_prefix(dir).is_some_and(|below| below.starts_with('/'));
+    if change.is_refresh {
+        EventDelivery::No
+    } else if change.key == path {
+        EventDelivery::Yes
+    } else if is_recursive && is_below(&change.key, path) {
+        if change.key[path.len()..].contains("/_") { EventDelivery::Perhaps } else { EventDelivery::Yes }
+    } else if change.removed.iter().any(|removed| removed == path) {
+        EventDelivery::Yes
+    } else if change.node.is_none()
+        && change.before.as_ref().is_some_and(|old| old.value.is_none())
+        && is_below(path, &change.key)
+    {
+        EventDelivery::Perhaps
+    } else {
+        EventDelivery::No
+    }
+}
+
 /// The model of the v2 store: all nodes, the index and the time.
 #[derive(Clone, Debug, Default)]
 pub struct V2Model {

@@ -24,6 +24,7 @@ use quorate_runtime::{bug, mark, witness};
 use quorate_types::LogIndex;
 
 use crate::checkers::{self, Evidence, MemberHash, Violation};
+use crate::exams;
 use crate::faults::membership::Operator;
 use crate::faults::{Stage, membership, versions};
 use crate::history::{KvAnswer, Outcome, Recorder};
@@ -66,6 +67,28 @@ const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
 pub fn run(options: &Options) -> Report {
+    if options.scenario.is_some() || options.fault.is_some() {
+        return simulate(options, None);
+    }
+    let exam = examine(options);
+    // With a seeded bug the run goes on, because the checker that must find the bug may come later.
+    if !exam.is_good() && options.bug.is_none() {
+        return exam;
+    }
+    let mut report = simulate(options, None);
+    report.took += exam.took;
+    report.bug_reached += exam.bug_reached;
+    report.violations.extend(exam.violations);
+    report
+}
+
+/// Plays only the exam of a seed.
+pub fn examine(options: &Options) -> Report {
+    simulate(options, Some(exams::of_seed(options.seed)))
+}
+
+/// Plays `exam`, or else the plan of the seed, in a new world on a new thread.
+fn simulate(options: &Options, exam: Option<(&'static str, exams::Exam)>) -> Report {
     #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
     let begin = std::time::Instant::now();
     let log = LogCollector::default();
@@ -87,7 +110,10 @@ pub fn run(options: &Options) -> Report {
             if thread_options.keep_trace {
                 world.trace.keep_lines();
             }
-            let report = play(&thread_options, Arc::clone(&world), &log, thread_deeds).await;
+            let report = match exam {
+                Some(exam) => sit(&thread_options, &world, exam).await,
+                None => play(&thread_options, Arc::clone(&world), &log, thread_deeds).await,
+            };
             Report { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
         })
     });
@@ -113,6 +139,15 @@ pub fn run(options: &Options) -> Report {
         report.log_lines = log.lines();
     }
     report
+}
+
+async fn sit(options: &Options, world: &Arc<World>, (name, exam): (&str, exams::Exam)) -> Report {
+    bug::switch_to(options.bug);
+    let failure = exam(world).await.err();
+    let violation = failure.map(|what| Violation { checker: EXAM, what: format!("in the exam {name}, {what}") });
+    world.shut_down().await;
+    let (hash, story) = (world.trace.hash(), world.story());
+    Report { hash, story, bug_reached: bug::reached(), violations: Vec::from_iter(violation), ..Report::default() }
 }
 
 async fn play(options: &Options, world: Arc<World>, log: &LogCollector, deeds: DeedLog) -> Report {
@@ -381,6 +416,9 @@ async fn play_long_enough(options: &Options, stage: &Stage, recorder: &Recorder)
 
 /// The checker name of the violation that is reported if a line of a scenario fails.
 pub const EXPECT: &str = "expect";
+
+/// The checker name of the violation that is reported if an exam fails.
+pub const EXAM: &str = "exam";
 
 /// The checker name of the violation that is reported if the run panics, usually in an assertion of the product.
 pub const NO_PANIC: &str = "no_panic";

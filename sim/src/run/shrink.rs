@@ -41,7 +41,10 @@ pub struct ShrunkRun {
 /// run, `on_run` is called with the number of lines that are left.
 pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
-    if !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST) {
+    // No scenario can describe an exam.
+    if failed.violations.first().is_some_and(|first| first.checker == super::EXAM)
+        || !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST)
+    {
         return None;
     }
     // A removal in one round may allow other removals in the next.

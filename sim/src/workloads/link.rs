@@ -251,16 +251,25 @@ impl DirectLink {
             return Err(broken());
         }
         let Some(server) = self.server() else { return Err(broken()) };
-        let (reply, answer) = oneshot::channel();
+        let (mut reply, answer) = oneshot::channel();
         let handling = handle(match self.token.get() {
             Some(token) => {
                 server.api.with_credentials(Credentials { token: Some(token.to_string()), ..Default::default() })
             }
             None => server.api,
         });
+        let (net, from, to) = (Arc::clone(&self.net), self.from, self.to.machine);
         server.rt.spawn(Box::pin(async move {
-            // The client may have given up already.
-            let _ = reply.send(handling.await);
+            // A client that gives up resets its stream, and the member then drops the handler.
+            let is_reset = async {
+                reply.closed().await;
+                net.travel(from, to).await
+            };
+            quorate_runtime::select! {
+                biased;
+                answer = handling => drop(reply.send(answer)),
+                _ = is_reset => {}
+            }
         }));
         let Ok(answer) = answer.await else { return Err(broken()) };
         match self.net.travel(self.to.machine, self.from).await {

@@ -214,7 +214,7 @@ async fn work(queue: Arc<JobQueue>, disk: Arc<SimDisk>, dice: Arc<Mutex<Dice>>, 
 
 impl Disk for SimRuntime {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        self.disk.open(path, mode)
+        self.disk.open_with(path, mode, self.net.descriptor(self.machine)?)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {

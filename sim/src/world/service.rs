@@ -1,5 +1,4 @@
-//! A machine for a process that is not a member, such as a discovery server or a proxy. `discovery` and the tests of
-//! proxies (`sim/tests/proxies.rs`) use it.
+//! A machine outside the simulated cluster, for a process such as a discovery server, a proxy or the member of an exam.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;

@@ -9,7 +9,7 @@ use std::pin::{Pin, pin};
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt as _;
-use quorate_runtime::select;
+use quorate_runtime::{bug, select};
 use quorate_types::Error;
 use tonic::Status;
 
@@ -84,6 +84,9 @@ impl<'a> Arrival<'a> {
     }
 
     async fn too_slow(&mut self) {
+        if bug!("bodies-without-a-deadline") {
+            return std::future::pending().await;
+        }
         let (rt, now) = (self.budget.rt(), self.budget.rt().mono_now());
         let [body, reserved] = *self.paces.get_or_insert([Pace::of_body(now), Pace::of_reserved(now, 0)]);
         select! {
@@ -98,6 +101,7 @@ impl<'a> Arrival<'a> {
     /// If too little is free, it waits for the memory of the whole message. So freed memory lets some requests finish,
     /// instead of letting all of them grow a little.
     pub async fn reserve(&mut self, came_bytes: usize, total_bytes: usize) -> Result<(), ArrivalError> {
+        let came_bytes = if bug!("memory-reserved-for-announced-bytes") { total_bytes } else { came_bytes };
         if !self.budget.try_grow(&mut self.reservation, came_bytes) {
             Box::pin(self.budget.grow(&mut self.reservation, total_bytes)).await.map_err(|_| ArrivalError::NoRoom)?;
             // The wait was not the client's fault.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::{Buf as _, Bytes};
 use quorate_runtime::sync::oneshot;
-use quorate_runtime::{Rt, select};
+use quorate_runtime::{Rt, bug, select};
 use tonic::Status;
 
 use crate::body::ApiBody;
@@ -108,6 +108,9 @@ impl LargeAnswer {
 
 /// Drops the rest of a response once its client is too slow while other calls wait for memory.
 async fn drop_if_in_the_way(budget: MemoryBudget, shared: Weak<Shared>) -> Option<()> {
+    if bug!("slow-reader-keeps-its-memory") {
+        return None;
+    }
     loop {
         let due = lock(&*shared.upgrade()?).as_ref()?.pace.due();
         budget.wanted_after(due).await;

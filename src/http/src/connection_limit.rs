@@ -7,10 +7,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use quorate_runtime::BoxFuture;
 use quorate_runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use quorate_runtime::net::{Address, BoxStream, ClientCertificate, Incoming, Listener};
 use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore};
+use quorate_runtime::{BoxFuture, bug};
 
 use crate::write_through::write_through;
 
@@ -28,10 +28,27 @@ impl ConnectionLimit {
         Self { places: Arc::new(Semaphore::new(connections_max)), connections_max }
     }
 
+    /// The limits for the clients, the peers and the metrics of a member that has `free` descriptors.
+    pub fn sharing(free: usize) -> [Self; 3] {
+        shares(free).map(Self::new)
+    }
+
     /// Makes the connections of `listener` count for this limit.
     pub fn apply(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        if bug!("connections-take-all-descriptors") {
+            return listener;
+        }
         Box::new(LimitedListener { inner: listener, limit: self.clone(), has_warned: false })
     }
+}
+
+/// The connections of clients, peers and metrics. The rest of `free` is for files and for outgoing connections.
+fn shares(free: usize) -> [usize; 3] {
+    // A follower opens about ten connections to its leader, and up to 64 more to renew leases.
+    let peers = (free / 4).min(160).max(free / 32);
+    let own = (free / 3).min(150).max(free / 128);
+    let metrics = (free / 32).min(256);
+    [free - peers - own - metrics, peers, metrics].map(|connections| connections.max(4))
 }
 
 struct LimitedListener {
@@ -103,5 +120,17 @@ impl AsyncWrite for Placed<BoxStream> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_flush(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_most_descriptors_of_a_usual_limit() {
+        assert_eq!(shares(120), [47, 30, 4]);
+        assert_eq!(shares(1000), [659, 160, 31]);
+        assert_eq!(shares(65_500), [62_687, 2046, 256]);
     }
 }

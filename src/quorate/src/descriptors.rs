@@ -36,29 +36,7 @@ impl ConnectionLimits {
     pub fn of_this_process() -> Self {
         let limit = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
         let open = std::fs::read_dir("/dev/fd").map_or(0, Iterator::count);
-        let [clients, peers, metrics] =
-            shares(limit.unwrap_or(usize::MAX).saturating_sub(open)).map(ConnectionLimit::new);
+        let [clients, peers, metrics] = ConnectionLimit::sharing(limit.unwrap_or(usize::MAX).saturating_sub(open));
         Self { clients, peers, metrics }
-    }
-}
-
-/// The connections of clients, peers and metrics. The rest of `free` is for files and for outgoing connections.
-fn shares(free: usize) -> [usize; 3] {
-    // A follower opens about ten connections to its leader, and up to 64 more to renew leases.
-    let peers = (free / 4).min(160).max(free / 32);
-    let own = (free / 3).min(150).max(free / 128);
-    let metrics = (free / 32).min(256);
-    [free - peers - own - metrics, peers, metrics].map(|connections| connections.max(4))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clients_get_most_descriptors_of_a_usual_limit() {
-        assert_eq!(shares(120), [47, 30, 4]);
-        assert_eq!(shares(1000), [659, 160, 31]);
-        assert_eq!(shares(65_500), [62_687, 2046, 256]);
     }
 }

@@ -5,39 +5,10 @@ use quorate_store::v2::ErrorCode;
 
 use super::{Changes, Evidence, check_event};
 use crate::history::v2::{V2Call, V2Request, V2Told};
-use crate::model::v2::Change;
+use crate::model::v2::{EventDelivery, gets};
 
 /// The number of indexes that the history covers in production.
 const HISTORY_LEN: u64 = 1000;
-
-/// Whether a watcher gets an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EventDelivery {
-    Yes,
-    /// The watcher gets the event only if it is served from the history, not if the watch was open when the event
-    /// happened. That holds for a hidden key, and for the removal of a directory in which the watched key did not
-    /// exist.
-    Perhaps,
-    No,
-}
-
-/// Whether a watcher of `path` gets the event of `change`.
-fn gets(change: &Change, path: &str, is_recursive: bool) -> EventDelivery {
-    let is_below = |key: &str, dir: &str| key.strip_prefix(dir).is_some_and(|below| below.starts_with('/'));
-    if change.is_refresh {
-        EventDelivery::No
-    } else if change.key == path {
-        EventDelivery::Yes
-    } else if is_recursive && is_below(&change.key, path) {
-        if change.key[path.len()..].contains("/_") { EventDelivery::Perhaps } else { EventDelivery::Yes }
-    } else if change.removed.iter().any(|removed| removed == path) {
-        EventDelivery::Yes
-    } else if !change.removed.is_empty() && is_below(path, &change.key) {
-        EventDelivery::Perhaps
-    } else {
-        EventDelivery::No
-    }
-}
 
 /// Checks all watches.
 pub(super) fn check(evidence: &Evidence, changes: &Changes) -> Result<(), String> {

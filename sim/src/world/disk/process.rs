@@ -9,6 +9,7 @@ use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 use super::file::{CachedFile, FileChange};
 use super::names::{CachedDirectory, InodeId, NameChange};
 use super::{DiskCall, DiskState, Inode, ROOT, SimDisk, not_found};
+use crate::world::net::descriptors::Descriptor;
 use crate::world::tools::Layout;
 
 /// The disk as one process sees it. Its calls fail once the process is dead.
@@ -49,10 +50,9 @@ impl ProcessDisk {
         state.directory(directory)?.change(start, end, change);
         Ok(())
     }
-}
 
-impl Disk for ProcessDisk {
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+    /// Opens a file, which holds `descriptor` until it is closed.
+    pub fn open_with(&self, path: &Path, mode: OpenMode, descriptor: Descriptor) -> io::Result<Box<dyn File>> {
         let mut state = self.enter()?;
         let (directory, name) = state.resolve_parent(path)?;
         let existing = state.directory(directory)?.names().get(&name).copied();
@@ -67,7 +67,18 @@ impl Disk for ProcessDisk {
             }
         };
         state.file(node)?;
-        Ok(Box::new(OpenFile { owner: self.clone(), node, writable: mode != OpenMode::ReadOnly }))
+        Ok(Box::new(OpenFile {
+            owner: self.clone(),
+            node,
+            writable: mode != OpenMode::ReadOnly,
+            _descriptor: descriptor,
+        }))
+    }
+}
+
+impl Disk for ProcessDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        self.open_with(path, mode, Descriptor::default())
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
@@ -213,6 +224,7 @@ struct OpenFile {
     owner: ProcessDisk,
     node: InodeId,
     writable: bool,
+    _descriptor: Descriptor,
 }
 
 impl OpenFile {

@@ -13,6 +13,7 @@ use quorate_tls::HANDSHAKE_LIMIT;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::lock;
+use crate::world::net::descriptors::Descriptor;
 use crate::world::net::{MachineId, NetState, SimNet};
 use crate::world::trace::TraceEvent;
 
@@ -293,11 +294,12 @@ pub struct SimStream {
     net: Arc<SimNet>,
     id: u64,
     end: End,
+    _descriptor: Descriptor,
 }
 
 impl SimStream {
-    pub(super) fn new(net: Arc<SimNet>, id: u64, end: End) -> Self {
-        Self { net, id, end }
+    pub(super) fn new(net: Arc<SimNet>, id: u64, end: End, descriptor: Descriptor) -> Self {
+        Self { net, id, end, _descriptor: descriptor }
     }
 }
 

@@ -17,25 +17,26 @@
 
 pub mod conduct;
 pub mod connection;
+pub mod descriptors;
 pub mod frames;
+mod listener;
 pub mod meter;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
-use quorate_runtime::net::{Address, BoxStream, Incoming, ListenOptions, Listener};
+use quorate_runtime::net::{Address, BoxStream, ListenOptions, Listener};
 use quorate_runtime::sync::Notify;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::dice::{Dice, Latency};
 use crate::world::lock;
 use crate::world::net::connection::{End, SimStream, TcpConnection};
+use crate::world::net::listener::SimListener;
 use crate::world::trace::{Trace, TraceEvent};
 
 /// The number of a machine.
@@ -113,6 +114,7 @@ struct NetHost {
     address: IpAddr,
     powered: bool,
     next_port: u16,
+    descriptors: descriptors::Descriptors,
 }
 
 /// An address at which a process listens. A Unix socket can only be reached from its own machine.
@@ -171,7 +173,8 @@ impl SimNet {
     /// Connects a machine to the network. Other machines find it by `name` and `address`.
     pub fn add_machine(&self, machine: MachineId, name: &str, address: IpAddr) {
         let mut state = self.state();
-        let old = state.machines.insert(machine, NetHost { address, powered: true, next_port: 32_768 });
+        let host = NetHost { address, powered: true, next_port: 32_768, descriptors: Default::default() };
+        let old = state.machines.insert(machine, host);
         assert!(old.is_none(), "machine {machine} is plugged in already");
         state.names.insert(name.to_owned(), address);
     }
@@ -324,7 +327,7 @@ impl SimNet {
         let listener = state.next_listener;
         state.next_listener += 1;
         state.listeners.insert(key.clone(), Backlog { listener, machine, arrived: VecDeque::new(), waiter: None });
-        Ok(Box::new(SimListener { net: Arc::clone(self), key, listener }))
+        Ok(Box::new(SimListener { net: Arc::clone(self), machine, key, listener }))
     }
 
     /// Connects a process on `machine` to `address`.
@@ -333,6 +336,7 @@ impl SimNet {
             Address::Tcp(address) => ListenKey::Tcp(address),
             Address::Unix(path) => ListenKey::Unix(machine, path),
         };
+        let descriptor = self.descriptor(machine)?;
         let gives_up = clock::now().plus_nanos(CONNECT_TIMEOUT.as_nanos() as u64);
         let mut pause_ns = 1_000_000_000;
         loop {
@@ -345,7 +349,7 @@ impl SimNet {
             match attempt {
                 ConnectAttempt::Connected(id) => {
                     // The stream exists during the wait, so that it is closed if the caller gives up.
-                    let stream = SimStream::new(self, id, End::Opener);
+                    let stream = SimStream::new(self, id, End::Opener, descriptor);
                     clock::sleep(back).await;
                     return Ok(Box::new(stream));
                 }
@@ -471,83 +475,6 @@ impl NetState {
 
     fn drop_finished(&mut self) {
         self.connections.retain(|_, connection| !connection.is_finished());
-    }
-}
-
-struct SimListener {
-    net: Arc<SimNet>,
-    key: ListenKey,
-    listener: u64,
-}
-
-impl SimListener {
-    fn with_backlog<T>(&self, state: &mut NetState, visit: impl FnOnce(&mut Backlog) -> T) -> Option<T> {
-        state.listeners.get_mut(&self.key).filter(|backlog| backlog.listener == self.listener).map(visit)
-    }
-}
-
-impl Listener for SimListener {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Incoming>>> {
-        Box::pin(poll_fn(move |context| {
-            let mut state = self.net.state();
-            let arrived = self.with_backlog(&mut state, |backlog| {
-                let arrived = backlog.arrived.pop_front();
-                if arrived.is_none() {
-                    backlog.waiter = Some(context.waker().clone());
-                }
-                arrived
-            });
-            match arrived {
-                None => Poll::Ready(Err(io::Error::other("the listener belongs to a dead process"))),
-                Some(None) => Poll::Pending,
-                Some(Some(id)) => {
-                    let peer = state.connections.get(&id).map(|connection| connection.opener_address().clone());
-                    // The connection may be gone before it is accepted.
-                    let Some(peer) = peer else { return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())) };
-                    let incoming =
-                        SimIncoming { stream: SimStream::new(Arc::clone(&self.net), id, End::Accepter), peer };
-                    Poll::Ready(Ok(Box::new(incoming) as Box<dyn Incoming>))
-                }
-            }
-        }))
-    }
-
-    fn local_address(&self) -> Address {
-        match &self.key {
-            ListenKey::Tcp(address) => Address::Tcp(*address),
-            ListenKey::Unix(_, path) => Address::Unix(path.clone()),
-        }
-    }
-}
-
-impl Drop for SimListener {
-    fn drop(&mut self) {
-        let mut state = self.net.state();
-        let Some(arrived) = self.with_backlog(&mut state, |backlog| std::mem::take(&mut backlog.arrived)) else {
-            return;
-        };
-        state.listeners.remove(&self.key);
-        // Connections that were never accepted are reset.
-        for id in arrived {
-            if let Some(connection) = state.connections.get_mut(&id) {
-                connection.reset(clock::now());
-            }
-        }
-    }
-}
-
-struct SimIncoming {
-    stream: SimStream,
-    peer: Address,
-}
-
-impl Incoming for SimIncoming {
-    fn peer_address(&self) -> Address {
-        self.peer.clone()
-    }
-
-    fn into_stream(self: Box<Self>) -> io::Result<BoxStream> {
-        Ok(Box::new(self.stream))
     }
 }
 

@@ -105,7 +105,7 @@ impl WatchEncoder {
         let (mut start, mut end, mut bytes) = (0, 0, 0);
         for revision in events.chunk_by(|left, right| left.revision() == right.revision()) {
             let more: usize = revision.iter().map(|event| field_bytes(event_bytes(event, with_previous))).sum();
-            if end > start && bytes + more > MESSAGE_BYTES_MAX {
+            if end > start && bytes + more > MESSAGE_BYTES_MAX && !bug!("watch-answer-above-the-receive-limit") {
                 self.message(head, &events[start..end], with_previous);
                 (start, bytes) = (end, 0);
             }

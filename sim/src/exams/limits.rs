@@ -1,0 +1,161 @@
+//! The exam `limits`: a client takes all descriptors, stops in the middle of a request or of an answer, or takes only
+//! messages of the usual size. That may cost only this client.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_api::Method;
+use quorate_proto::etcdserverpb as pb;
+use serde_json::json;
+use tonic::Code;
+
+use super::bench::{Bench, METRICS_PORT, PEER_PORT};
+use super::verdict::{Refusal, Verdict, demand, same, took, wait};
+use super::wire::{Ask, Call, Examiner, base64, encoded};
+use crate::world::disk::Death;
+use crate::world::{World, clock};
+
+/// The memory for large requests, and also for large answers.
+const BUDGET_BYTES: usize = 100 << 10;
+
+/// Two messages of this size do not fit into the budget.
+const LARGE_BYTES: usize = 60 << 10;
+
+fn put(key: &str, bytes: usize) -> Bytes {
+    encoded(&pb::PutRequest { key: key.to_owned().into(), value: vec![b'v'; bytes].into(), ..Default::default() })
+}
+
+pub async fn sit(world: &Arc<World>) -> Verdict {
+    match world.dice("limit").below(4) {
+        0 => take_all_descriptors(world).await,
+        1 => fall_behind(world).await,
+        _ => {
+            let mut bench = Bench::new(world, 1);
+            bench.configure(|settings| settings.config.inflight_bytes_max = BUDGET_BYTES);
+            bench.found().await?;
+            stop_in_a_request(&bench.examiner(0)).await?;
+            stop_in_an_answer(&bench.examiner(0)).await
+        }
+    }
+}
+
+/// Idle connections wait at the client port of a member. It must still open files, and serve peers and metrics.
+async fn take_all_descriptors(world: &Arc<World>) -> Verdict {
+    let mut bench = Bench::new(world, 3);
+    let limit = bench.dice.between(151, 300) as usize;
+    bench.configure(|settings| settings.config.wal_segment_bytes = 32 << 10);
+    bench.hosts.iter().for_each(|host| world.net.limit_descriptors(host.machine.machine(), limit));
+    bench.found().await?;
+    let ranked = bench.by_rank().await?;
+    let (examiner, mut crowd) = (bench.examiner(ranked[0]), Vec::new());
+    examiner.answer(Method::Put, put("a", 1)).await?;
+    for _ in 0..limit + 10 {
+        crowd.push(examiner.dial().await?);
+    }
+    bench.hosts[ranked[2]].machine.end(Death::Kill);
+    for _ in 0..5 {
+        examiner.answer(Method::Put, put("a", 20 << 10)).await?;
+    }
+    examiner.ask(Method::Defragment, &json!({})).await?;
+    for port in [PEER_PORT, METRICS_PORT] {
+        same("the status", examiner.at_port(port).get("/health").await?.status, 200)?;
+    }
+    bench.start(ranked[2]).await?;
+    bench.examiner(ranked[2]).answer(Method::Put, put("a", 1)).await?;
+    let mut waiting = examiner.send(&Ask::new("GET /livez")).await?;
+    drop(crowd);
+    waiting.page().await?.is(200, "ok\n")
+}
+
+/// A watcher and a streamed range have more to get than fits into the largest message that clients take.
+async fn fall_behind(world: &Arc<World>) -> Verdict {
+    const KEYS: usize = 5;
+    let mut bench = Bench::new(world, 1);
+    bench.found().await?;
+    let examiner = bench.examiner(0);
+    for key in 0..KEYS {
+        examiner.answer(Method::Put, put(&format!("k{key}"), 840_000)).await?;
+    }
+    let (mut keys, mut rows) = (json!({"key": base64("k"), "range_end": base64("l")}), 0);
+    let mut range = examiner.begin(Method::RangeStream, &keys).await?;
+    while rows < KEYS {
+        rows += range.read::<pb::RangeStreamResponse>().await?.range_response.unwrap_or_default().kvs.len();
+    }
+    keys["start_revision"] = json!(1);
+    let (mut watch, mut events) = (examiner.begin(Method::Watch, &json!({"create_request": keys})).await?, 0);
+    while events < KEYS {
+        events += watch.read::<pb::WatchResponse>().await?.events.len();
+    }
+    same("the rows and the events", [rows, events], [KEYS; 2])
+}
+
+/// Sends the first `bytes` of a large put.
+async fn begin_a_put(examiner: &Examiner, bytes: usize) -> Verdict<(Call, Bytes)> {
+    let request = put("slow", LARGE_BYTES);
+    let mut framed = Bytes::from([&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat());
+    let mut call = Call::open(examiner, Method::Put).await?;
+    call.send_bytes(framed.split_to(bytes), false);
+    Ok((call, framed))
+}
+
+async fn stop_in_a_request(examiner: &Examiner) -> Verdict {
+    let dropped = Err(Refusal(
+        Code::DeadlineExceeded,
+        "the request was dropped because the client sent it too slowly".to_owned(),
+    ));
+    // A length that is only announced takes no memory, and its connection is not kept for ever.
+    let began = clock::now();
+    let (mut announced, _) = begin_a_put(examiner, 5).await?;
+    let (_other, _) = begin_a_put(examiner, 5).await?;
+    let mut plain = examiner.send(&Ask::new("POST /v3/kv/put").with("content-length", "900000")).await?;
+    wait(10).await;
+    examiner.answer(Method::Put, put("a", LARGE_BYTES)).await?;
+    took("a put beside announced requests", began, 0..=200)?;
+    same("the answer to an announced request", announced.next().await, dropped.clone())?;
+    took("the end of an announced request", began, 10_000..=10_200)?;
+    same("the status", plain.page().await?.status, 504)?;
+
+    // A client may pause while nobody needs its memory.
+    let (mut slow, rest) = begin_a_put(examiner, LARGE_BYTES - 100).await?;
+    wait(3000).await;
+    slow.send_bytes(rest, true);
+    slow.more().await?;
+
+    // Two such clients hold all memory, and the one place beyond it. They lose it to a client that waits.
+    let (began, mut holders) = (clock::now(), Vec::new());
+    for bytes in [LARGE_BYTES - 100, LARGE_BYTES / 2] {
+        holders.push(begin_a_put(examiner, bytes).await?);
+        wait(10).await;
+    }
+    let (second, rest) = &mut holders[1];
+    second.send_bytes(rest.split_to(LARGE_BYTES / 2 - 100), false);
+    wait(10).await;
+    examiner.answer(Method::Put, put("small", 100)).await?;
+    took("a small put beside requests that have stopped", began, 0..=200)?;
+    examiner.answer(Method::Put, put("b", LARGE_BYTES)).await?;
+    took("a large put beside requests that have stopped", began, 2000..=2600)?;
+    same("the answer to a request that has stopped", holders[0].0.next().await, dropped)
+}
+
+async fn stop_in_an_answer(examiner: &Examiner) -> Verdict {
+    // The HTTP library keeps 400 KiB for a client. The answers here are larger.
+    let read = json!({"request_range": {"key": base64("a")}});
+    let request = json!({"success": vec![read; 9]});
+    let mut slow = examiner.with_window(1000).begin(Method::Txn, &request).await?;
+    wait(3000).await;
+    let wanted = slow.more().await?;
+
+    let began = clock::now();
+    let mut stopped = examiner.with_window(1000).begin(Method::Txn, &request).await?;
+    wait(10).await;
+    examiner.ask(Method::Range, &json!({"key": base64("small")})).await?;
+    took("a small read beside an answer that is not read", began, 0..=200)?;
+    demand(
+        examiner.begin(Method::Txn, &request).await?.only().await? == wanted,
+        "a read that has waited gets another answer",
+    )?;
+    took("a large read beside an answer that is not read", began, 2000..=2600)?;
+    let dropped =
+        Refusal(Code::ResourceExhausted, "the response was dropped because the client read it too slowly".to_owned());
+    same("the answer that was not read", stopped.next().await.map(|_| ()), Err(dropped))
+}

@@ -1,0 +1,135 @@
+//! The exam `outage`: members stop one after the other. Clients must be told so at the right time and in the right words,
+//! and health and metrics must show it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::Method;
+use quorate_proto::etcdserverpb as pb;
+use quorate_types::Error;
+use serde_json::json;
+
+use super::bench::{Bench, until};
+use super::times::{queued, to_wait};
+use super::verdict::{Verdict, demand, same, took, wait, within};
+use super::wire::{Ask, Door, base64};
+use crate::world::disk::Death;
+use crate::world::{World, clock};
+
+pub async fn sit(world: &Arc<World>) -> Verdict {
+    let mut bench = Bench::new(world, 3);
+    bench.found().await?;
+    let ranked = bench.by_rank().await?;
+    Box::pin(stop_the_leader(&mut bench, ranked[0], ranked[1])).await?;
+    let last = ranked[1 + bench.dice.below(2) as usize];
+    let other = ranked[1] + ranked[2] - last;
+    Box::pin(lose_the_quorum(&mut bench, last, other)).await
+}
+
+/// A leader that gets SIGTERM hands over at once, and ends the calls that would wait for ever.
+async fn stop_the_leader(bench: &mut Bench, leader: usize, follower: usize) -> Verdict {
+    let (examiner, id) = (bench.examiner(leader).through(Door::draw(&mut bench.dice)), bench.id(leader).await?);
+    examiner.ask(Method::Lock, &to_wait(&examiner, 60).await?).await?;
+    let method = *bench.dice.pick(&[Method::Lock, Method::Campaign]);
+    let mut calls = vec![examiner.begin(method, &to_wait(&examiner, 60).await?).await?];
+    for (method, request) in [
+        (Method::Watch, json!({"create_request": {"key": base64("a")}})),
+        (Method::LeaseKeepAlive, json!({"ID": 1})),
+        (Method::Observe, json!({"name": base64("q")})),
+        (Method::HealthWatch, json!({})),
+    ] {
+        let mut call = examiner.begin(method, &request).await?;
+        call.more().await?;
+        calls.push(call);
+    }
+    let mut watcher = examiner.send(&Ask::new("GET /v2/keys/a?wait=true")).await?;
+    watcher.head().await?;
+    wait(200).await;
+    let began = clock::now();
+    let ends = async move {
+        for mut call in calls {
+            same("the end of a call", call.next().await, Err(Error::Stopped.into()))?;
+        }
+        same("the end of a watch of v2 keys", watcher.line().await?, None)
+    };
+    let (stopped, ended) = quorate_runtime::join!(bench.stop(leader), ends);
+    stopped.and(ended)?;
+    let examiner = bench.examiner(follower);
+    same("the keys in the queue", queued(&examiner).await?, 1)?;
+    took("the stop of the leader and the next read", began, 100..=900)?;
+    let (metrics, own) = (examiner.metrics().await?, bench.id(follower).await?);
+    metrics.is("etcd_server_leader_changes_seen_total", 2)?;
+    metrics.is(&format!(r#"etcd_network_active_peers{{Local="{own:x}",Remote="{id:x}"}}"#), 0)?;
+    metrics.has(&[&format!(r#"etcd_network_disconnected_peers_total{{Local="{own:x}",Remote="{id:x}"}}"#)])
+}
+
+async fn lose_the_quorum(bench: &mut Bench, last: usize, other: usize) -> Verdict {
+    let examiner = bench.examiner(last);
+    let needs_leader = examiner.through(*bench.dice.pick(&[Door::Grpc, Door::Json])).with("hasleader", "true");
+    let (key, watch) = (json!({"key": base64("a")}), json!({"create_request": {"key": base64("a")}}));
+    let mut patient = examiner.begin(Method::Watch, &watch).await?;
+    let mut streams = [
+        needs_leader.begin(Method::Watch, &watch).await?,
+        needs_leader.begin(Method::Observe, &json!({"name": base64("q")})).await?,
+    ];
+    for stream in streams.iter_mut().chain([&mut patient]) {
+        stream.more().await?;
+    }
+    bench.hosts[other].machine.end(Death::Kill);
+    until("the member has no leader", async || Ok(bench.status(last).await?.leader == 0)).await?;
+    let began = clock::now();
+    same("the errors", bench.status(last).await?.errors, [Error::NoLeader.message()])?;
+    needs_leader.refuses(Method::Put, &key, Error::NoLeader).await?;
+    examiner.with("hasleader", "false").ask(Method::Range, &json!({"key": base64("a"), "serializable": true})).await?;
+    examiner.ask(Method::MemberList, &json!({})).await?;
+    examiner.get("/health?serializable=1").await?.is(503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n")?;
+    same(
+        "the status",
+        [examiner.get("/health?serializable=true").await?.status, examiner.get("/livez").await?.status],
+        [200; 2],
+    )?;
+    examiner.get("/v2/members/leader").await?.is(503, r#"{"message":"During election"}"#)?;
+    let age = examiner.get("/v2/keys").await?.header("x-quorate-read-age").parse().unwrap_or(0.0);
+    demand((0.8..4.0).contains(&age), &format!("a read without a leader is said to be {age} s old"))?;
+
+    // Without a leader, each request fails after the request timeout of 7 s.
+    let asked = clock::now();
+    let mut calls = Vec::new();
+    for (method, request) in
+        [(Method::Put, &key), (Method::Range, &key), (Method::MemberList, &json!({"linearizable": true}))]
+    {
+        calls.push(examiner.begin(method, request).await?);
+    }
+    let mut pages =
+        [examiner.send(&Ask::new("GET /readyz")).await?, examiner.send(&Ask::new("GET /v2/keys?quorum=true")).await?];
+    let limited = examiner.with("grpc-timeout", "100m");
+    limited.refuses(Method::DeleteRange, &key, Error::ContextDeadlineExceeded).await?;
+    for mut stream in streams {
+        same("the end of a stream that needs a leader", stream.next().await, Err(Error::NoLeader.into()))?;
+        took("the end of that stream", began, 1750..=3100)?;
+    }
+    same("the end of a stream that needs no leader", within(Duration::from_millis(1100), patient.next()).await, None)?;
+    // As in etcd, a write that was never proposed ends with the error of its context.
+    for (mut call, error) in calls.into_iter().zip([Error::ContextDeadlineExceeded, Error::Timeout, Error::Timeout]) {
+        same("the answer without a leader", call.next().await, Err(error.into()))?;
+        took("that answer", asked, 7000..=7400)?;
+    }
+    same("the status", [pages[0].page().await?.status, pages[1].page().await?.status], [503, 500])?;
+    let metrics = examiner.metrics().await?;
+    for series in ["etcd_server_has_leader", "etcd_server_is_leader", "etcd_server_proposals_pending"] {
+        metrics.is(series, 0)?;
+    }
+    metrics.has(&[
+        "etcd_server_proposals_failed_total",
+        "etcd_server_health_failures",
+        r#"etcd_server_healthchecks_total{name="linearizable_read",status="error",type="readyz"}"#,
+        r#"grpc_server_handled_total{grpc_code="DeadlineExceeded",grpc_method="DeleteRange",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#,
+    ])?;
+
+    // A put that has timed out without a leader must not appear when the quorum is back.
+    bench.start(other).await?;
+    wait(500).await;
+    same("the keys", examiner.call::<pb::RangeResponse>(Method::Range, &key).await?.count, 0)?;
+    needs_leader.ask(Method::Put, &key).await?;
+    same("the events", patient.read::<pb::WatchResponse>().await?.events.len(), 1)
+}

@@ -1,0 +1,77 @@
+//! How an exam says that an answer is wrong.
+
+use std::fmt::Debug;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use tonic::Code;
+
+use crate::world::clock::{self, SimTime};
+
+/// The result of a part of an exam. The error says what was wrong.
+pub type Verdict<T = ()> = Result<T, String>;
+
+/// Without faults, every answer comes within this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The status of a call that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal(pub Code, pub String);
+
+impl From<quorate_types::Error> for Refusal {
+    fn from(error: quorate_types::Error) -> Self {
+        Self(Code::from_i32(error.code() as i32), error.message().to_owned())
+    }
+}
+
+/// A failure below gRPC. No exam expects the code `Aborted`.
+impl From<String> for Refusal {
+    fn from(what: String) -> Self {
+        Self(Code::Aborted, what)
+    }
+}
+
+impl From<Refusal> for String {
+    fn from(Refusal(code, message): Refusal) -> Self {
+        format!("a call failed with {code:?}: {message}")
+    }
+}
+
+/// Fails unless `got` equals `wanted`.
+pub fn same<A: PartialEq<B> + Debug, B: Debug>(what: &str, got: A, wanted: B) -> Verdict {
+    if got == wanted { Ok(()) } else { Err(differs(what, &got, &wanted)) }
+}
+
+fn differs(what: &str, got: &dyn Debug, wanted: &dyn Debug) -> String {
+    format!("{what} is {:.2000}\n   and should be {:.2000}", format!("{got:?}"), format!("{wanted:?}"))
+}
+
+/// Fails with `what` unless `holds`.
+pub fn demand(holds: bool, what: &str) -> Verdict {
+    if holds { Ok(()) } else { Err(what.to_owned()) }
+}
+
+/// Fails unless the milliseconds from `since` until now are in `wanted_ms`.
+pub fn took(what: &str, since: SimTime, wanted_ms: RangeInclusive<u128>) -> Verdict {
+    let took_ms = clock::now().since(since).as_millis();
+    demand(wanted_ms.contains(&took_ms), &format!("{what} took {took_ms} ms, and should take {wanted_ms:?}"))
+}
+
+/// The result of `work`, or `None` if it takes longer than `limit`.
+pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    quorate_runtime::select! {
+        biased;
+        result = work => Some(result),
+        () = clock::sleep(limit) => None,
+    }
+}
+
+/// The result of `work`, which must not hang.
+pub async fn patiently<T>(work: impl Future<Output = T>) -> Verdict<T> {
+    within(PATIENCE, work).await.ok_or_else(|| format!("nothing came for {PATIENCE:?}"))
+}
+
+/// Lets `ms` milliseconds pass.
+pub async fn wait(ms: u64) {
+    clock::sleep(Duration::from_millis(ms)).await;
+}

@@ -1,0 +1,198 @@
+//! The client of the exams. It controls every byte, so that it can also stop in the middle of a request or an answer.
+
+mod call;
+mod http;
+mod json;
+mod ledger;
+
+use std::cell::RefCell;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use prost::Message;
+use quorate_api::Method;
+use quorate_runtime::Rt;
+use quorate_runtime::net::{Address, BoxStream};
+
+pub use self::call::{Call, Door};
+pub use self::http::{Ask, Http, Page};
+pub use self::json::message;
+pub use self::ledger::{Ledger, Metrics};
+use super::verdict::{Refusal, Verdict, patiently, same};
+use crate::world::World;
+use crate::world::cluster::CLIENT_PORT;
+
+/// The encoded answer to a call, or its status.
+pub type Answer = Result<Bytes, Refusal>;
+
+/// A client of one member. Clones share the connection for gRPC, and the ledger.
+#[derive(Clone)]
+pub struct Examiner {
+    world: Arc<World>,
+    rt: Rt,
+    address: SocketAddr,
+    connection: Rc<RefCell<Option<SendRequest<Bytes>>>>,
+    /// How many bytes of a gRPC answer may come before the client reads them.
+    window_bytes: u32,
+    /// The way that calls take.
+    pub door: Door,
+    /// The token that calls carry.
+    pub token: Option<String>,
+    /// Further metadata of calls. A WebSocket cannot carry it.
+    pub metadata: Vec<(&'static str, String)>,
+    /// What the member's metrics must have counted.
+    pub ledger: Ledger,
+}
+
+impl Examiner {
+    /// A client on the machine of `rt`, of the member at `ip`.
+    pub fn new(world: &Arc<World>, rt: &Rt, ip: IpAddr) -> Self {
+        Self {
+            world: Arc::clone(world),
+            rt: Rt::clone(rt),
+            address: SocketAddr::new(ip, CLIENT_PORT),
+            connection: Rc::default(),
+            window_bytes: 1 << 20,
+            door: Door::Grpc,
+            token: None,
+            metadata: Vec::new(),
+            ledger: Ledger::default(),
+        }
+    }
+
+    /// A client of another port of the same member, with a connection of its own.
+    pub fn at_port(&self, port: u16) -> Self {
+        Self { address: SocketAddr::new(self.address.ip(), port), connection: Rc::default(), ..self.clone() }
+    }
+
+    /// A client with a connection of its own, on which only `window_bytes` of an answer come before it reads them.
+    pub fn with_window(&self, window_bytes: u32) -> Self {
+        Self { window_bytes, connection: Rc::default(), ..self.clone() }
+    }
+
+    /// A client whose calls take `door`.
+    pub fn through(&self, door: Door) -> Self {
+        Self { door, ..self.clone() }
+    }
+
+    /// A client whose calls have one more header.
+    pub fn with(&self, name: &'static str, value: &str) -> Self {
+        let mut examiner = self.clone();
+        examiner.metadata.push((name, value.to_owned()));
+        examiner
+    }
+
+    /// Opens a connection, and sends nothing.
+    pub async fn dial(&self) -> Verdict<BoxStream> {
+        let stream = patiently(self.rt.connect(Address::Tcp(self.address))).await?;
+        stream.map_err(|error| format!("cannot connect to {}: {error}", self.address))
+    }
+
+    /// The connection for gRPC.
+    async fn http2(&self) -> Verdict<SendRequest<Bytes>> {
+        let known = self.connection.borrow().clone();
+        if let Some(sender) = known {
+            return Ok(sender);
+        }
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(self.window_bytes).initial_connection_window_size(1 << 30);
+        let (sender, connection) = builder.handshake(self.dial().await?).await.map_err(|error| error.to_string())?;
+        // If the connection fails, so do its calls.
+        self.rt.spawn(Box::pin(async move { drop(connection.await) }));
+        self.connection.replace(Some(sender.clone()));
+        Ok(sender)
+    }
+
+    /// Sends a request of plain HTTP on a new connection, and reads nothing yet.
+    pub async fn send(&self, ask: &Ask) -> Verdict<Http> {
+        self.world.tell(format!("{}: {ask}", self.address));
+        let mut http = Http::new(self.dial().await?);
+        http.write(&ask.to_bytes()).await?;
+        Ok(http)
+    }
+
+    /// The answer to a request of plain HTTP.
+    pub async fn page(&self, ask: &Ask) -> Verdict<Page> {
+        let mut http = self.send(ask).await?;
+        if ask.is_head() { http.head().await } else { http.page().await }
+    }
+
+    /// The answer to a GET of `target`.
+    pub async fn get(&self, target: &str) -> Verdict<Page> {
+        self.page(&Ask::new(&format!("GET {target}"))).await
+    }
+
+    /// The member's metrics.
+    pub async fn metrics(&self) -> Verdict<Metrics> {
+        let page = self.get("/metrics").await?;
+        page.has("content-type", "text/plain; version=0.0.4; charset=utf-8")?;
+        Metrics::read(&page.text())
+    }
+
+    /// Begins a call with its first request. `request` is in JSON, as the gateway takes it.
+    pub async fn begin(&self, method: Method, request: &serde_json::Value) -> Verdict<Call> {
+        self.begin_with(method, message(method, request)).await
+    }
+
+    /// Begins a call with its first request, which is encoded.
+    pub async fn begin_with(&self, method: Method, request: Bytes) -> Verdict<Call> {
+        let (address, door, token) = (self.address, self.door, self.token.as_deref().unwrap_or("none"));
+        let shown = json::request_for_story(method, &request);
+        self.world.tell(format!("{address}: {} {shown} by {door:?}, token {token:.24}", method.name()));
+        let mut call = Call::open(self, method).await?;
+        call.send(request).await?;
+        Ok(call)
+    }
+
+    /// Makes a call that has one answer.
+    pub async fn answer(&self, method: Method, request: Bytes) -> Answer {
+        self.begin_with(method, request).await?.only().await
+    }
+
+    /// Makes a call that has one answer, and decodes it.
+    pub async fn call<A: Message + Default>(&self, method: Method, request: &serde_json::Value) -> Result<A, Refusal> {
+        decoded(self.answer(method, message(method, request)).await?)
+    }
+
+    /// Makes a call that must succeed.
+    pub async fn ask(&self, method: Method, request: &serde_json::Value) -> Verdict {
+        Ok(self.answer(method, message(method, request)).await.map(drop)?)
+    }
+
+    /// Makes a call that must fail with `refusal`.
+    pub async fn refuses(&self, method: Method, request: &serde_json::Value, refusal: impl Into<Refusal>) -> Verdict {
+        self.expect(method, message(method, request), Err(refusal.into())).await
+    }
+
+    /// Makes a call that must end exactly as `wanted`.
+    pub async fn expect(&self, method: Method, request: Bytes, wanted: Answer) -> Verdict {
+        same_answer(method, self.answer(method, request).await, wanted)
+    }
+}
+
+/// Fails unless two answers to a call of `method` are equal.
+pub fn same_answer(method: Method, got: Answer, wanted: Answer) -> Verdict {
+    if got == wanted {
+        return Ok(());
+    }
+    let shown = |answer: Answer| answer.map(|answer| json::answer_for_report(method, answer));
+    same(&format!("the answer to {}", method.name()), shown(got), shown(wanted))
+}
+
+/// Encodes a message.
+pub fn encoded(message: &impl Message) -> Bytes {
+    message.encode_to_vec().into()
+}
+
+/// Decodes an answer.
+pub fn decoded<A: Message + Default>(answer: Bytes) -> Result<A, Refusal> {
+    Ok(A::decode(answer).map_err(|error| format!("an answer does not decode: {error}"))?)
+}
+
+/// Bytes as JSON has them.
+pub fn base64(bytes: impl AsRef<[u8]>) -> String {
+    ::base64::Engine::encode(&::base64::engine::general_purpose::STANDARD, bytes)
+}

@@ -1,0 +1,22 @@
+//! The exams repeat to the bit, and find the seeded bugs that only they can find. `chaos.rs` plays them with its seeds.
+
+use quorate_sim::run::{EXAM, Options, examine};
+use quorate_sim::{bugs, exams};
+
+#[test]
+fn the_same_seed_gives_the_same_exam() {
+    for seed in 0..exams::ALL.len() as u64 {
+        let [first, second] = [(); 2].map(|()| examine(&Options::new(seed)));
+        assert!(first.is_good(), "{first}");
+        assert_eq!(first.hash, second.hash, "the exam {}", exams::of_seed(seed).0);
+    }
+}
+
+#[test]
+fn exams_find_their_seeded_bugs() {
+    let has_limits = |seed: &u64| ["limits", "outage"].contains(&exams::of_seed(*seed).0);
+    for bug in bugs::ALL.iter().filter(|bug| bug.checker == EXAM) {
+        let is_caught = |seed| !examine(&Options { bug: Some(bug.name), ..Options::new(seed) }).is_good();
+        assert!((0..200).filter(has_limits).any(is_caught), "no exam finds {}", bug.name);
+    }
+}
