@@ -9,6 +9,7 @@
 
 pub mod coverage;
 pub mod demands;
+mod exam;
 mod log;
 mod observer;
 pub mod page;
@@ -46,6 +47,7 @@ use crate::world::net::NetKnobs;
 use crate::world::{World, restored};
 
 pub use crate::world::in_world;
+pub use exam::{EXAM, examine};
 pub use log::LogCollector;
 pub use observer::Observed;
 pub use plan::{Options, OtherWorld, Plan};
@@ -73,13 +75,13 @@ const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
 pub fn run(options: &Options) -> Report {
-    options.world.as_ref().map_or_else(|| thread::run(options, None), |world| (world.0)(options))
+    options.world.as_ref().map_or_else(|| exam::and_then_play(options, None), |world| (world.0)(options))
 }
 
 /// Plays one seed as [`run`] does, with the same trace hash, and also returns what its [`page`] shows.
 pub fn run_observed(options: &Options) -> (Report, Observed) {
     let observer = Observer::default();
-    let report = thread::run(options, Some(observer.clone()));
+    let report = exam::and_then_play(options, Some(observer.clone()));
     (report, observer.finish())
 }
 

@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use super::observer::Observer;
-use super::{LogCollector, NO_PANIC, Options, Report, panics, play};
+use super::{LogCollector, NO_PANIC, Options, Report, panics};
 use crate::checkers::Violation;
 use crate::timeline::DeedLog;
 use crate::world::{World, lock};
 
-pub(super) fn run(options: &Options, observer: Option<Observer>) -> Report {
+/// Calls `play` in a new world.
+pub(super) fn run(options: &Options, play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, DeedLog) -> Report + Send + 'static) -> Report {
     #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
     let begin = std::time::Instant::now();
     let log = LogCollector::default();
@@ -30,7 +30,7 @@ pub(super) fn run(options: &Options, observer: Option<Observer>) -> Report {
             if thread_options.keep_trace {
                 world.trace.keep_lines();
             }
-            let report = play(&thread_options, Arc::clone(&world), &log, thread_deeds, observer).await;
+            let report = play(&thread_options, Arc::clone(&world), &log, thread_deeds).await;
             Report { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
         })
     });

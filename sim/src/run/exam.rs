@@ -1,0 +1,41 @@
+//! Lets a seed sit its exam before its plan is played.
+
+use std::sync::Arc;
+
+use quorate_runtime::bug;
+
+use super::observer::Observer;
+use super::{Options, Report, play, thread};
+use crate::checkers::Violation;
+use crate::exams;
+
+/// The checker name of the violation that is reported if an exam fails.
+pub const EXAM: &str = "exam";
+
+pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Report {
+    let has_exam = options.scenario.is_none() && options.fault.is_none();
+    let exam = if has_exam { examine(options) } else { Report::default() };
+    // With a seeded bug the run goes on, because the checker that must find the bug may come later.
+    if !exam.violations.is_empty() && options.bug.is_none() {
+        return exam;
+    }
+    let mut report = thread::run(options, async |options, world, log, deeds| play(options, world, log, deeds, observer).await);
+    report.took += exam.took;
+    report.bug_reached += exam.bug_reached;
+    report.violations.extend(exam.violations);
+    report.panics.extend(exam.panics);
+    report
+}
+
+/// Plays only the exam of a seed.
+pub fn examine(options: &Options) -> Report {
+    thread::run(options, async |options, world: Arc<_>, log, _| {
+        let (name, exam) = exams::of_seed(options.seed);
+        bug::switch_to(options.bug);
+        let failure = exam(&world, &|| log.lines()).await.err();
+        let violation = failure.map(|what| Violation { checker: EXAM, what: format!("in the exam {name}, {what}") });
+        world.shut_down().await;
+        let (hash, story) = (world.trace.hash(), world.story());
+        Report { hash, story, bug_reached: bug::reached(), violations: Vec::from_iter(violation), ..Report::default() }
+    })
+}
