@@ -8,7 +8,10 @@ use crate::timeline::DeedLog;
 use crate::world::{World, lock};
 
 /// Calls `play` in a new world.
-pub(super) fn run(options: &Options, play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, DeedLog) -> Report + Send + 'static) -> Report {
+pub(super) fn run(
+    options: &Options,
+    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, DeedLog) -> Report + Send + 'static,
+) -> Report {
     #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
     let begin = std::time::Instant::now();
     let log = LogCollector::default();
