@@ -73,8 +73,9 @@ pub fn url(host: usize, port: u16) -> String {
 impl Bench {
     /// Makes machines for `founders` and for one more member. None runs yet.
     pub fn new(world: &Arc<World>, founders: usize) -> Self {
-        // Exams measure times, so no packet is late.
-        world.net.tune(|knobs| knobs.latency.tail_per_million = 0);
+        // Exams measure times, so no packet is late. And requests arrive whole: a server that refuses half a request
+        // resets the connection, and the reset may overtake the refusal.
+        world.net.tune(|knobs| (knobs.latency.tail_per_million, knobs.partial_percent) = (0, 0));
         let name = |host: usize| machine_name(host as u64 + 1);
         let host = |host: usize| {
             let data_dir = Path::new("/var/lib/member.etcd");

@@ -6,6 +6,7 @@
 mod bench;
 mod corruption;
 mod limits;
+mod logs;
 mod members;
 mod outage;
 mod pages;
@@ -22,23 +23,27 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::world::World;
 
+/// Returns the lines that members have logged so far.
+pub type Log<'a> = &'a dyn Fn() -> Vec<String>;
+
 /// Plays an exam in a world without machines. The error says which answer was wrong.
-pub type Exam = fn(&Arc<World>) -> LocalBoxFuture<'_, Result<(), String>>;
+pub type Exam = for<'a> fn(&'a Arc<World>, Log<'a>) -> LocalBoxFuture<'a, Result<(), String>>;
 
 /// Every exam, with its name.
-pub const ALL: &[(&str, Exam)] = &[
-    ("rights", |world| Box::pin(v3::sit(world, v3::Topic::Rights))),
-    ("v2_keys", |world| Box::pin(v2::keys::sit(world))),
-    ("keys", |world| Box::pin(v3::sit(world, v3::Topic::Keys))),
-    ("v2_users", |world| Box::pin(v2::users::sit(world))),
-    ("pages", |world| Box::pin(pages::sit(world))),
-    ("members", |world| Box::pin(members::sit(world))),
-    ("times", |world| Box::pin(times::sit(world))),
-    ("accounts", |world| Box::pin(v3::sit(world, v3::Topic::Accounts))),
-    ("protocols", |world| Box::pin(protocols::sit(world))),
-    ("limits", |world| Box::pin(limits::sit(world))),
-    ("outage", |world| Box::pin(outage::sit(world))),
-    ("corruption", |world| Box::pin(corruption::sit(world))),
+pub static ALL: &[(&str, Exam)] = &[
+    ("rights", |world, _| Box::pin(v3::sit(world, v3::Topic::Rights))),
+    ("v2_keys", |world, _| Box::pin(v2::keys::sit(world))),
+    ("keys", |world, _| Box::pin(v3::sit(world, v3::Topic::Keys))),
+    ("v2_users", |world, _| Box::pin(v2::users::sit(world))),
+    ("pages", |world, _| Box::pin(pages::sit(world))),
+    ("members", |world, _| Box::pin(members::sit(world))),
+    ("times", |world, _| Box::pin(times::sit(world))),
+    ("accounts", |world, _| Box::pin(v3::sit(world, v3::Topic::Accounts))),
+    ("protocols", |world, _| Box::pin(protocols::sit(world))),
+    ("limits", |world, _| Box::pin(limits::sit(world))),
+    ("outage", |world, _| Box::pin(outage::sit(world))),
+    ("corruption", |world, _| Box::pin(corruption::sit(world))),
+    ("logs", |world, log| Box::pin(logs::sit(world, log))),
 ];
 
 /// The exam of a seed. Seeds take the exams in turn, so that a few seeds are enough for all of them.

@@ -176,7 +176,7 @@ async fn check_messages(examiner: &Examiner, dice: &mut Dice) -> Verdict {
         ),
     };
     packed.expect(Method::Put, of_size(size), Err(refusal)).await?;
-    // Each of these compares takes two bytes. One more than 65,536 is refused before it is decoded.
+    // An empty element of a list takes two bytes. One more than 65,536 is refused before it is decoded.
     let many = |tag: u8, count: usize| Bytes::from([tag << 3 | 2, 0].repeat(count));
     examiner.expect(Method::MemberAdd, many(1, (1 << 16) + 1), Err(Error::RequestTooLarge.into())).await?;
     examiner.expect(Method::MemberAdd, many(1, 100), Err(Error::MemberBadUrls.into())).await?;

@@ -111,7 +111,7 @@ fn simulate(options: &Options, exam: Option<(&'static str, exams::Exam)>) -> Rep
                 world.trace.keep_lines();
             }
             let report = match exam {
-                Some(exam) => sit(&thread_options, &world, exam).await,
+                Some(exam) => sit(&thread_options, &world, &log, exam).await,
                 None => play(&thread_options, Arc::clone(&world), &log, thread_deeds).await,
             };
             Report { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
@@ -141,9 +141,9 @@ fn simulate(options: &Options, exam: Option<(&'static str, exams::Exam)>) -> Rep
     report
 }
 
-async fn sit(options: &Options, world: &Arc<World>, (name, exam): (&str, exams::Exam)) -> Report {
+async fn sit(options: &Options, world: &Arc<World>, log: &LogCollector, (name, exam): (&str, exams::Exam)) -> Report {
     bug::switch_to(options.bug);
-    let failure = exam(world).await.err();
+    let failure = exam(world, &|| log.lines()).await.err();
     let violation = failure.map(|what| Violation { checker: EXAM, what: format!("in the exam {name}, {what}") });
     world.shut_down().await;
     let (hash, story) = (world.trace.hash(), world.story());

@@ -43,6 +43,11 @@ impl ServiceMachine {
         self.machine
     }
 
+    /// The disk of the machine.
+    pub fn disk(&self) -> &Arc<SimDisk> {
+        &self.disk
+    }
+
     /// Starts the process. Its work must not end by itself.
     pub fn start(&self, work: impl FnOnce(Rt) -> BoxFuture<'static, ()>) {
         let name = self.name;

@@ -261,7 +261,7 @@ impl Session {
             self.examiner.page(&login.iter().fold(ask, |ask, (name, password)| ask.basic(name, password))).await?;
         let got = if page.body.is_empty() { Value::Null } else { page.json()? };
         page.has("content-type", "application/json")?;
-        same("the answer", (page.status, got.to_string()), (wanted.0, wanted.1.to_string()))
+        same("the answer", (page.status, got), wanted)
     }
 
     /// Makes a request that needs root. `line` has the method and the path below `/v2/auth/`.

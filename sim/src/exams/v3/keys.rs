@@ -286,6 +286,10 @@ impl Session {
             self.check_alarms(request.ops().any(|op| matches!(op, KvOp::Put(_))))?;
         }
         self.check_needs(&who, &request.needs())?;
+        // Also a read of no keys needs a token that knows the newest rights.
+        if kind == "ReadonlyTxn" && ![0, self.accounts.revision].contains(&who.revision) {
+            return Err(Error::AuthOldRevision);
+        }
         let (answer, changes) = self.keys.execute_and_tell(request);
         // As in etcd, an entry that names a compacted revision counts as applied with success.
         if answer == Err(Error::Compacted) {
@@ -294,6 +298,7 @@ impl Session {
         let mut answer = answer?;
         if let KvRequest::Compact(compact) = request {
             self.keys.compact(compact.revision);
+            self.compactions.insert(compact.revision);
         }
         self.count_success(kind);
         let (ranges, deletes) = match &answer {

@@ -63,6 +63,7 @@ struct Session {
     /// The time to live of each lease.
     leases: BTreeMap<i64, i64>,
     alarms: BTreeSet<(u64, i32)>,
+    compactions: BTreeSet<i64>,
     watching: Option<Watching>,
 }
 
@@ -86,6 +87,7 @@ pub async fn sit(world: &Arc<World>, topic: Topic) -> Verdict {
         accounts: Accounts { revision: 1, are_signed, ..Accounts::default() },
         leases: BTreeMap::new(),
         alarms: BTreeSet::new(),
+        compactions: BTreeSet::new(),
         watching: None,
         bench,
         dice,
@@ -101,6 +103,9 @@ pub async fn sit(world: &Arc<World>, topic: Topic) -> Verdict {
             Box::pin(session.restart()).await?;
         }
         Box::pin(session.step()).await?;
+    }
+    if topic == Topic::Accounts {
+        Box::pin(session.grant_many()).await?;
     }
     Box::pin(session.check_metrics()).await?;
     if topic != Topic::Keys {

@@ -54,7 +54,11 @@ impl Session {
     /// Makes a call that changes nothing, because it only reads or names something that does not exist.
     async fn maintain(&mut self) -> Verdict {
         let (newest, compacted) = (self.keys.revision(), self.keys.compacted());
-        let hashed = *self.dice.pick(&[0, newest, newest + 1, compacted, compacted - 1]).max(&0);
+        let hashed = *self.dice.pick(&[0, newest, newest + 1, compacted + 1, compacted - 1]).max(&0);
+        // At the revision of a compaction a member may answer with the hash that it kept, or may not have it yet.
+        if self.compactions.contains(&hashed) || (hashed == 0 && self.compactions.contains(&newest)) {
+            return Ok(());
+        }
         let unhashed = match hashed {
             0 => None,
             _ => (hashed > newest).then_some(Error::FutureRev).or((hashed < compacted).then_some(Error::Compacted)),

@@ -131,6 +131,17 @@ impl Session {
         self.auth(request).await
     }
 
+    /// Gives a role so many permissions that Go sorts them in another way. They must still be in the order of keys.
+    pub(super) async fn grant_many(&mut self) -> Verdict {
+        self.act_as(ROOT).await?;
+        self.auth(users::add_role("many")).await?;
+        for number in 0..self.dice.between(13, 56) {
+            let key = Bytes::from(format!("{}.{number}", self.dice.below(100)));
+            self.auth(users::grant_permission("many", PermissionType::Read, KeyRange::single(&key))).await?;
+        }
+        self.auth(AuthRequest::RoleGet(pb::AuthRoleGetRequest { role: "many".to_owned() })).await
+    }
+
     /// Draws a grant. It may be invalid, or of an unknown type, which allows nothing.
     fn draw_grant(&mut self, role: &str, KeyRange { key, range_end }: KeyRange) -> AuthRequest {
         let perm = Permission { perm_type: *self.dice.pick(&[0, 0, 1, 1, 2, 2, 2, 9]), key, range_end };

@@ -66,9 +66,11 @@ pub struct Call {
 
 enum Wire {
     Grpc(Box<Grpc>),
-    /// `has_head` is true once the head of the response was read.
+    /// `unsent` is the head of the request, until it leaves with the first message. `has_head` is true once the head
+    /// of the response was read.
     Json {
         http: Http,
+        unsent: Vec<u8>,
         has_head: bool,
     },
     WebSocket(Http),
@@ -93,9 +95,7 @@ impl Call {
                     ask = ask.with(&format!("{prefix}{name}"), value);
                 }
                 let ask = examiner.token.iter().fold(ask, |ask, token| ask.with("authorization", token));
-                let mut http = Http::new(examiner.dial().await?);
-                http.write(&ask.to_bytes()).await?;
-                Wire::Json { http, has_head: false }
+                Wire::Json { http: Http::new(examiner.dial().await?), unsent: ask.to_bytes(), has_head: false }
             }
             (Door::WebSocket, Some(path)) => Wire::WebSocket(open_websocket(examiner, &path).await?),
             _ => Wire::Grpc(Box::new(Grpc::open(examiner, "POST", method.path()).await?)),
@@ -115,9 +115,10 @@ impl Call {
                 grpc.send(framed, is_last);
                 Ok(())
             }
-            Wire::Json { http, .. } => {
-                http.write_chunk(&json::request(self.method, request)?).await?;
-                if is_last { http.write_chunk(b"").await } else { Ok(()) }
+            Wire::Json { http, unsent, .. } => {
+                let text = json::request(self.method, request)?;
+                let (length, end) = (format!("{:x}\r\n", text.len()), if is_last { "\r\n0\r\n\r\n" } else { "\r\n" });
+                http.write(&[std::mem::take(unsent), length.into_bytes(), text, end.as_bytes().to_vec()].concat()).await
             }
             Wire::WebSocket(http) => http.write_text(&json::request(self.method, request)?).await,
         }
@@ -134,7 +135,7 @@ impl Call {
         let method = self.method;
         let next = match &mut self.wire {
             Wire::Grpc(grpc) => grpc.next().await,
-            Wire::Json { http, has_head } => next_line(method, http, has_head).await,
+            Wire::Json { http, has_head, .. } => next_line(method, http, has_head).await,
             Wire::WebSocket(http) => match http.read_text().await? {
                 Ok(text) => of_json(method, &text).map(Some),
                 Err(CLOSED | GOING_AWAY) => Ok(None),

@@ -131,11 +131,6 @@ impl Http {
         patiently(self.stream.write_all(bytes)).await?.map_err(|error| format!("cannot send: {error}"))
     }
 
-    /// Sends a chunk of a body. An empty one ends the body.
-    pub async fn write_chunk(&mut self, chunk: &[u8]) -> Verdict {
-        self.write(&[format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat()).await
-    }
-
     /// Closes the sending side.
     pub async fn half_close(&mut self) -> Verdict {
         self.stream.shutdown().await.map_err(|error| error.to_string())
