@@ -84,7 +84,12 @@ await check("it says what went wrong, and opens with the evidence in view", asyn
   assert.equal(await page.innerText("h1"), "An acknowledged write was lost.");
   assert.match((await page.locator("#rows .proof").allInnerTexts()).join("\n"), /evidence 1\s+put [^]*evidence 2\s+get /);
   assert.match(await page.innerText("#rows"), /m1 loses its power/);
-  assert.match(await tipAt((await placesOf("proof")).slice(-1)), /^client .*\n(put|get) /);
+  // The texts beside the marks have this colour too, and no tip.
+  for (const { x, y } of (await placesOf("proof")).toReversed()) {
+    await page.mouse.move(x, y);
+    if (await page.isVisible("#tip")) break;
+  }
+  assert.match(await page.innerText("#tip:visible"), /^client .*\n.* → /);
 });
 for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
   await check(`it follows the reader's ${colorScheme} scheme`, async () => {

@@ -2,7 +2,7 @@
 
 use quorate_report::Moment;
 
-use super::{healed_at, micros};
+use super::times::{healed_at, micros};
 use crate::checkers::Violation;
 use crate::history::shown::cut;
 use crate::run::{EXPECT, NO_PANIC, Observed, Report};

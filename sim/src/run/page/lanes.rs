@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use quorate_report::{Band, Event, Kind, Lane, Role};
 
 use super::finding::Finding;
-use super::{micros, troubles};
+use super::times::micros;
+use super::troubles;
 use crate::history::Outcome;
 use crate::history::shown::cut;
 use crate::run::observer::MemberCourse;

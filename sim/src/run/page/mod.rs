@@ -2,15 +2,16 @@
 
 mod finding;
 mod lanes;
+mod times;
 mod troubles;
 
-use quorate_report::{Body, Clock, Micros, Page, Section, Timeline, Verdict};
+use quorate_report::{Body, Clock, Page, Section, Timeline, Verdict};
 
 use self::finding::Finding;
 pub use self::finding::headline;
+pub(super) use self::times::healed_at;
 use super::{Observed, Options, Report, run_observed};
 use crate::bugs;
-use crate::world::clock::SimTime;
 
 /// Plays a run and returns its page. A seed always gives the same run, so a run that has failed can be played again for
 /// its page.
@@ -63,13 +64,4 @@ pub fn of(options: &Options, report: &Report, observed: &Observed) -> Page {
         section("Panics", report.panics.join("\n"));
     }
     page
-}
-
-fn micros(time: SimTime) -> Micros {
-    (time.as_nanos() / 1000) as Micros
-}
-
-/// When the faults ended.
-pub(super) fn healed_at(report: &Report) -> SimTime {
-    SimTime::from_nanos((report.seconds * 1e9).round() as u64)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_report::Span;
 
-use super::{healed_at, micros};
+use super::times::{healed_at, micros};
 use crate::actions::{Action, DiskErrorRates};
 use crate::run::{Observed, Report};
 use crate::timeline::{Deed, MachineSelector};

@@ -1,0 +1,15 @@
+//! Times of a run, for its page.
+
+use quorate_report::Micros;
+
+use crate::run::Report;
+use crate::world::clock::SimTime;
+
+pub fn micros(time: SimTime) -> Micros {
+    (time.as_nanos() / 1000) as Micros
+}
+
+/// When the faults ended.
+pub fn healed_at(report: &Report) -> SimTime {
+    SimTime::from_nanos((report.seconds * 1e9).round() as u64)
+}
