@@ -23,9 +23,12 @@ NOBODY = 65534
 # The clusters mainly wait.
 AT_A_TIME = 4
 
-# The failures that are played on quorate alone, and those in which m2 is an etcd 3.7.
-ON_QUORATE = ["F-02", "F-03", "F-04", "F-10", "F-12", "F-13", "F-14", "F-15", "F-16", "F-18", "F-19", "F-20", "F-21", "F-22", "F-23"]
-WITH_ETCD = ["F-19", "F-20", "F-23", "F-30", "F-54-a-deposed-leader-is-asked."]
+# The beginnings of the files that are played on quorate alone, the longest first, and of those in which m2 is an etcd 3.7.
+ON_QUORATE = [
+    "F-10", "F-18", "F-19", "F-20", "F-54-a-deposed-leader-is-asked.", "F-14", "F-48", "F-21", "F-04", "F-13-a-neighbour", "F-15", "F-34", "F-02",
+    "F-16", "F-17", "F-22", "F-23", "F-30", "F-41", "F-03", "F-12", "F-38", "F-42", "F-44", "F-45", "F-49",
+]
+WITH_ETCD = ["F-14", "F-21", "F-16", "F-22", "F-23", "F-30", "F-45"]
 
 HEADER = "title: A test\nsource: interop/real.py\nthen: Nothing.\n"
 
