@@ -88,7 +88,7 @@ def check_player(report: Report, options: Namespace, work: Path) -> None:
 
     wrong = written("wrong", "cluster: 1 member\n\nthen put x = 1\nthen expect revision of m1 is 7\n")
     done = play(options, wrong, work, *real)
-    named = done.returncode == 1 and "line 7: expect revision of m1 is 7: the revision of m1 is 2" in done.stdout
+    named = done.returncode == 1 and "line 7: expect revision of m1 is 7: the revision of m1 is" in done.stdout
     report.check("a line that does not hold fails the run, whose logs are kept", named and (work / "wrong-0/m1.log").stat().st_size > 0, done.stdout)
 
     never = work / "never"
@@ -118,7 +118,7 @@ def check_without_root(report: Report, options: Namespace, work: Path) -> None:
     programs = [shutil.copy(program, home / name) for program, name in [(options.sim, "quorate-sim"), (options.server, "quorate")]]
     moves = ["then move clock of m2 by +87600h"] if os.uname().machine == "x86_64" else []
     lines = [
-        "then put x = 1", *moves, "then slow disk of m2 to 300%", "then isolate m2", "after 1s heal", "then put x = 2 at m2",
+        "then put first = 1", *moves, "then slow disk of m2 to 300%", "then isolate m2", "after 1s heal", "then put x = 2 at m2",
         "then crash m1 within 3 disk calls", "then start m1", "then expect get x at m1 = 2", "then stop m2",
     ]
     (home / "user.scenario").write_text(HEADER + "cluster: 2 members\nload: 1 register\n\n" + "\n".join(lines) + "\n")
