@@ -25,7 +25,7 @@ AT_A_TIME = 4
 
 # The beginnings of the files that are played on quorate alone, the longest first, and of those in which m2 is an etcd 3.7.
 ON_QUORATE = [
-    "F-10", "F-18", "F-19", "F-20", "F-54-a-deposed-leader-is-asked.", "F-14", "F-48", "F-21", "F-04", "F-13-a-neighbour", "F-15", "F-34", "F-02",
+    "F-10", "F-18", "F-19", "F-20", "F-54-a-deposed-leader-is-asked.", "F-14", "F-47", "F-21", "F-04", "F-13-a-neighbour", "F-15", "F-34", "F-02",
     "F-16", "F-17", "F-22", "F-23", "F-30", "F-41", "F-03", "F-12", "F-38", "F-42", "F-44", "F-45", "F-49",
 ]
 WITH_ETCD = ["F-14", "F-21", "F-16", "F-22", "F-23", "F-30", "F-45"]

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use quorate_sim::actions::Action;
-use quorate_sim::scenario::{Condition, Deed, MachineSelector, Quantity, Scenario, TimelineCall};
+use quorate_sim::scenario::{
+    Condition, Deed, MachineSelector, Quantity, Scenario, TimelineCall, TimelineLine, UserChange,
+};
 use quorate_sim::world::cluster::machine_name;
 
 use super::program::{Program, Programs};
@@ -69,6 +71,13 @@ pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
     }
     if !scenario.thresholds.is_empty() || scenario.busy_percent > 0 {
         limits.weaker.insert("`limit:` and `percent busy` are left out: only simulated members have them".to_owned());
+    }
+    let enables =
+        |line: &&TimelineLine| matches!(line.deed, Deed::Call { call: TimelineCall::Users(UserChange::Enable), .. });
+    if scenario.has_users || scenario.all_lines().iter().any(enables) {
+        limits.weaker.insert(
+            "with users, a member tells its leader and its numbers only after a login, which needs a quorum".to_owned(),
+        );
     }
     for line in scenario.all_lines() {
         if let Deed::Act(Action::Crash(_) | Action::CrashAfter(..)) | Deed::CrashInCall(..) = line.deed {
