@@ -30,6 +30,9 @@ const WORKLOADS: [&str; 13] = [
     "auth",
 ];
 
+/// The workloads that wait for the headers of a stream before its first request. etcd sends them only after that request.
+const NOT_FOR_ETCD: [&str; 7] = ["watch", "leases", "elections", "locks", "auth", "bursts", "compaction"];
+
 /// What real processes cannot do of a scenario, in sentences.
 #[derive(Default)]
 pub struct Limits {
@@ -58,6 +61,8 @@ pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
     for workload in scenario.load.clients.iter().flatten().collect::<BTreeSet<_>>() {
         if !WORKLOADS.contains(workload) {
             limits.impossible.push(format!("the workload `{workload}` needs simulated members"));
+        } else if let Some(etcd) = used.iter().find(|program| NOT_FOR_ETCD.contains(workload) && !program.is_quorate) {
+            limits.impossible.push(format!("the workload `{workload}` cannot open its streams at {}", etcd.path));
         } else if let Some(old) = used.iter().find(|program| *workload == "ranges" && program.minor < 7) {
             limits.impossible.push(format!("the workload `ranges` calls RangeStream, which {} lacks", old.path));
         }

@@ -97,6 +97,8 @@ impl Observer {
         let asking = async {
             let mut stream = TcpStream::connect(self.ports.peers.listening).await?;
             stream.write_all(b"GET /members HTTP/1.0\r\n\r\n").await?;
+            // Otherwise etcd sometimes waits five seconds for more before it closes the connection.
+            stream.shutdown().await?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer).await.map(|_| answer)
         };

@@ -204,16 +204,24 @@ async fn play(rt: Rt, world: Arc<World>, setup: &Setup, options: &Options, folde
 
 /// The hash of each member, once all have the same revision. Waits for that without limit.
 async fn hashes(members: &Members, cluster: &Cluster) -> Vec<MemberHash> {
-    let hash = async |machine: &Machine| {
-        let revision = revision_of(machine.observer.status().await.ok()?.header.as_ref());
-        let answer = machine.observer.hash(revision).await.ok()?;
-        let (member, compact_revision) = (machine.name.clone(), answer.compact_revision);
-        Some(MemberHash { member, revision, compact_revision, hash: answer.hash })
+    let ask = async |machine: &Machine| {
+        let status = machine.observer.status().await.ok()?;
+        let revision = revision_of(status.header.as_ref());
+        match machine.observer.hash(revision).await {
+            Ok(answer) => {
+                let (member, compact_revision) = (machine.name.clone(), answer.compact_revision);
+                Some((revision, Some(MemberHash { member, revision, compact_revision, hash: answer.hash })))
+            }
+            // A learner refuses this call.
+            Err(_) => status.is_learner.then_some((revision, None)),
+        }
     };
     loop {
-        let all = join_all(cluster.members().iter().map(|known| hash(members.machine(known.machine)))).await;
+        let all = join_all(cluster.members().iter().map(|known| ask(members.machine(known.machine)))).await;
         match all.into_iter().collect::<Option<Vec<_>>>() {
-            Some(all) if all.windows(2).all(|pair| pair[0].revision == pair[1].revision) => return all,
+            Some(all) if all.windows(2).all(|pair| pair[0].0 == pair[1].0) => {
+                return all.into_iter().filter_map(|(_, hash)| hash).collect();
+            }
             _ => clock::sleep(Duration::from_millis(100)).await,
         }
     }

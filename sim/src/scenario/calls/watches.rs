@@ -82,9 +82,8 @@ impl TimelineCaller {
         requires_leader: bool,
     ) -> Result<OpenWatch, String> {
         let connection = self.connect(Some(at)).await?;
-        let stream = WatchStream::open(&connection.signed(), requires_leader).await;
+        let stream = WatchStream::with_watch(&connection.signed(), requires_leader, request).await;
         let stream = stream.map_err(|status| status.message().to_owned())?;
-        stream.create(request);
         Ok(OpenWatch { stream, _connection: connection, record: None, told: Ok(Vec::new()) })
     }
 }
