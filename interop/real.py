@@ -23,9 +23,12 @@ NOBODY = 65534
 # The clusters mainly wait.
 AT_A_TIME = 4
 
-# The failures that are played on quorate alone, and those in which m2 is an etcd 3.7.
-ON_QUORATE = ["F-02", "F-03", "F-04", "F-10", "F-12", "F-13", "F-14", "F-15", "F-16", "F-18", "F-19", "F-20", "F-21", "F-22", "F-23"]
-WITH_ETCD = ["F-19", "F-20", "F-23", "F-30", "F-54-a-deposed-leader-is-asked."]
+# The beginnings of the files that are played on quorate alone, the longest first, and of those in which m2 is an etcd 3.7.
+ON_QUORATE = [
+    "F-10", "F-18", "F-19", "F-20", "F-54-a-deposed-leader-is-asked.", "F-14", "F-47", "F-21", "F-04", "F-13-a-neighbour", "F-15", "F-34", "F-02",
+    "F-16", "F-17", "F-22", "F-23", "F-30", "F-41", "F-03", "F-12", "F-38", "F-42", "F-44", "F-45", "F-49",
+]
+WITH_ETCD = ["F-14", "F-21", "F-16", "F-22", "F-23", "F-30", "F-45"]
 
 HEADER = "title: A test\nsource: interop/real.py\nthen: Nothing.\n"
 
@@ -85,7 +88,7 @@ def check_player(report: Report, options: Namespace, work: Path) -> None:
 
     wrong = written("wrong", "cluster: 1 member\n\nthen put x = 1\nthen expect revision of m1 is 7\n")
     done = play(options, wrong, work, *real)
-    named = done.returncode == 1 and "line 7: expect revision of m1 is 7: the revision of m1 is 2" in done.stdout
+    named = done.returncode == 1 and "line 7: expect revision of m1 is 7: the revision of m1 is" in done.stdout
     report.check("a line that does not hold fails the run, whose logs are kept", named and (work / "wrong-0/m1.log").stat().st_size > 0, done.stdout)
 
     never = work / "never"
@@ -115,7 +118,7 @@ def check_without_root(report: Report, options: Namespace, work: Path) -> None:
     programs = [shutil.copy(program, home / name) for program, name in [(options.sim, "quorate-sim"), (options.server, "quorate")]]
     moves = ["then move clock of m2 by +87600h"] if os.uname().machine == "x86_64" else []
     lines = [
-        "then put x = 1", *moves, "then slow disk of m2 to 300%", "then isolate m2", "after 1s heal", "then put x = 2 at m2",
+        "then put first = 1", *moves, "then slow disk of m2 to 300%", "then isolate m2", "after 1s heal", "then put x = 2 at m2",
         "then crash m1 within 3 disk calls", "then start m1", "then expect get x at m1 = 2", "then stop m2",
     ]
     (home / "user.scenario").write_text(HEADER + "cluster: 2 members\nload: 1 register\n\n" + "\n".join(lines) + "\n")

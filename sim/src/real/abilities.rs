@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use quorate_sim::actions::Action;
-use quorate_sim::scenario::{Condition, Deed, MachineSelector, Quantity, Scenario, TimelineCall};
+use quorate_sim::scenario::{
+    Condition, Deed, MachineSelector, Quantity, Scenario, TimelineCall, TimelineLine, UserChange,
+};
 use quorate_sim::world::cluster::machine_name;
 
 use super::program::{Program, Programs};
@@ -27,6 +29,9 @@ const WORKLOADS: [&str; 13] = [
     "bursts",
     "auth",
 ];
+
+/// The workloads that wait for the headers of a stream before its first request. etcd sends them only after that request.
+const NOT_FOR_ETCD: [&str; 7] = ["watch", "leases", "elections", "locks", "auth", "bursts", "compaction"];
 
 /// What real processes cannot do of a scenario, in sentences.
 #[derive(Default)]
@@ -56,6 +61,8 @@ pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
     for workload in scenario.load.clients.iter().flatten().collect::<BTreeSet<_>>() {
         if !WORKLOADS.contains(workload) {
             limits.impossible.push(format!("the workload `{workload}` needs simulated members"));
+        } else if let Some(etcd) = used.iter().find(|program| NOT_FOR_ETCD.contains(workload) && !program.is_quorate) {
+            limits.impossible.push(format!("the workload `{workload}` cannot open its streams at {}", etcd.path));
         } else if let Some(old) = used.iter().find(|program| *workload == "ranges" && program.minor < 7) {
             limits.impossible.push(format!("the workload `ranges` calls RangeStream, which {} lacks", old.path));
         }
@@ -69,6 +76,13 @@ pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
     }
     if !scenario.thresholds.is_empty() || scenario.busy_percent > 0 {
         limits.weaker.insert("`limit:` and `percent busy` are left out: only simulated members have them".to_owned());
+    }
+    let enables =
+        |line: &&TimelineLine| matches!(line.deed, Deed::Call { call: TimelineCall::Users(UserChange::Enable), .. });
+    if scenario.has_users || scenario.all_lines().iter().any(enables) {
+        limits.weaker.insert(
+            "with users, a member tells its leader and its numbers only after a login, which needs a quorum".to_owned(),
+        );
     }
     for line in scenario.all_lines() {
         if let Deed::Act(Action::Crash(_) | Action::CrashAfter(..)) | Deed::CrashInCall(..) = line.deed {
