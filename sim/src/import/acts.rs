@@ -199,6 +199,12 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
         Cause::MemberCrashed | Cause::OutOfMemory | Cause::BadConfiguration | Cause::DiskError => {
             return Some(Act::default());
         }
+        // Slow requests are mostly the effect of another trouble.
+        Cause::Overload
+            if trouble.elections == 0 && night.cause().is_some_and(|cause| cause.cause != Cause::Overload) =>
+        {
+            return Some(Act::default());
+        }
         Cause::MemberDown if is_played_as_down => return Some(Act::default()),
         // The founders are not started at the same instant.
         _ if is_away && !trouble.matters() && night.leader_at(from).is_none() && trouble.is_over => {
@@ -235,18 +241,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             } else {
                 until
             };
-            let act = act.at(from, format!("slow disk of {m} to {percent}%"), proof).at(
-                until,
-                format!("mend disk of {m}"),
-                None,
-            );
-            match trouble.cause {
-                Cause::SlowDisk => act.expecting(
-                    format!("log of {m} has \"slow fdatasync\" within 5s"),
-                    format!("{m} warned of its disk"),
-                ),
-                _ => act,
-            }
+            act.at(from, format!("slow disk of {m} to {percent}%"), proof).at(until, format!("mend disk of {m}"), None)
         }
         Cause::SlowNetwork => {
             let latency = (trouble.amount / 1500).max(night.election_timeout / 4000);
@@ -260,7 +255,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             let act = Act::default().at(
                 from + (until - from).min(4 * night.election_timeout) - SECOND / 10,
                 "wait",
-                trouble.proofs.last().copied(),
+                trouble.proofs.get(2).copied().or(proof),
             );
             return Some(act.expecting("no leader within 1s", "no member led"));
         }

@@ -60,9 +60,13 @@ fn cause(night: &Night, cast: &Cast) -> String {
 
 fn summary(night: &Night, cast: &Cast, steps: &[Step], left_out: &[String]) -> String {
     let mut lines = vec![cause(night, cast)];
-    let machines =
-        (0..night.members.len()).filter_map(|at| Some(format!("{} is {}", cast.machine(at)?, night.members[at].name)));
-    lines.push(format!("In the scenario {}.", machines.collect::<Vec<_>>().join(", ")));
+    let renamed = night.members.iter().enumerate().filter_map(|(at, member)| {
+        cast.machine(at)
+            .filter(|machine| *machine != member.name)
+            .map(|machine| format!("{machine} is {}", member.name))
+    });
+    let renamed = renamed.collect::<Vec<_>>().join(", ");
+    lines.extend((!renamed.is_empty()).then(|| format!("In the scenario {renamed}.")));
     for step in steps {
         match (&step.outcome, &step.unmet) {
             (Some(outcome), None) => lines.push(format!("  came up again: {outcome}")),
@@ -110,7 +114,7 @@ fn write(night: &Night, cast: &Cast, steps: &[Step], left_out: &[String]) -> (St
             let _ = write!(comment, "{:.110}", night.anonymous_line(proof, &|member| cast.alias(member)));
             lines.push(comment);
         }
-        let when = if pause == Some(0) { "then".to_owned() } else { format!("at {}ms", now / 100_000 * 100) };
+        let when = if pause == Some(0) { "then".to_owned() } else { format!("at {}s", (now / 100_000) as f64 / 10.0) };
         match (&step.outcome, &step.unmet) {
             (Some(outcome), None) => lines.push(format!("# Came up again: {outcome}.")),
             (Some(outcome), Some(why)) => lines.push(format!("# Did not come up again: {outcome} ({why}).")),

@@ -249,6 +249,11 @@ impl Fact {
         Self { kind, own: 0, peer: 0, term: 0, value: 0, notes: Vec::new() }
     }
 
+    /// True if the line shows that the process has `--force-new-cluster`.
+    pub fn is_forced(&self) -> bool {
+        self.kind == Kind::Started(Start::Forced) || self.notes.contains(&Note::Setting("force-new-cluster", 1))
+    }
+
     pub fn own(self, own: Option<Id>) -> Self {
         Self { own: own.unwrap_or(0), ..self }
     }

@@ -92,6 +92,13 @@ pub fn elections(night: &Night) -> Vec<Election> {
         }
         let previous = leader.or(night.index_of(fact.value.cast_unsigned()));
         let since = elections.last().map_or(night.begin, |last| last.at);
+        // With whole seconds, another member's line may be sorted before the winner's own.
+        let mut of_winner = night.lines_between(winner, (at - 3 * night.election_timeout).max(since + 1), at + SECOND);
+        let loss = loss.or_else(|| {
+            of_winner
+                .find(|(_, event)| event.fact.kind == Kind::LostLeader && event.fact.term <= fact.term)
+                .map(|(proof, _)| proof)
+        });
         let missed = loss.map_or(at, |loss| missed_since(night, loss)).max(since).min(at);
         let is_planned =
             is_found_again || previous.is_none_or(|previous| is_planned(night, previous, since, at, is_new));

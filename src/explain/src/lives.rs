@@ -119,7 +119,9 @@ fn downs(members: &[Member], own: usize) -> Vec<Down> {
             _ => {}
         }
     }
-    downs.extend(current.or_else(|| gone_for_good(members, own)));
+    downs.extend(current.or_else(|| {
+        gone_for_good(members, own).filter(|_| has_run || !events.iter().any(|event| event.fact.kind == Kind::Boot))
+    }));
     downs
 }
 

@@ -33,6 +33,12 @@ pub fn find(night: &Night) -> Vec<Trouble> {
                     troubles.push(trouble.shown_by([earlier, proof]).doubting("Why its data were gone."));
                 }
                 Kind::Started(Start::Forced) => troubles.push(forced(night, proof)),
+                // The flag alone counts if the start has not got as far as its own line.
+                _ if event.fact.is_forced()
+                    && !member.logged(Kind::Started(Start::Forced), event.at, event.at + 10 * RESTART) =>
+                {
+                    troubles.push(forced(night, proof));
+                }
                 Kind::Leader => earlier = Some(proof),
                 _ => {}
             }

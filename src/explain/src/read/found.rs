@@ -165,6 +165,7 @@ impl Found<'_> {
             millis("heartbeat-interval"),
             millis("election-timeout"),
             plain("snapshot-count"),
+            (get("force-new-cluster") == Some("true")).then_some(Note::Setting("force-new-cluster", 1)),
             plain("quota-backend-bytes"),
             get("pre-vote").map(|value| Note::Setting("pre-vote", u64::from(value == "true"))),
         ];

@@ -89,7 +89,11 @@ impl Heap {
         } else if matches!(fact.kind, Kind::Reachable | Kind::Boot | Kind::Leader) {
             stream.series.clear();
         }
-        let text = if matches!(fact.kind, Kind::Alive | Kind::About) { Box::default() } else { text_of(line) };
+        let text = if matches!(fact.kind, Kind::Alive | Kind::About) && !fact.is_forced() {
+            Box::default()
+        } else {
+            text_of(line)
+        };
         let event = Event { fact, at, until: at, count: 1, file: stream.file, first_line: number, line: number, text };
         self.bytes += size(&event);
         stream.events.push((event, basis));

@@ -161,6 +161,7 @@ const COMMON: &[(&[&str], Meaning)] = &[
     (&["Running: "], |m| just(Kind::Boot).filter(|_| m.fields.get("args").is_some())),
     (&["received signal; shutting down", "received signal while starting", " signal, shutting down"], |_| just(Kind::Stopping)),
     (&["name = "], |m| about([Note::Name(word(m.after)?)]).filter(|_| m.before.is_empty() || m.before.ends_with(": "))),
+    (&["force new cluster"], |_| about([Note::Setting("force-new-cluster", 1)])),
     (&["heartbeat = "], |m| m.setting("heartbeat-interval")),
     (&["election = "], |m| m.setting("election-timeout")),
     (&["snapshot count = "], |m| m.setting("snapshot-count")),
@@ -173,7 +174,7 @@ const COMMON: &[(&[&str], Meaning)] = &[
     (&["out of memory", "cannot allocate memory"], |_| ended(Ending::OutOfMemory)),
     (&["address already in use", "cannot assign requested address", "permission denied", "no such file or directory", "flag provided but not defined"],
         |_| ended(Ending::Configuration)),
-    (&["invalid database", "invalid page type", "Page expected to be", "already freed", "unexpected fault address", "bucket not found", "proto: ", "wal: ", "walpb: "],
+    (&["invalid database", "invalid page type", "Page expected to be", "already freed", "unexpected fault address", "bucket not found", "proto: ", "walpb: "],
         |_| ended(Ending::Damaged)),
 ];
 

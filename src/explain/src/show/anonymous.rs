@@ -15,12 +15,12 @@ const MORE_WORDS: &str = "a against already an and answer are awaiting because b
     from handed has heartbeat high host i ignored in index initialized is it lastindex leader leadership less likely local log \
     logterm lost message msgapp msgappv msgheartbeat msgprevote msgvote no node not nothing o of on or over overloaded peer \
     raft raising read reader refused remote request reset route send sent server slow stream tcp term than the timeout to tocommit too \
-    truncated unexpected v version vote was within writer";
+    truncated unexpected v2 etcdmain embed rafthttp pkg osutil terminated interrupt membership version vote was within writer";
 
 static WORDS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let words = phrases::vocabulary()
         .chain([MORE_WORDS])
-        .flat_map(|text| text.split(|letter: char| !letter.is_ascii_alphabetic()));
+        .flat_map(|text| text.split(|letter: char| !letter.is_ascii_alphanumeric()));
     words.map(str::to_lowercase).collect()
 });
 
