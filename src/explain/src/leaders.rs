@@ -133,7 +133,7 @@ fn is_planned(night: &Night, previous: usize, since: Micros, at: Micros, is_new:
     };
     if old.runs_at(since.max(at - 5 * night.election_timeout))
         && old.runs_at(at)
-        && night.members.iter().any(has_disturbed)
+        && night.members.iter().any(has_disturbed) && !old.logged(Kind::QuorumLost, since, at)
     {
         return true;
     }
