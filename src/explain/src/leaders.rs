@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{Kind, Micros, Role, SECOND};
+use crate::event::{Failure, Kind, Micros, Role, SECOND};
 use crate::member::{Exit, Member, Proof, Standing};
 use crate::night::Night;
 
@@ -133,8 +133,17 @@ fn is_planned(night: &Night, previous: usize, since: Micros, at: Micros, is_new:
     };
     if old.runs_at(since.max(at - 5 * night.election_timeout))
         && old.runs_at(at)
-        && night.members.iter().any(has_disturbed) && !old.logged(Kind::QuorumLost, since, at)
+        && night.members.iter().any(has_disturbed)
+        && !old.logged(Kind::QuorumLost, since, at)
     {
+        return true;
+    }
+    // A leader that is stopped hands over first, and closes its connections then. Only the successor logs the hand-over.
+    let is_closed = |from, until| {
+        let mut lines = night.members.iter().flat_map(|member| member.between(from, until));
+        lines.any(|(_, event)| (event.fact.kind, event.fact.peer) == (Kind::Unreachable(Failure::Closed), old.id))
+    };
+    if !old.has_log() && is_closed(at + 1, at + 3 * SECOND) && !is_closed(near - night.election_timeout, at) {
         return true;
     }
     // Quorate hands over by itself when its disk hangs.

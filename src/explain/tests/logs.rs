@@ -248,6 +248,20 @@ fn a_warning_that_caused_nothing_is_not_blamed() {
 }
 
 #[test]
+fn one_log_tells_a_stopped_leader_from_a_killed_one() {
+    let seen_by_cedar = |closed: f64| {
+        let lost = lines(&[
+            (2, 60.0, "raft.node: $c lost leader $a at term 3"),
+            (2, closed, "lost the TCP streaming connection with peer $a (stream Message reader)"),
+            (2, 65.0, "peer $a became active"),
+        ]);
+        blamed(&explain(&files(&[founding(), lost, election(60.0, 3, 1, 2)].concat(), &text)[2..]))
+    };
+    assert_eq!(seen_by_cedar(60.5), "");
+    assert_eq!(seen_by_cedar(59.0), format!("member-unreachable {}", IDS[0]));
+}
+
+#[test]
 fn a_clock_that_was_set_back_is_told_and_corrected() {
     let form =
         |line: &Line| json(&(line.0, line.1 - if line.0 == 0 && line.1 > 30.0 { 3600.0 } else { 0.0 }, line.2.clone()));

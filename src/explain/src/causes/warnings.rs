@@ -124,9 +124,10 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
     Trouble {
         amount: took,
         harm,
-        ..trouble
-            .shown_by([proof, lines[0].0])
-            .doubting("Whether the disk itself is slow, or other programs keep it busy.")
+        ..trouble.shown_by([proof, lines[0].0]).doubting(match lines.len() {
+            1 => "Whether the disk was slow, or the whole process stood still during this sync.",
+            _ => "Whether the disk itself is slow, or other programs keep it busy.",
+        })
     }
 }
 

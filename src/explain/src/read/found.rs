@@ -45,7 +45,7 @@ pub fn past<'a>(text: &'a str, words: &str) -> Option<&'a str> {
 
 /// The name or URL at the beginning of `text`.
 pub fn word(text: &str) -> Option<String> {
-    text.split([' ', ',', '"', ']', '\\']).find(|word| !word.is_empty()).map(|word| harmless(word, 100))
+    text.split([' ', '\t', ',', '"', ']', '\\']).find(|word| !word.is_empty()).map(|word| harmless(word, 100))
 }
 
 impl Found<'_> {

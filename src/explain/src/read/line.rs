@@ -169,7 +169,11 @@ impl<'a> Line<'a> {
             return text;
         };
         let (name, process) = program.split_once('[').unwrap_or((program, ""));
-        if host.ends_with(':') || (process.is_empty() && time.has_year && !is_member_program(name) && name != "kernel")
+        let is_tag = !name.is_empty() && (process.is_empty() || process.ends_with(']'));
+        if !is_tag
+            || host.contains('\t')
+            || host.ends_with(':')
+            || (process.is_empty() && time.has_year && !is_member_program(name) && name != "kernel")
         {
             return text;
         }

@@ -83,6 +83,7 @@ impl Night {
         let has_zones = self.members.iter().all(|member| !member.lacks_zone);
         let time = match self.calendar {
             Calendar::NoTimes => "in lines without times".to_owned(),
+            _ if self.begin == self.end => format!("at {}", self.date(self.begin)),
             _ => format!(
                 "for {} from {}{}",
                 span(self.end - self.begin),
