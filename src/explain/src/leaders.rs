@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{Kind, Micros, Role, SECOND};
+use crate::event::{Failure, Kind, Micros, Role, SECOND};
 use crate::member::{Exit, Member, Proof, Standing};
 use crate::night::Night;
 
@@ -92,6 +92,13 @@ pub fn elections(night: &Night) -> Vec<Election> {
         }
         let previous = leader.or(night.index_of(fact.value.cast_unsigned()));
         let since = elections.last().map_or(night.begin, |last| last.at);
+        // With whole seconds, another member's line may be sorted before the winner's own.
+        let mut of_winner = night.lines_between(winner, (at - 3 * night.election_timeout).max(since + 1), at + SECOND);
+        let loss = loss.or_else(|| {
+            of_winner
+                .find(|(_, event)| event.fact.kind == Kind::LostLeader && event.fact.term <= fact.term)
+                .map(|(proof, _)| proof)
+        });
         let missed = loss.map_or(at, |loss| missed_since(night, loss)).max(since).min(at);
         let is_planned =
             is_found_again || previous.is_none_or(|previous| is_planned(night, previous, since, at, is_new));
@@ -127,7 +134,16 @@ fn is_planned(night: &Night, previous: usize, since: Micros, at: Micros, is_new:
     if old.runs_at(since.max(at - 5 * night.election_timeout))
         && old.runs_at(at)
         && night.members.iter().any(has_disturbed)
+        && !old.logged(Kind::QuorumLost, since, at)
     {
+        return true;
+    }
+    // A leader that is stopped hands over first, and closes its connections then. Only the successor logs the hand-over.
+    let is_closed = |from, until| {
+        let mut lines = night.members.iter().flat_map(|member| member.between(from, until));
+        lines.any(|(_, event)| (event.fact.kind, event.fact.peer) == (Kind::Unreachable(Failure::Closed), old.id))
+    };
+    if !old.has_log() && is_closed(at + 1, at + 3 * SECOND) && !is_closed(near - night.election_timeout, at) {
         return true;
     }
     // Quorate hands over by itself when its disk hangs.

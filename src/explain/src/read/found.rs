@@ -45,7 +45,7 @@ pub fn past<'a>(text: &'a str, words: &str) -> Option<&'a str> {
 
 /// The name or URL at the beginning of `text`.
 pub fn word(text: &str) -> Option<String> {
-    text.split([' ', ',', '"', ']', '\\']).find(|word| !word.is_empty()).map(|word| harmless(word, 100))
+    text.split([' ', '\t', ',', '"', ']', '\\']).find(|word| !word.is_empty()).map(|word| harmless(word, 100))
 }
 
 impl Found<'_> {
@@ -165,6 +165,7 @@ impl Found<'_> {
             millis("heartbeat-interval"),
             millis("election-timeout"),
             plain("snapshot-count"),
+            (get("force-new-cluster") == Some("true")).then_some(Note::Setting("force-new-cluster", 1)),
             plain("quota-backend-bytes"),
             get("pre-vote").map(|value| Note::Setting("pre-vote", u64::from(value == "true"))),
         ];
