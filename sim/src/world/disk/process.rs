@@ -9,7 +9,7 @@ use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 use super::file::{CachedFile, FileChange};
 use super::names::{CachedDirectory, InodeId, NameChange};
 use super::{DiskCall, DiskState, Inode, ROOT, SimDisk, not_found};
-use crate::world::net::descriptors::Descriptor;
+use crate::world::net::Descriptor;
 use crate::world::tools::Layout;
 
 /// The disk as one process sees it. Its calls fail once the process is dead.

@@ -13,7 +13,7 @@ use quorate_tls::HANDSHAKE_LIMIT;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::lock;
-use crate::world::net::descriptors::Descriptor;
+use crate::world::net::Descriptor;
 use crate::world::net::{MachineId, NetState, SimNet};
 use crate::world::trace::TraceEvent;
 

@@ -3,14 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
-use super::{MachineId, NetState, SimNet};
+use super::{Descriptor, MachineId, NetState, SimNet};
 
 /// Linux's number for the error "too many open files".
 const EMFILE: i32 = 24;
-
-/// An open descriptor. It is free again when this is dropped.
-#[derive(Clone, Default)]
-pub struct Descriptor(Arc<()>);
 
 /// The descriptors of one machine.
 #[derive(Default)]

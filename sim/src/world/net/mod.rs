@@ -42,6 +42,10 @@ use crate::world::trace::{Trace, TraceEvent};
 /// The number of a machine.
 pub type MachineId = u64;
 
+/// An open descriptor. It is free again when this is dropped.
+#[derive(Clone, Default)]
+pub struct Descriptor(Arc<()>);
+
 /// How the network behaves. Faults and scenarios may change it at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetKnobs {
