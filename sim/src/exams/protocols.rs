@@ -185,7 +185,7 @@ async fn check_messages(examiner: &Examiner, dice: &mut Dice) -> Verdict {
         success: vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(inner)) }],
         ..Default::default()
     };
-    let deep = (0..60).fold(pb::TxnRequest::default(), |inner, _| nest(inner));
+    let deep = (0..=crate::model::MAX_TXN_OPS).fold(pb::TxnRequest::default(), |inner, _| nest(inner));
     examiner.expect(Method::Txn, encoded(&deep), Err(Error::TooManyOps.into())).await
 }
 

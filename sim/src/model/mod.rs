@@ -27,7 +27,7 @@ use crate::history::{KvAnswer, KvRequest, RevisionDiff};
 
 pub use crate::history::contains;
 pub(crate) use range::shows_all;
-pub use shape::{MAX_TXN_OPS, TXN_LEVELS_MAX, check_shape};
+pub use shape::{MAX_TXN_OPS, check_shape};
 
 /// The history of all keys.
 #[derive(Clone, Default)]

@@ -13,16 +13,13 @@ pub fn check_shape(request: &KvRequest) -> Result<(), Error> {
         KvRequest::Range(range) => check_range_shape(range),
         KvRequest::Delete(delete) if delete.key.is_empty() => Err(Error::EmptyKey),
         KvRequest::Put(put) => check_put_shape(put),
-        KvRequest::Txn(txn) => check_txn_shape(txn, MAX_TXN_OPS, 1).and_then(|()| check_overlap(txn)),
+        KvRequest::Txn(txn) => check_txn_shape(txn, MAX_TXN_OPS).and_then(|()| check_overlap(txn)),
         KvRequest::Delete(_) | KvRequest::Compact(_) => Ok(()),
     }
 }
 
 /// etcd's default for `--max-txn-ops`.
 pub const MAX_TXN_OPS: usize = 128;
-
-/// How deep transactions may be nested, as the manual says.
-pub const TXN_LEVELS_MAX: usize = 32;
 
 fn check_range_shape(range: &pb::RangeRequest) -> Result<(), Error> {
     if range.key.is_empty() {
@@ -46,9 +43,9 @@ fn check_put_shape(put: &pb::PutRequest) -> Result<(), Error> {
     }
 }
 
-fn check_txn_shape(txn: &pb::TxnRequest, ops_max: usize, level: usize) -> Result<(), Error> {
+fn check_txn_shape(txn: &pb::TxnRequest, ops_max: usize) -> Result<(), Error> {
     let ops = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
-    if ops > ops_max || level > TXN_LEVELS_MAX {
+    if ops > ops_max {
         return Err(Error::TooManyOps);
     }
     if txn.compare.iter().any(|compare| compare.key.is_empty()) {
@@ -61,7 +58,7 @@ fn check_txn_shape(txn: &pb::TxnRequest, ops_max: usize, level: usize) -> Result
                 return Err(Error::EmptyKey);
             }
             Some(request_op::Request::RequestPut(put)) => check_put_shape(put)?,
-            Some(request_op::Request::RequestTxn(inner)) => check_txn_shape(inner, ops_max - ops, level + 1)?,
+            Some(request_op::Request::RequestTxn(inner)) => check_txn_shape(inner, ops_max - ops)?,
             Some(_) => {}
             None => return Err(Error::KeyNotFound),
         }

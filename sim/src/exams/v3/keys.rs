@@ -19,7 +19,7 @@ use crate::exams::verdict::{Refusal, Verdict};
 use crate::exams::wire::{base64, decoded, encoded, message, same_answer};
 use crate::history::access::{KeyRange, Need};
 use crate::history::{KvAnswer, KvOp, KvRequest, Service, queue};
-use crate::model::{MAX_TXN_OPS, TXN_LEVELS_MAX, check_shape};
+use crate::model::{MAX_TXN_OPS, check_shape};
 
 /// The keys of the exam, in order. `b/1` is in the queue `b`.
 const KEYS: [&[u8]; 7] = [b"a", b"b", b"b\0", b"b/1", b"c", b"d", b"\xff"];
@@ -215,9 +215,9 @@ impl Session {
                 pb::TxnRequest { compare, ..Default::default() }
             }
             3 => txn_of(vec![read.clone(), op(Op::RequestTxn(txn_of(reads(MAX_TXN_OPS - 2 + beyond))))]),
-            4 => {
-                (1..TXN_LEVELS_MAX + beyond).fold(txn_of(reads(1)), |inner, _| txn_of(vec![op(Op::RequestTxn(inner))]))
-            }
+            // Each level counts as an operation. The examiner's decoders take no more than about 40 levels.
+            4 => (0..32)
+                .fold(txn_of(reads(MAX_TXN_OPS - 32 + beyond)), |inner, _| txn_of(vec![op(Op::RequestTxn(inner))])),
             _ => {
                 // The log entry has a header of some bytes, too.
                 let value = vec![b'x'; REQUEST_BYTES_MAX - 100 + 100 * beyond].into();
