@@ -107,10 +107,12 @@ pub fn steps(night: &Night, cast: &Cast) -> (Vec<Step>, Vec<String>) {
         match of_trouble(night, cast, trouble) {
             Some(act) if act.steps.is_empty() => {}
             Some(act) => acts.push(act),
-            None if trouble.cause == Cause::Unknown => {
-                drop(left_out.insert("elections whose reason the logs lack".to_owned()))
+            None => {
+                let is_unknown = trouble.cause == Cause::Unknown;
+                left_out.insert(
+                    if is_unknown { "elections whose reason the logs lack" } else { trouble.cause.title() }.to_owned(),
+                );
             }
-            None => drop(left_out.insert(trouble.cause.title().to_owned())),
         }
     }
     for (at, member) in night.members.iter().enumerate() {
@@ -321,7 +323,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             return Some(act.at(until, "wait", None).losing(&m));
         }
         Cause::RemovedMember => {
-            let (act, m) = one()?;
+            let (act, m) = one().filter(|_| member.is_some_and(|member| night.members[member].left.is_some()))?;
             return Some(
                 act.at(from, format!("kill {m}"), proof)
                     .expecting(format!("start {m} fails with \"removed\""), format!("{m} was refused")),

@@ -103,18 +103,18 @@ fn write(night: &Night, cast: &Cast, steps: &[Step], left_out: &[String]) -> (St
 
     // Longer pauses change nothing, and would only cost time.
     let pause_max = (20 * SECOND).max(12 * night.election_timeout);
-    let (mut now, mut before) = (3 * SECOND + 3 * night.election_timeout, None::<Micros>);
-    let mut numbers = Vec::new();
+    // Times are relative, so that the events strike a working cluster with any election timeout.
+    lines.push(format!("{:25} expect all serves within {}s", "then", 60 + 5 * night.election_timeout / SECOND));
+    let (mut numbers, mut before) = (Vec::new(), None::<Micros>);
     for step in steps {
-        let pause = before.map(|before| (step.at - before).min(pause_max));
-        now += pause.unwrap_or(0);
-        before = Some(step.at);
+        let tenths = step.at.div_euclid(SECOND / 10);
+        let pause = before.replace(tenths).map_or(20, |before| (tenths - before).min(pause_max / (SECOND / 10)));
         if let Some(proof) = step.proof {
             let mut comment = format!("# {}: ", cast.alias(proof.member));
             let _ = write!(comment, "{:.110}", night.anonymous_line(proof, &|member| cast.alias(member)));
             lines.push(comment);
         }
-        let when = if pause == Some(0) { "then".to_owned() } else { format!("at {}s", (now / 100_000) as f64 / 10.0) };
+        let when = if pause == 0 { "then".to_owned() } else { format!("after {}s", pause as f64 / 10.0) };
         match (&step.outcome, &step.unmet) {
             (Some(outcome), None) => lines.push(format!("# Came up again: {outcome}.")),
             (Some(outcome), Some(why)) => lines.push(format!("# Did not come up again: {outcome} ({why}).")),
@@ -125,7 +125,7 @@ fn write(night: &Night, cast: &Cast, steps: &[Step], left_out: &[String]) -> (St
             lines.push(format!("{when:25} {}", step.deed));
         } else {
             lines.push(format!("# {:23} {}", "", step.deed));
-            lines.extend((pause != Some(0)).then(|| format!("{when:25} wait")));
+            lines.extend((pause != 0).then(|| format!("{when:25} wait")));
         }
         numbers.push(step.unmet.is_none().then_some(lines.len()));
     }
