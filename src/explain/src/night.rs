@@ -6,7 +6,7 @@ use crate::leaders::{self, Election};
 use crate::member::{Member, Proof, Standing};
 use crate::order::{self, Calendar};
 use crate::read::heap::Heap;
-use crate::read::{Error, LogFile};
+use crate::read::{Error, LogFile, Reader};
 use crate::{clocks, identity, lives};
 
 /// What happened to one cluster. Members are named by their index in [`Night::members`].
@@ -41,8 +41,19 @@ pub struct Night {
     unseen: isize,
 }
 
+impl Reader<'_> {
+    /// Works out what happened to the cluster with this id, or to the one with the most logs.
+    ///
+    /// # Errors
+    /// The logs have no line of a member, or none of that cluster.
+    pub fn explain(self, cluster: Option<Id>) -> Result<Night, Error> {
+        let (heap, files) = self.finish()?;
+        Night::of(heap, files, cluster)
+    }
+}
+
 impl Night {
-    pub(crate) fn of(mut heap: Heap, files: Vec<LogFile>, wanted: Option<Id>) -> Result<Self, Error> {
+    fn of(mut heap: Heap, files: Vec<LogFile>, wanted: Option<Id>) -> Result<Self, Error> {
         let (mut remarks, mut doubts) = (Vec::new(), Vec::new());
         let calendar = order::complete_dates(&mut heap.streams);
         let mut members = identity::members(heap.streams, &files);

@@ -260,7 +260,8 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     let has = |failure| group.iter().any(|complaint| complaint.failures.contains_key(&failure));
     let last = group.iter().map(|complaint| complaint.until).max()?;
     let back = group.iter().filter(|complaint| complaint.is_over).map(|complaint| complaint.until).min();
-    if !has(Failure::Silent) && !(has(Failure::NoAnswer) && last - from > 3 * SECOND) {
+    let is_missed = has(Failure::Silent) || (has(Failure::NoAnswer) && last - from > 3 * SECOND);
+    if !is_missed {
         return None;
     }
     // It takes some seconds until a silent connection is given up.

@@ -218,8 +218,7 @@ fn campaigns_in_vain(night: &Night, member: usize, away: &Away) -> Vec<Sign> {
                 night.leader_at(at) == Some(other) && !peer.logged(Kind::Campaign, at - 3 * night.election_timeout, at);
             takes_part(at) && at <= end + LAG && (leads || has_answered) && !heard(member, peer.id, at)
         };
-        let tests: [(&dyn Fn(Micros) -> bool, usize, usize); 2] =
-            [(&is_unheard, member, other), (&is_deaf, other, member)];
+        let tests = [(&is_unheard as &dyn Fn(Micros) -> bool, member, other), (&is_deaf, other, member)];
         for (is_vain, sender, receiver) in tests {
             let marked: Vec<_> = campaigns.iter().map(|(proof, event)| (*proof, event.at, is_vain(event.at))).collect();
             let runs =

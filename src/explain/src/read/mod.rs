@@ -15,8 +15,7 @@ use std::path::{Path, PathBuf};
 use heap::{Heap, Stream};
 use line::{Line, Writer};
 
-use crate::event::{Id, Kind};
-use crate::night::Night;
+use crate::event::Kind;
 use crate::words::harmless;
 
 /// With more streams than this, all further prefixes of a file share one.
@@ -160,16 +159,13 @@ impl<'a> Reader<'a> {
         true
     }
 
-    /// Works out what happened to the cluster with this id, or to the one with the most logs.
-    ///
-    /// # Errors
-    /// The logs have no line of a member, or none of that cluster.
-    pub fn explain(self, cluster: Option<Id>) -> Result<Night, Error> {
+    /// The events and the files, if some line is a member's.
+    pub(crate) fn finish(self) -> Result<(Heap, Vec<LogFile>), Error> {
         let mut events = self.heap.streams.iter().flat_map(|stream| &stream.events);
         // Some other programs have packages with the names of etcd's, so one such line proves nothing.
         let is_enough = self.files.iter().any(|file| file.lines > 2 * file.unplaced);
         if is_enough || events.any(|(event, _)| event.fact.kind != Kind::Alive) {
-            return Night::of(self.heap, self.files, cluster);
+            return Ok((self.heap, self.files));
         }
         let lines: u64 = self.files.iter().map(|file| file.lines).sum();
         let broken =
