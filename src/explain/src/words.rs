@@ -35,7 +35,7 @@ pub fn span(duration: Micros) -> String {
     };
     match duration.abs() {
         ..SECOND => format!("{} ms", duration.abs() / 1000),
-        ..9_950_000 => format!("{:.1} s", duration.abs() as f64 / 1e6),
+        SECOND..9_950_000 => format!("{:.1} s", duration.abs() as f64 / 1e6),
         _ if seconds < 120 => format!("{seconds} s"),
         _ if seconds < 3570 => pair(seconds / 60, "min", seconds % 60, "s"),
         _ if seconds < 2 * 86_400 => pair((seconds + 30) / 3600, "h", (seconds + 30) % 3600 / 60, "min"),
