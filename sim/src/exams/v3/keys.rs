@@ -62,7 +62,7 @@ impl Session {
     }
 
     pub(super) fn draw_key(&mut self) -> Bytes {
-        Bytes::from_static(*self.dice.pick(&KEYS))
+        Bytes::from_static(self.dice.pick::<&[u8]>(&KEYS))
     }
 
     /// Draws a range that is not empty.
@@ -71,7 +71,7 @@ impl Session {
         let ends: Vec<&[u8]> = KEYS.into_iter().chain(ENDS).filter(|end| **end > key[..]).collect();
         let range_end: &[u8] = match self.dice.below(10) {
             0..3 => b"",
-            3..9 if !ends.is_empty() => *self.dice.pick(&ends),
+            3..9 if !ends.is_empty() => self.dice.pick::<&[u8]>(&ends),
             _ => b"\0",
         };
         KeyRange { key, range_end: Bytes::from_static(range_end) }
