@@ -132,7 +132,8 @@ fn every_form_of_a_line_gives_the_same_answer() {
     let syslog =
         |line: &Line, shift: f64| format!("{} {} etcd[7{}]: ", &clock(line.1 + shift)[..8], NAMES[line.0], line.0);
     let quoted = |text: String| serde_json::to_string(&(text + "\n")).unwrap();
-    let forms: [(&str, &dyn Fn(&Line) -> String); 16] = [
+    type Form<'a> = &'a dyn Fn(&Line) -> String;
+    let forms: [(&str, Form<'_>); 16] = [
         ("text", &text),
         ("JSON", &json),
         ("etcd 2.0", &|line| format!("2024/05/06 {} etcdserver: {}", &clock(line.1)[..8], line.2)),
