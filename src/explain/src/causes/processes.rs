@@ -50,8 +50,11 @@ pub fn find(night: &Night) -> Vec<Trouble> {
 fn forced(night: &Night, proof: Proof) -> Trouble {
     let at = night.event(proof).at;
     let others = || (0..night.members.len()).filter(|&other| other != proof.member);
-    let lives =
-        |other: usize| night.members[other].runs_at(at) && night.members[other].log_end().is_some_and(|end| end > at);
+    // An etcd believes the forced member that it was removed, and may end before that member has logged its start.
+    let lives = |other: usize| {
+        let member = &night.members[other];
+        [at - 2 * SECOND, at].into_iter().any(|at| member.runs_at(at) && member.log_end().is_some_and(|end| end > at))
+    };
     let (gravity, more) =
         if others().any(lives) { (Gravity::Grave, ", while other members still ran") } else { (Gravity::Fault, "") };
     let what = format!("{} was started with --force-new-cluster{more}.", night.name(proof.member));
