@@ -5,6 +5,7 @@ the program of the simulator's image, and reports how it ended.
 """
 
 import argparse
+import functools
 import json
 import os
 import re
@@ -151,7 +152,7 @@ class Soak:
                         # It has so many seeds that it is still playing when the signal comes.
                         command = [re.sub(r"--seeds=\d+", "--seeds=1000000", str(word)) for word in self.command(pod)]
                         started[name] = running.enter_context(process([*command], log))
-                        until("the shard listens for SIGTERM", lambda pid=started[name].pid: catches_sigterm(pid))
+                        until("the shard listens for SIGTERM", functools.partial(catches_sigterm, started[name].pid))
                         started[name].terminate()
                     elif name not in started:
                         started[name] = running.enter_context(process(self.command(pod), log))
