@@ -65,7 +65,8 @@ pub fn play(program: &Path, arguments: &str, mutants: &[usize], patience: Patien
     let _ = std::fs::remove_file(&file);
     let printed = String::from_utf8_lossy(&output.stdout);
     let checker = printed.lines().find_map(|line| line.strip_prefix("FAIL check=")?.split(' ').next());
-    let failure = (!output.status.success()).then(|| checker.unwrap_or(CUT_OFF).to_owned());
+    let is_left_out = String::from_utf8_lossy(&output.stderr).contains("it needs real processes");
+    let failure = (!output.status.success() && !is_left_out).then(|| checker.unwrap_or(CUT_OFF).to_owned());
     Ok(Run { failure, reached })
 }
 
