@@ -60,7 +60,7 @@ pub fn less<T: PartialOrd + ?Sized>(mutant: usize, or_equal: bool, a: &T, b: &T)
     if a == b { or_equal != errs(mutant) } else { a < b }
 }
 
-/// The same for `a > b` and `a >= b`.
+/// `a > b`, or `a >= b` with `or_equal`, with the mutant of [`less`].
 #[inline]
 pub fn greater<T: PartialOrd + ?Sized>(mutant: usize, or_equal: bool, a: &T, b: &T) -> bool {
     less(mutant, or_equal, b, a)

@@ -2,7 +2,7 @@
 //! `ETCD_CONFIG_FILE` names a file.
 //!
 //! If there is a file, flags and variables are ignored (etcd `server/etcdmain/config.go`). Most keys are the names of
-//! flags; [`FILE_KEYS`] has the others. Values have the types of etcd's structures (`server/embed/config.go`), which
+//! flags; `FILE_KEYS` has the others. Values have the types of etcd's structures (`server/embed/config.go`), which
 //! differ from those of the flags: durations are numbers of nanoseconds, and some lists are YAML lists. [`yaml`] parses
 //! the text.
 //!
