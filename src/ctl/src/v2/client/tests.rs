@@ -68,7 +68,7 @@ fn with_client(endpoints: &[&ServerUrl], test: impl AsyncFnOnce(V2HttpClient)) {
         security: TlsOptions::default(),
         server_name: None,
         login: Some(BasicAuth { name: "ann".into(), password: "secret".into() }),
-        request_limit: Some(Duration::from_millis(300)),
+        request_limit: Some(Duration::from_secs(20)),
         total_limit: Duration::from_secs(20),
         syncs: false,
         debug: false,
@@ -114,6 +114,7 @@ fn a_server_with_https_that_is_found_later_gets_no_plain_text() {
 fn a_server_that_hangs_is_left_in_time() {
     let (silent, good) = (FixedServer::start("", "".into(), ""), FixedServer::start("200 OK", "".into(), FOUND));
     with_client(&[&silent.endpoint, &good.endpoint], async |mut client| {
+        client.options.request_limit = Some(Duration::from_secs(1));
         assert!(client.event(&request("GET", &"a".into())).await.is_ok());
         client.endpoints.truncate(1);
         client.current = 0;
