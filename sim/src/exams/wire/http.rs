@@ -230,6 +230,24 @@ impl Http {
 
     /// The next message on a WebSocket, or the code with which the server has closed it.
     pub async fn read_text(&mut self) -> Verdict<Result<Bytes, u16>> {
+        let (mut text, mut wanted) = (Vec::new(), TEXT);
+        loop {
+            let (first_byte, mut content) = self.read_frame().await?;
+            match first_byte & 0xf {
+                CLOSE => return Ok(Err(content.try_get_u16().unwrap_or(0))),
+                kind if kind == wanted => text.extend_from_slice(&content),
+                kind => return Err(format!("a WebSocket got a frame of the kind {kind}, not {wanted}")),
+            }
+            if first_byte & 0x80 != 0 {
+                return Ok(Ok(text.into()));
+            }
+            // A frame of the kind 0 continues the message.
+            wanted = 0;
+        }
+    }
+
+    /// The first byte of the next frame, and its content.
+    async fn read_frame(&mut self) -> Verdict<(u8, Bytes)> {
         self.at_least(2).await?;
         let head_bytes = match self.buffer[1] {
             126 => 4,
@@ -239,12 +257,7 @@ impl Http {
         self.at_least(head_bytes).await?;
         let length = if head_bytes == 2 { self.buffer[1].into() } else { (&self.buffer[2..]).get_uint(head_bytes - 2) };
         self.at_least(head_bytes + length as usize).await?;
-        let kind = self.buffer.split_to(head_bytes)[0] & 0xf;
-        let mut content = self.buffer.split_to(length as usize).freeze();
-        match kind {
-            TEXT => Ok(Ok(content)),
-            CLOSE => Ok(Err(content.try_get_u16().unwrap_or(0))),
-            _ => Err(format!("a WebSocket got a frame of the kind {kind}")),
-        }
+        let first_byte = self.buffer.split_to(head_bytes)[0];
+        Ok((first_byte, self.buffer.split_to(length as usize).freeze()))
     }
 }
