@@ -45,7 +45,9 @@ CLUSTERS := browser sim-manual soak-job v2 v2-guides v2-clients patroni ctl2 log
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
 
-demo: sim-binary ## let the simulator find a seeded bug, cut it down to a few lines, and write its report
+# Optimising the simulator's own crate takes minutes, and would save the demo seconds.
+demo: ## let the simulator find a seeded bug, cut it down to a few lines, and write its report
+	$(CARGO) build $(WORKSPACE) --bin quorate-sim --examples --config profile.dev.package.quorate-sim.opt-level=0
 	@$(SIMULATOR:$(CURDIR)/%=%) demo --report $(TARGET:$(CURDIR)/%=%)/demo.html
 
 # A build for trying things out: quick to make, without profiles of the process, and a little slower.
