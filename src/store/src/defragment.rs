@@ -104,6 +104,11 @@ impl DatabaseCopy {
         record.compact_finished >= self.after_compaction
     }
 
+    /// True if the compaction that the copy waits for cannot begin before the next flush.
+    pub(crate) fn needs_flush(&self, record: &StateRecord) -> bool {
+        record.compact_scheduled < self.after_compaction
+    }
+
     /// Copies the next slice of the database `from`. Its file is `path`, and its state record is `record`.
     ///
     /// An error is fatal: the directory could not be synced, so after a crash either file may have the name of the

@@ -23,6 +23,7 @@ use crate::backend::OpenDatabase;
 use crate::error::{FileName, StoreError};
 use crate::format::StateRecord;
 use crate::lease::Grant;
+use crate::membership::Membership;
 use crate::open;
 use crate::operations::Operations;
 use crate::options::StoreOptions;

@@ -137,6 +137,10 @@ impl Store {
         if pending_bytes >= self.pending_bytes_max / 2 || self.published.lock().pending.row_bytes >= large_bytes {
             return Some(MonoTime::from_nanos(0));
         }
+        // The interval can be long, and a full member refuses writes until its defragmentation is over.
+        if matches!(&self.jobs.defragment, DefragmentState::Copying(copy) if copy.needs_flush(&self.durable)) {
+            return Some(MonoTime::from_nanos(0));
+        }
         let entries =
             usize::try_from(self.applied.0.0.saturating_sub(self.durable.applied_index.0)).unwrap_or(usize::MAX);
         let is_quiet = pending_bytes.saturating_add(entries.saturating_mul(QUIET_ENTRY_BYTES))

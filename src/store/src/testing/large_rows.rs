@@ -222,3 +222,14 @@ fn a_quiet_store_waits_with_its_flush_until_much_is_pending_or_a_compaction_need
         assert_eq!(bench.store.next_job_at(), Some(bench.now + bench.options.flush_interval));
     }
 }
+
+#[test]
+fn a_defragmentation_after_a_compaction_does_not_wait_for_the_interval_of_flushes() {
+    let mut bench = uncached();
+    put(&mut bench, "a", vec![1]);
+    bench.run_jobs().unwrap();
+    compact(&mut bench);
+    assert!(bench.store.next_job_at() > Some(bench.now));
+    bench.store.defragment();
+    assert!(bench.store.next_job_at().is_some_and(|at| at <= bench.now));
+}
