@@ -198,7 +198,9 @@ impl Reconfigurer {
         let matched = |id| progress.iter().find(|peer| peer.id == id).map(|peer| peer.matched.0);
         let leader = matched(self.own).ok_or(Error::NotLeader)?;
         let learner = matched(id).ok_or(Error::MemberNotFound)?;
-        if learner * 100 < leader * READY_PERCENT && !bug!("learner-promoted-unseen") {
+        // A voter is refused for being one when the change is applied, however far behind it is.
+        let is_learner = self.reader.view().members().iter().any(|member| member.id == id && member.is_learner);
+        if is_learner && learner * 100 < leader * READY_PERCENT && !bug!("learner-promoted-unseen") {
             tracing::warn!(
                 local_member_id = %self.own,
                 learner_id = %id,
