@@ -26,6 +26,10 @@ impl Cluster {
     ) -> Result<(), String> {
         let mut chores = lock(&machine.chores);
         while let Some(next) = chores.front_mut() {
+            if !next.has_begun() {
+                // Or a power failure could take an entry that the member had never synced, and the tool would get the blame.
+                process.disk.machine_disk().write_back();
+            }
             let layout = if let Chore::Convert(_, layout) = next.chore { layout } else { Layout::Usual };
             let rt: Rt = Arc::new(SimRuntime { disk: process.disk.for_tools(layout), ..process.clone() });
             let is_done = next.go_on(&rt, config, &mut lock(&self.comparisons)).map_err(|error| error.to_string())?;

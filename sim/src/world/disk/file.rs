@@ -104,6 +104,14 @@ impl CachedFile {
         }
     }
 
+    /// Makes all that readers see durable. No process may have calls under way.
+    pub fn write_back(&mut self) {
+        if !self.pending.is_empty() || self.cache_lies {
+            (self.durable, self.cache_lies) = (self.cache.clone(), false);
+            self.pending.clear();
+        }
+    }
+
     /// Handles a power failure at `at`. Synced changes survive. Of the sectors with unsynced changes, any subset
     /// survives.
     pub fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> CrashLoss {

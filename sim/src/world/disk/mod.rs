@@ -280,6 +280,16 @@ impl SimDisk {
         state.trace.note(TraceEvent::Disk, &[state.machine, loss_bytes, torn_sectors, names_lost], b"crash");
     }
 
+    /// Makes durable what a killed process has left in the cache, as the kernel does after some seconds.
+    pub fn write_back(&self) {
+        for node in self.state().nodes.values_mut() {
+            match node {
+                Inode::File(file) => file.write_back(),
+                Inode::Directory(directory) => directory.write_back(),
+            }
+        }
+    }
+
     /// Begins a job: the calls that follow belong to it.
     pub fn begin_job(&self) {
         self.state().cursor = Some(clock::now());

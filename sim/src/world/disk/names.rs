@@ -94,6 +94,12 @@ impl CachedDirectory {
         }
     }
 
+    /// Makes all that readers see durable. No process may have calls under way.
+    pub fn write_back(&mut self) {
+        self.durable = self.names.clone();
+        self.pending.clear();
+    }
+
     /// Handles a power failure at `at`. Any subset of the unsynced changes survives. Returns how many were lost.
     pub fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> u64 {
         self.settle(at);

@@ -88,6 +88,11 @@ impl ChoreUnderWay {
         Self { chore, before: None, done_steps: 0, is_compared: false }
     }
 
+    /// True once the member's files were read for the later comparisons.
+    pub fn has_begun(&self) -> bool {
+        self.before.is_some()
+    }
+
     /// Takes the remaining steps. `config` are the member's settings. Returns false if the chore is not possible with these
     /// files. After an error, call it again.
     pub fn go_on(&mut self, rt: &Rt, config: &MemberConfig, comparisons: &mut Vec<Comparison>) -> Outcome<bool> {
