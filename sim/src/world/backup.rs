@@ -46,7 +46,7 @@ impl KeptBackup {
         Ok(Self { cluster_id, snapshot: read_file(&**rt, path)?, as_snapshot: None })
     }
 
-    /// The same data as the file of `quoratectl snapshot save`, which ends with its hash.
+    /// This backup in the form of a file of `quoratectl snapshot save`, which ends with its hash.
     pub fn as_snapshot(&self, restore: SnapshotRestore) -> Self {
         let mut snapshot = [&self.snapshot[..], &Sha256::digest(&self.snapshot)].concat();
         if restore.is_cut_short {

@@ -39,7 +39,7 @@ impl ServedMember {
         Ok(levels.count())
     }
 
-    /// The same in JSON. Returns the text of the answer.
+    /// Sends a put inside `levels` transactions to the JSON gateway. Returns the text of the answer.
     async fn put_nested_json(&self, levels: usize) -> String {
         let put = r#"{"success":[{"request_put":{"key":"aw=="}}]}"#;
         let text = r#"{"success":[{"request_txn":"#.repeat(levels - 1) + put + &"}]}".repeat(levels - 1);

@@ -146,6 +146,12 @@ Usage:
   quorate discovery [flags]
     Run a discovery server, at which founding members find each other.
 
+  quorate gateway start [flags]
+    Pass TCP connections on to the members.
+
+  quorate grpc-proxy start [flags]
+    Pass gRPC calls on to the members, and share watches among the clients.
+
   quorate --version
     Show the version.
 

@@ -83,7 +83,7 @@ impl LocalMember {
             return Err("a snapshot came without its database");
         }
         unwrap_entries(&mut message.entries);
-        self.inbox.deliver(message).map_err(|Full| "Raft's queue is full")
+        self.inbox.deliver(message).map_err(|Full| "Raft's queue is full, or the member stops")
     }
 
     /// Checks that a posted message is for this member, and that its sender was not removed from the cluster.
