@@ -41,6 +41,9 @@ const MISSED_VALUE_BYTES: usize = 16;
 /// The follower has caught up when it lacks at most this many entries. Under load it always lacks some.
 const CAUGHT_UP_ENTRIES: u64 = 1000;
 
+/// The time that a disk gets to discard the blocks of removed files, which it does after their sync.
+const DISCARD_TIME: Duration = Duration::from_secs(3);
+
 /// Longest time that the follower may take.
 const PATIENCE: Duration = Duration::from_secs(600);
 
@@ -149,6 +152,9 @@ fn measure(kind: ServerKind, options: &CatchUpOptions) -> anyhow::Result<CatchUp
         let (from, to) = (setting.setup.member_dir(kind, follower), elsewhere.data_dir(kind));
         std::fs::create_dir_all(&to).with_context(|| format!("cannot create {}", to.display()))?;
         ensure!(Command::new("mv").arg("--").args([&from, &to]).status()?.success(), "cannot move {}", from.display());
+        // The first disk now frees these files, and each sync of the other members would wait for that.
+        ensure!(Command::new("sync").status()?.success(), "cannot sync the disks");
+        std::thread::sleep(DISCARD_TIME);
     }
     note("started the follower again".to_owned());
     let addresses = (server.addresses[leader], server.addresses[follower]);
