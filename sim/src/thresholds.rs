@@ -66,6 +66,7 @@ pub const ALL: &[Threshold] = &[
     of_member("compaction-round-rows", 1, 1000),
     of_member("forwarded-bytes", 64 << 10, 16 << 20),
     of_member("forwarded-messages", 2, 4096),
+    of_member("gathered-bytes", 100, 64 << 10),
     of_member("hash-slice-bytes", 100, 64 << 10),
     of_member("import-batch-bytes", 24, 64 << 10),
     of_member("index-branch-children", 8, 16),

@@ -30,8 +30,8 @@ use hyper::server::conn::http1;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::server::conn::auto;
 use quorate_http::{
-    AuthorityFilter, Executor, HalfClose, HyperStream, PingLimit, ReadTurn, SentAuthorities, TURN_BYTES, Timer,
-    WriteLimit,
+    AuthorityFilter, Executor, GatheredWrites, HalfClose, HyperStream, PingLimit, ReadTurn, SentAuthorities,
+    TURN_BYTES, Timer, WriteLimit,
 };
 use quorate_raft::transport::PeerLimits;
 use quorate_runtime::sync::{mpsc, watch};
@@ -185,6 +185,7 @@ async fn serve_placed<S, B>(
             let after = AfterHttp::default();
             let (builder, service) = (builder.clone(), make(&peer, certificate));
             let (clock, pings_clock) = (clock.clone(), clock.clone());
+            let (stream, gatherer) = GatheredWrites::new(stream);
             let stream = PingLimit::new(stream, options.keepalive_min_time, move || pings_clock.mono_now());
             Box::pin(async move {
                 let turn = ReadTurn::default();
@@ -194,7 +195,7 @@ async fn serve_placed<S, B>(
                 let stream = HalfClose::new(clock, stream);
                 let connection = builder.serve_connection_with_upgrades(stream, service);
                 let close = auto::UpgradeableConnection::graceful_shutdown;
-                turn.give_to(drive(pin!(connection), close, phase.clone(), &peer)).await;
+                gatherer.run(turn.give_to(drive(pin!(connection), close, phase.clone(), &peer))).await;
                 if let Some(work) = after.take() {
                     turn.give_to(until_cut_off(work, phase)).await;
                 }

@@ -10,6 +10,7 @@
 //! - [`PingLimit`] ends the connections of clients that ping too often.
 //! - [`HalfClose`] answers clients that close their sending side after the request.
 //!
+//! [`GatheredWrites`] sends many frames of HTTP/2 with one system call.
 //! [`UpgradedStream`] is a connection that has switched from HTTP to another protocol. [`ConnectionLimit`] limits the
 //! connections of listeners, and [`WriteLimit`] the time of a write. [`http1`] opens a client's connection.
 
@@ -17,6 +18,7 @@ mod authority;
 mod connection_limit;
 mod executor;
 mod frames;
+mod gather;
 mod half_close;
 mod header_block;
 pub mod http1;
@@ -31,6 +33,7 @@ mod write_through;
 pub use authority::{AuthorityFilter, SentAuthorities};
 pub use connection_limit::ConnectionLimit;
 pub use executor::Executor;
+pub use gather::{GatheredWrites, Gatherer};
 pub use half_close::HalfClose;
 pub use ping_limit::PingLimit;
 pub use stream::{HyperStream, ReadTurn, TURN_BYTES};

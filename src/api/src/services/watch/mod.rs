@@ -67,7 +67,8 @@ impl Api {
             incoming,
             api: self,
         };
-        Box::pin(stream::try_unfold(call, |mut call| async move {
+        // The call is moved into a new future for each piece, so it is in a box.
+        Box::pin(stream::try_unfold(Box::new(call), |mut call| async move {
             let chunk = call.next().await?;
             Ok(Some((chunk, call)))
         }))
