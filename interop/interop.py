@@ -187,7 +187,8 @@ def run_side_by_side(options):
     free_shares: queue.SimpleQueue[dict[str, str]] = queue.SimpleQueue()
     for index in range(options.at_a_time):
         free_shares.put(port_shares(index, options.at_a_time))
-    with ThreadPoolExecutor(options.at_a_time) as pool:
+    pool = ThreadPoolExecutor(options.at_a_time)
+    try:
         for ended in as_completed([pool.submit(run_apart, name, free_shares) for name in options.only]):
             name, output = ended.result()
             shown, _, counts = output.rpartition("\n\n")
@@ -198,6 +199,9 @@ def run_side_by_side(options):
                 report.failed += int(found[2])
             else:
                 report.fail(name, "the group ended without printing its counts")
+    finally:
+        # After Ctrl-C, the groups that wait must not begin.
+        pool.shutdown(cancel_futures=True)
     return report.finish()
 
 
