@@ -359,7 +359,8 @@ impl Cluster {
     /// members. This happens in two cases. The request to add the member got no answer, so the machine is still spare.
     /// Or the new process asked a lagging follower, and wrongly concluded that its member was removed.
     ///
-    /// The newest view may lag behind, too, and still name the machine's previous member. That member does not count.
+    /// The newest view may lag behind, too, and still name an earlier member of the machine. So neither its last member
+    /// counts, nor one that has published its name.
     pub fn awaited(&self) -> Vec<(Arc<MemberMachine>, Vec<Vec<String>>)> {
         let Some(view) = self.newest_view() else { return Vec::new() };
         let members: Vec<_> = view.members().iter().map(|member| member.peer_urls.clone()).collect();
@@ -367,7 +368,7 @@ impl Cluster {
             let last = machine.last_member();
             let added = view.members().iter().find(|member| member.peer_urls.contains(&machine.peer_url));
             let is_free = machine.is_spare() || lock(&machine.state).knows_of_removal;
-            is_free && added.is_some_and(|added| Some(added.id) != last)
+            is_free && added.is_some_and(|added| Some(added.id) != last && added.name.is_empty())
         };
         self.machines.iter().filter(is_awaited).map(|machine| (Arc::clone(machine), members.clone())).collect()
     }
