@@ -155,8 +155,8 @@ deny: $(TOOLS)/installed ## dependencies: licences, sources, banned crates, unus
 advisories: $(TOOLS)/installed ## look the dependencies up in RustSec's database; needs the internet
 	$(TOOLS)/bin/cargo-deny --locked check advisories
 
-release: ## build all programs, in target/release
-	$(CARGO) build --release --locked --bins --examples
+release: ## build the server and quorate-bench, in target/release
+	$(CARGO) build --release --locked --bin quorate --bin quorate-bench --examples
 
 server: ## build only the server, the links to its tools, and the programs with which interop reads its files, in target/release
 	$(STEP) "build of the server" $(CARGO) build --release --locked --bin quorate --examples
