@@ -150,7 +150,7 @@ def restore(host: Machine, number: int) -> None:
 
 def check_certificates(report: Report, package: Path, work: Path) -> None:
     """The certificates of docs/security.md, with the service of the package."""
-    made = work / "certificates"
+    made = work / "made-by-the-guide"
     made.mkdir()
     install.run(["sh", "-ec", block("security.md", "openssl req -x509")], "making certificates", cwd=made)
     with Network() as network, Machine(work, "secure") as host:
