@@ -272,7 +272,8 @@ impl Operator {
             self.stage.cluster.retire(machine);
             self.stage.pause(lingers).await;
             self.stage.act(&Action::Kill(machine.machine));
-            if self.dice.percent(30) {
+            // A machine without data would start as a founder, which is another member than the removed one.
+            if self.dice.percent(30) && machine.has_run() {
                 // The removed member is started again by mistake, with all its data. It must not influence the cluster.
                 self.stage.deeds.note(Deed::Act(Action::Start(MachineSelector::Machine(machine.machine))));
                 self.stage.cluster.start_with(machine, Vec::new(), false);
