@@ -26,7 +26,7 @@ from pathlib import Path
 from groups.api import compare, concurrency, gateway, lease, maintenance, traces, v2, watch
 from groups.clusters import bootstrap, chaos, cluster, discovery, mixed, moves, outages, procfile, proxies
 from groups.files import bolt, durability, syscalls, wal
-from groups.libraries import clients, logins, postgres
+from groups.libraries import clients, embed, logins, postgres
 from groups.packaging import packages, take_over, upgrade
 from groups.restore import recovery, utl
 from groups.security import flaws, tls, tokens
@@ -45,6 +45,7 @@ GROUPS = {
     "python-asyncio": ("the PyPI client aetcd", clients.check_python_asyncio),
     "node": ("the npm client etcd3", clients.check_node),
     "rust": ("the Rust client etcd-client", clients.check_rust),
+    "embed": ("Quorate as a crate, in a crate outside the checkout", embed.check),
     "tonic": ("a million calls on one connection", clients.check_many_calls),
     "java": ("the Java client jetcd", clients.check_java),
     "watch": ("watches: every answer compared", watch.check),
@@ -92,7 +93,7 @@ GROUPS = {
 }
 # Each of these is one story, whose checks need those before them. So --test cannot divide it.
 UNDIVIDED = {
-    "ctl", "ctl2", "python", "go", "python-asyncio", "node", "rust", "tonic", "java", "v2-clients", "v2-guides", "browser", "sim-manual", "soak-job",
+    "ctl", "ctl2", "python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "v2-guides", "browser", "sim-manual", "soak-job",
     "patroni", "logins", "syscalls", "player", "procfile", "durability", "upgrade",
 }
 # The data of the largest group. It is mainly segments of logs, of 64 MB each.

@@ -30,9 +30,9 @@ use std::time::Duration;
 
 use madsim::runtime::NodeHandle;
 use quorate_api::Api;
-use quorate_member::{ClusterState, Member, MemberConfig};
+use quorate_member::{ClusterState, Member, MemberConfig, StopReason};
 use quorate_runtime::Rt;
-use quorate_runtime::sync::watch;
+use quorate_runtime::sync::{oneshot, watch};
 use quorate_store::View;
 use quorate_types::MemberId;
 
@@ -204,7 +204,10 @@ struct MemberProcess {
     number: u64,
     node: NodeHandle,
     member: Option<Member>,
-    shutdown: Option<watch::Sender<bool>>,
+    /// Dropping it is SIGTERM.
+    signal: Option<oneshot::Sender<()>>,
+    /// Why the server has stopped, once it has.
+    end: Option<watch::Receiver<Option<StopReason>>>,
     /// The services for clients, once the process serves them.
     server: Option<MemberServices>,
     paused_since: Option<SimTime>,

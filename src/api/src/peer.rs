@@ -9,7 +9,7 @@
 //! | `/members/hashkv`, `/downgrade/enabled` | this file |
 //! | `/version`, `/health` | the pages of the client port; `quorate_member::READS_V2` may be added |
 //!
-//! The program (`quorate`) and the simulator serve it with `serve_peers`.
+//! `quorate-server` serves it with `serve_peers`.
 
 mod leases;
 mod members;

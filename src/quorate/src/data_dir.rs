@@ -101,11 +101,6 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent
     Ok(if has_member { DataDirContent::Member } else { DataDirContent::Empty })
 }
 
-/// True if the directory has the log of a member. Then the member does not found or join a cluster.
-pub fn has_log(wal_dir: &Path) -> bool {
-    list(wal_dir).is_ok_and(|names| names.iter().any(|name| name.ends_with(".wal")))
-}
-
 /// Returns the file that proves that the directory belongs to etcd, if there is one.
 fn sign_of_etcd(snap: &Path, wal: &Path, is_ours: bool) -> Result<Option<PathBuf>, UnusableDataDir> {
     let database = snap.join("db");

@@ -74,7 +74,8 @@ impl Cluster {
             number,
             node,
             member: None,
-            shutdown: None,
+            signal: None,
+            end: None,
             server: None,
             paused_since: None,
             errors_before,
@@ -126,32 +127,25 @@ impl Cluster {
 
     /// Stops the member on `machine` as SIGTERM does, or kills it after `limit` without recording a complaint.
     pub async fn stop_within(&self, machine: &MemberMachine, limit: Duration) -> StopOutcome {
-        let (number, member, shutdown) = match &mut lock(&machine.state).process {
-            Some(process) => (process.number, process.member.clone(), process.shutdown.take()),
+        let (number, signal, end) = match &mut lock(&machine.state).process {
+            Some(process) => (process.number, process.signal.take(), process.end.clone()),
             None => return StopOutcome::Other,
         };
-        let Some(member) = member else {
+        let Some(mut end) = end else {
             self.kill(machine, Death::Kill);
             return StopOutcome::Other;
         };
-        let ending = async {
-            member.transfer_leadership().await;
-            if let Some(shutdown) = shutdown {
-                shutdown.send_replace(true);
-            }
-            member.stop();
-            member.stopped().await
-        };
+        drop(signal);
+        let ending = async { end.wait_for(Option::is_some).await.ok()?.clone() };
         let end = quorate_runtime::select! {
             biased;
-            reason = ending => if reason == StopReason::Asked && !machine.is_excused() {
+            reason = ending => if reason == Some(StopReason::Asked) && !machine.is_excused() {
                 StopOutcome::Clean
             } else {
                 StopOutcome::Other
             },
             () = clock::sleep(limit) => StopOutcome::Hung,
         };
-        drop(member);
         if lock(&machine.state).process.as_ref().is_none_or(|process| process.number != number) {
             // Another task has ended this process meanwhile.
             return StopOutcome::Other;
