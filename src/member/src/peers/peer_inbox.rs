@@ -157,6 +157,11 @@ impl Inbox for PeerInbox {
         self.metrics.observe_round_trip(peer, smoothed);
     }
 
+    fn knows_members(&self) -> bool {
+        // Members publish their client URLs after the entries of all founders.
+        self.reader.view().members().iter().any(|member| !member.client_urls.is_empty())
+    }
+
     fn is_removed(&self, id: MemberId) -> bool {
         self.dropped.contains(&id) || self.reader.view().removed().binary_search(&id).is_ok()
     }

@@ -59,6 +59,11 @@ pub trait Inbox: Send + Sync + 'static {
     /// Delivers a snapshot. `Ok` means that Raft has the message. An error goes to the sender, which tries again later.
     fn deliver_snapshot(&self, received: ReceivedSnapshot) -> BoxFuture<'static, Result<(), String>>;
 
+    /// False until the member has applied its first entries. Until then it cannot tell a peer from a stranger.
+    fn knows_members(&self) -> bool {
+        true
+    }
+
     /// Reports that a message to `peer` was lost, or may have been.
     fn unreachable(&self, peer: MemberId);
 
