@@ -1337,6 +1337,7 @@ mod tests {
             assert_eq!(ALL.iter().filter(|other| other.name == bug.name).count(), 1, "{} is there twice", bug.name);
             assert!(
                 checkers.contains(&bug.checker)
+                    || service::CHECKS.contains(&bug.checker)
                     || [EXAM, EXPECT, NO_PANIC, OUTAGE, ELECTIONS, APPLIED_ONCE].contains(&bug.checker),
                 "{}: there is no checker {}",
                 bug.name,

@@ -12,6 +12,7 @@ mod reduce;
 mod results;
 pub mod run;
 pub mod scenario;
+pub mod service;
 pub mod soak;
 mod what_if;
 

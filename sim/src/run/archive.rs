@@ -21,6 +21,7 @@ use crate::world::bucket::{ProcessId, SimBucket};
 use crate::world::clock::{self, MachineClock};
 use crate::world::cluster::{Cluster, client_machine, machine_name};
 use crate::world::disk::SimDisk;
+use crate::world::reactors::Reactors;
 use crate::world::runtime::SimRuntime;
 use crate::world::tools::Layout;
 use crate::world::trace::Trace;
@@ -171,7 +172,7 @@ impl ArchiveAuditor {
             wakes: Arc::clone(&world.wakes),
             dice: Arc::new(Mutex::new(world.dice("tools for the archive"))),
             trace,
-            reactors: 1,
+            reactors: Reactors::new(1),
             busy_percent: 0,
         })
     }

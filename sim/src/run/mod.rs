@@ -8,6 +8,7 @@
 //! [`soak`] plays many seeds, and [`shrink`] cuts a failing run down.
 
 mod archive;
+pub mod audit;
 pub mod coverage;
 pub mod demands;
 mod exam;
@@ -18,6 +19,7 @@ pub mod page;
 mod panics;
 mod plan;
 mod report;
+pub mod service;
 pub mod shards;
 pub mod shrink;
 pub mod soak;
@@ -307,6 +309,10 @@ async fn play(
         unsettled,
     };
     let mut violations = checkers::judge(&evidence);
+    // A scenario may damage files on purpose.
+    if options.scenario.is_none() && violations.is_empty() {
+        violations.extend(audit::files(&world, &cluster));
+    }
     if let Some(what) = unmet_line {
         // A failed line of the scenario comes first, because the other violations may follow from it.
         violations.insert(0, Violation { checker: EXPECT, what });

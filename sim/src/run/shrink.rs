@@ -96,6 +96,7 @@ pub fn told(options: &Options, report: &Report) -> Scenario {
             keys: client.keys,
             timeout: Some(client.timeout),
             padding_bytes_max: client.padding_bytes_max,
+            writes_pods: client.writes_pods,
         },
         seed: options.seed,
         bugs: Vec::new(),

@@ -131,11 +131,20 @@ pub struct Load {
     pub timeout: Option<Duration>,
     /// The largest padding in a value.
     pub padding_bytes_max: u64,
+    /// True if many values are like Kubernetes' pods.
+    pub writes_pods: bool,
 }
 
 impl Default for Load {
     fn default() -> Self {
-        Self { clients: Vec::new(), think: Duration::ZERO, keys: 30, timeout: None, padding_bytes_max: 2000 }
+        Self {
+            clients: Vec::new(),
+            think: Duration::ZERO,
+            keys: 30,
+            timeout: None,
+            padding_bytes_max: 2000,
+            writes_pods: false,
+        }
     }
 }
 

@@ -172,9 +172,10 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
     let mut calls_per_second = 50;
     let mut think = None;
     while !words.is_empty() {
-        match words
-            .one_of("`at`, `every`, `keys`, `timeout` or `padding`", ["at", "every", "keys", "timeout", "padding"])?
-        {
+        match words.one_of(
+            "`at`, `every`, `keys`, `timeout`, `padding` or `pods`",
+            ["at", "every", "keys", "timeout", "padding", "pods"],
+        )? {
             "at" => {
                 calls_per_second = words.number("a number of calls")?.max(1);
                 words.need("calls a second")?;
@@ -182,6 +183,7 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
             "every" => think = Some(span(words)?),
             "keys" => load.keys = words.number("a number of keys")?.max(1),
             "timeout" => load.timeout = Some(span(words)?),
+            "pods" => load.writes_pods = true,
             _ => load.padding_bytes_max = words.number("a number of bytes")?.max(1),
         }
     }

@@ -86,7 +86,7 @@ impl Display for Load {
         if let Some(timeout) = self.timeout {
             write!(f, " timeout {}", span(timeout))?;
         }
-        write!(f, " padding {}", self.padding_bytes_max)
+        write!(f, " padding {}{}", self.padding_bytes_max, if self.writes_pods { " pods" } else { "" })
     }
 }
 

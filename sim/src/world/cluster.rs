@@ -94,7 +94,7 @@ pub struct MemberServices {
 pub struct Limits {
     /// How much of their surroundings is as in production.
     pub depth: Depth,
-    /// The number of reactors that the runtime reports to a process.
+    /// The number of reactors of a process.
     pub reactors: usize,
     /// How busy processors are with other work, in percent. With these odds, a worker's job takes longer than its disk
     /// calls, and a task that yields has to wait for other tasks. Any other woken task also has to wait at times.

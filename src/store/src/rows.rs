@@ -9,6 +9,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Weak;
 
 use bytes::Bytes;
+use quorate_runtime::work;
 use redb::{ReadOnlyTable, ReadableDatabase, TableDefinition};
 
 use crate::backend::{DatabaseFile, OpenDatabase};
@@ -116,12 +117,14 @@ impl DurableRows {
 
     /// Verifies and parses a value of the table `key`.
     pub(crate) fn verified<'a>(&self, key: &RowKey, value: &'a [u8]) -> Result<StoredRow<'a>, StoreError> {
+        work::on_bytes(value.len());
         format::read_row(key, value).ok_or_else(|| self.mismatch(KEY_TABLE, format::row_revision(key), value))
     }
 
     /// The encoded value of a packed row.
     pub(crate) fn unpack(&self, revision: RowRevision, packed: &PackedRow<'_>) -> Result<Vec<u8>, StoreError> {
         let pieces = self.pieces().ok_or_else(|| self.damaged(KEY_TABLE, revision, "packed, in an older format"))?;
+        work::on_bytes(packed.encoded_len);
         guarded(&self.file, format_args!("reading the pieces of row {revision}"), || {
             pieces.read(self, revision, packed)
         })

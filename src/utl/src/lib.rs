@@ -113,6 +113,15 @@ pub async fn output_on(rt: &Rt, words: &[&str]) -> Result<String, String> {
     run_saying(rt, words, &say).await.map_err(|error| said.take() + &error).map(|()| said.take())
 }
 
+/// Examines a data directory as `check` does, on a runtime of the caller. Returns a text for each fault.
+///
+/// # Errors
+/// The directory could not be examined.
+pub async fn check_on(rt: &Rt, data_dir: &std::path::Path) -> Result<Vec<String>, String> {
+    let report = check::examine(rt, data_dir, None, Some(std::time::Duration::ZERO)).await;
+    report.map(|report| report.faults).map_err(|failure| failure.text(". "))
+}
+
 async fn run_saying(rt: &Rt, words: &[&str], say: Say<'_>) -> Result<(), String> {
     let program = "quorateutl";
     let executed = async {

@@ -9,6 +9,7 @@ use quorate_runtime::spawn::Spawn as _;
 
 use super::{Cluster, FORCE_NEW_CLUSTER, ForcedStart, MemberMachine, MemberProcess, StopOutcome, process};
 use crate::world::disk::Death;
+use crate::world::reactors::Reactors;
 use crate::world::runtime::SimRuntime;
 use crate::world::settings::Setting;
 use crate::world::trace::TraceEvent;
@@ -60,7 +61,7 @@ impl Cluster {
             wakes: Arc::clone(&self.world.wakes),
             dice: Arc::new(Mutex::new(self.world.dice(&format!("{} process {number}", machine.name)))),
             trace: self.world.trace.clone(),
-            reactors: machine.limits.reactors,
+            reactors: Reactors::new(machine.limits.reactors),
             busy_percent: machine.limits.busy_percent,
         });
         runtime.spawn(Box::pin(process::live(
