@@ -9,7 +9,18 @@ tests:
         values: 0 1 0 0
       - series: etcd_debugging_server_alarms{job="etcd", instance="a", server_id="1", alarm_type="CORRUPT"}
         values: 0 0 1 1
+      - series: quorate_server_stepped_aside{job="etcd", instance="a"}
+        values: 0 1 0 0
+      - series: quorate_server_stepped_aside{job="etcd", instance="b"}
+        values: 0 0 0 0
     alert_rule_test:
+      - alertname: QuorateSteppedAside
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd, instance: a}
+            exp_annotations:
+              summary: a takes no part in its cluster, because its volume is nearly full.
+              description: Free space on its volume, or enlarge it. The member then returns by itself.
       - alertname: QuorateRefusesWrites
         eval_time: 0m
       - alertname: QuorateRefusesWrites

@@ -11,6 +11,14 @@ groups:
           summary: The cluster refuses writes, because a member has no space.
           description: A database has reached its quota, or a disk is nearly full. Compact, defragment, and disarm the alarm.
 
+      - alert: QuorateSteppedAside
+        expr: quorate_server_stepped_aside == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} takes no part in its cluster, because its volume is nearly full."
+          description: Free space on its volume, or enlarge it. The member then returns by itself.
+
       - alert: QuorateCorrupt
         expr: max by (job) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) > 0
         labels:

@@ -50,11 +50,14 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
     }
     wait(2000).await;
     let starts: Vec<_> = machines.iter().map(|machine| machine.starts()).collect();
-    for machine in machines {
-        let free_bytes = FREE_BYTES_MIN + dice.below(FREE_BYTES_MIN / 2);
-        Action::DiskRoom(machine.machine, Some(free_bytes)).perform(&scene.world, &scene.cluster);
+    // Twice, because a member that lacks room shortens its log.
+    for _ in 0..2 {
+        for machine in machines {
+            let free_bytes = FREE_BYTES_MIN + dice.below(FREE_BYTES_MIN / 2);
+            Action::DiskRoom(machine.machine, Some(free_bytes)).perform(&scene.world, &scene.cluster);
+        }
+        wait(6000).await;
     }
-    wait(6000).await;
     let slow_snapshot = machines[0].member().filter(|_| dice.percent(50)).map(|member| member.view());
     let snapshot_ends = async {
         wait(10_000).await;

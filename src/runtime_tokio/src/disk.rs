@@ -103,12 +103,12 @@ impl Disk for TokioRuntime {
 
     fn free_space_bytes(&self, path: &Path) -> io::Result<u64> {
         let about = rustix::fs::statvfs(path)?;
-        Ok(about.f_bavail.saturating_mul(about.f_frsize))
+        Ok(bytes_of(about.f_bavail, &about))
     }
 
     fn volume_bytes(&self, path: &Path) -> io::Result<u64> {
         let about = rustix::fs::statvfs(path)?;
-        Ok(about.f_blocks.saturating_mul(about.f_frsize))
+        Ok(bytes_of(about.f_blocks, &about))
     }
 
     fn is_locked(&self, path: &Path) -> io::Result<bool> {
@@ -124,6 +124,11 @@ impl Disk for TokioRuntime {
             Err(TryLockError::Error(error)) => Err(error),
         }
     }
+}
+
+/// The bytes of so many blocks. A file system that reports no size, such as ramfs, is unlimited and not full.
+fn bytes_of(blocks: u64, about: &rustix::fs::StatVfs) -> u64 {
+    if about.f_blocks == 0 { u64::MAX } else { blocks.saturating_mul(about.f_frsize) }
 }
 
 /// A lock on a file. The kernel releases it when the file is closed, even if the process is killed.

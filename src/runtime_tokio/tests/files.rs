@@ -120,3 +120,12 @@ fn errors_of_the_kernel_are_returned_unchanged() {
         assert_eq!(full.write_all_at(b"x", 0).unwrap_err().kind(), ErrorKind::StorageFull);
     });
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_file_system_that_reports_no_size_is_not_full() {
+    with_dir(|rt, dir| {
+        assert_eq!(rt.free_space_bytes(Path::new("/proc")).unwrap(), u64::MAX);
+        assert!(rt.free_space_bytes(dir).unwrap() < u64::MAX);
+    });
+}

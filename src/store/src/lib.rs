@@ -93,7 +93,9 @@ pub use hash_kv::{CompactionHash, HashKv};
 pub use job::{Job, JobOutcome};
 pub use lease::Grant;
 pub use membership::{Member, Membership};
+pub use mvcc::lookahead::{EntryRead, EntryReadOutcome};
 pub use mvcc::txn::is_read_only;
+pub use mvcc::unread::UnreadAnswer;
 pub use operations::Operations;
 pub use options::StoreOptions;
 #[doc(hidden)]
