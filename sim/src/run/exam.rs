@@ -19,8 +19,9 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
     if !exam.violations.is_empty() && options.bug.is_none() {
         return exam;
     }
-    let mut report =
-        thread::run(options, async |options, world, log, deeds| play(options, world, log, deeds, observer).await);
+    let mut report = thread::run(options, async |options, world, log, deeds| {
+        Box::pin(play(options, world, log, deeds, observer)).await
+    });
     report.took += exam.took;
     report.bug_reached += exam.bug_reached;
     report.violations.extend(exam.violations);

@@ -205,7 +205,7 @@ impl ServiceClient {
             while_idle: false,
         };
         let connection = Connection::with_pings(&self.rt, stream, address, pings).await;
-        let connection = connection.map_err(|error| ServiceError::Failed(error.to_string()))?;
+        let connection = connection.map_err(|error| ServiceError::Failed(error.to_string()))?.named(endpoint);
         let Some(Login { name, password }) = &self.settings.login else { return Ok(connection) };
         match connection.log_in(name, password).await {
             Ok(connection) => Ok(connection),
