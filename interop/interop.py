@@ -127,6 +127,8 @@ def parse_options():
     durability.add_options(parser)
     moves.add_options(parser)
     options = parser.parse_args()
+    # The gate tests the packages with its debug build, which packaging/install.sh would refuse for its seeded bugs.
+    os.environ["QUORATE_TEST_PACKAGE"] = "yes"
     if options.test is not None and len(options.only) != 1:
         parser.error("--test needs one group: --only GROUP --test NAME")
     if options.test is not None and options.only[0] in UNDIVIDED:

@@ -67,6 +67,7 @@ fn daemon() -> ExitReason {
     };
     if words.get(1).is_some_and(|word| word == "discovery") {
         let _log = start_log(LogConfig::default());
+        version::warn_if_no_release();
         return discovery_server::run(&words[2..]);
     }
     if let Some(ending) = proxies::run(&words) {
@@ -166,6 +167,7 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
         (Ok(()), None) => match config::build(&settings, config::route_address) {
             Ok(mut config) => {
                 tracing::info!(args = ?words, "Running: ");
+                version::warn_if_no_release();
                 config.server.api.process = process(words, &settings, log.as_ref(), config.has_profiles);
                 start(config)
             }
