@@ -2,12 +2,12 @@
 
 use std::thread;
 
+use quorate_member::ClusterState;
 use quorate_runtime::Rt;
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 use quorate_server::discovery::Discovery;
 use quorate_server::{Listening, Server, ServerConfig, StartFailure};
 use quorate_types::GoDuration;
-use quorate_utl::Conversion;
 
 use crate::config::Config;
 use crate::data_dir::{self, DataDirContent};
@@ -18,6 +18,10 @@ pub fn prepare_data_dir(config: &Config) -> Result<DataDirContent, (&'static str
     convert(config).map_err(|error| ("cannot convert the data directory", error))?;
     let found = data_dir::inspect(config.data_dir(), config.server.member.wal_dir.as_deref())
         .map_err(|refused| ("cannot use the data directory", refused.why))?;
+    if found == DataDirContent::Empty && config.server.member.initial_cluster_state == ClusterState::New {
+        data_dir::check_no_failed_restore(config.data_dir())
+            .map_err(|refused| ("cannot use the data directory", refused.why))?;
+    }
     let message = match found {
         DataDirContent::Empty => "Initialize and start etcd server",
         DataDirContent::Member | DataDirContent::Proxy => "server has already been initialized",
@@ -52,26 +56,14 @@ fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Converts the data directory to Quorate's format, if it belongs to etcd and the operator has asked for that, or if
-/// etcd's tools have just restored it.
 fn convert(config: &Config) -> Result<(), String> {
-    let (data_dir, wal_dir) = (config.data_dir(), config.server.member.wal_dir.as_deref());
     let options = RuntimeOptions { reactors: 1, source: config.connects_from };
     let converted = TokioRuntime::try_run(options, |rt| async move {
-        if !quorate_utl::needs_conversion(&rt, data_dir, wal_dir, config.converts) {
-            return Ok(Conversion::NotNeeded);
-        }
-        // The conversion asks the other members for their versions, with this member's certificate.
-        let _tls = config.server.prepare_tls(&rt)?;
-        quorate_utl::convert_for_start(&rt, data_dir, wal_dir).await
+        // The conversion asks the other members, with this member's certificate.
+        let prepare_tls = || config.server.prepare_tls(&rt).map(drop);
+        quorate_utl::prepare_start(&rt, &config.server.member, config.converts, &prepare_tls).await
     });
-    match converted.map_err(|error| format!("cannot start the runtime: {error}"))?? {
-        Conversion::NotNeeded => {}
-        Conversion::Done { original } => {
-            tracing::info!(%original, "converted the data directory; remove the original files when you no longer need them");
-        }
-    }
-    Ok(())
+    converted.map_err(|error| format!("cannot start the runtime: {error}"))?
 }
 
 /// Logs etcd's start line, with Quorate's version after etcd's.

@@ -71,6 +71,7 @@ mod replicated;
 mod row_cache;
 mod row_scan;
 mod rows;
+pub mod second_name;
 mod snapshot;
 mod state;
 mod store;

@@ -69,7 +69,7 @@ use stopped::Owner;
 pub use archive::parse_time;
 pub use archive::past::{ArchivedPast, Origin, PastCopy, Window};
 pub use backup::{BackupRequest, back_up};
-pub use convert::{Conversion, Original, convert_for_start, needs_conversion};
+pub use convert::{Conversion, Original, convert_for_start, needs_conversion, prepare_start};
 pub use overlay::read_only;
 
 /// Runs a command line. The first argument is the name under which the program was called; help texts use it.

@@ -5,7 +5,7 @@ pub mod list;
 pub mod past;
 mod replay;
 pub mod restore;
-mod scratch;
+pub mod scratch;
 pub mod verify;
 
 use jiff::tz::TimeZone;
