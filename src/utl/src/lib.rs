@@ -180,7 +180,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
             };
             match *command {
                 "list" => archive::list::run(rt, &location, values.format()?, say).await,
-                _ => Box::pin(archive::verify::run(rt, &location, &values.text("series"), values.format()?, say)).await,
+                _ => Box::pin(archive::verify::run(rt, &location, values, say)).await,
             }
         }
         ["snapshot", "restore"] if values.is_given("archive") => {

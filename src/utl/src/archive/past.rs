@@ -146,8 +146,23 @@ impl ArchivedPast {
         named: &str,
         cluster: Option<u64>,
     ) -> Result<Self, String> {
+        Self::open_with(rt, location, "", point, named, cluster).await
+    }
+
+    /// Opens an archive as [`ArchivedPast::open`] does, with the private keys in the files `identity`.
+    ///
+    /// # Errors
+    /// As [`ArchivedPast::open`].
+    pub async fn open_with(
+        rt: &Rt,
+        location: &str,
+        identity: &str,
+        point: Point,
+        named: &str,
+        cluster: Option<u64>,
+    ) -> Result<Self, String> {
         let opened = async {
-            let open = OpenArchive::open(rt, location).await?;
+            let open = OpenArchive::open_with(rt, location, identity).await?;
             let chosen = open.catalog.choose(&open.archive, point, named, cluster.map(ClusterId)).await?;
             let mut series = vec![chosen.clone()];
             for earlier in open.catalog.series.iter().rev().filter(|other| named.is_empty() && other.id < chosen.id) {

@@ -40,7 +40,9 @@ pub fn all(program: &str) -> Command {
                     command("verify", "Reads every snapshot and applies every change. Exit code 1 if something is wrong")
                         .arg(words("ARCHIVE").hide(true))
                         .arg(archive())
-                        .arg(value("series", "SERIES", "Only this series")),
+                        .arg(value("series", "SERIES", "Only this series, or those of the cluster with this id"))
+                        .arg(value("max-age", "DURATION", "Also fail if the last state is older, such as 5m. Older gaps are then only named"))
+                        .arg(identity()),
                 ),
         )
         .subcommand(
@@ -153,7 +155,12 @@ fn restore() -> Command {
         .arg(value("to-time", "TIME", "With --archive: the state at this time, such as \"10m ago\", 03:30 or RFC 3339"))
         .arg(value("to-revision", "REVISION", "With --archive: the last state with this revision"))
         .arg(value("to-index", "INDEX", "With --archive: the state after this entry of the log"))
-        .arg(value("series", "SERIES", "With --archive: the series, if several clusters have written to it"))
+        .arg(value(
+            "series",
+            "SERIES",
+            "With --archive: a series or a cluster's id, if several clusters have written to it",
+        ))
+        .arg(identity())
         .arg(
             value("data-dir", "DIR", "The new data directory (default: the name and .etcd)")
                 .value_hint(ValueHint::DirPath),
@@ -219,6 +226,10 @@ fn words(shown: &'static str) -> Arg {
 fn archive() -> Arg {
     value("archive", "PLACE", "A directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME&keys=FILE")
         .value_hint(ValueHint::DirPath)
+}
+
+fn identity() -> Arg {
+    value("identity", "FILES", "Files with private keys of age, separated by commas").value_hint(ValueHint::FilePath)
 }
 
 fn data_dir() -> Arg {

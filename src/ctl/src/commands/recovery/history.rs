@@ -14,7 +14,7 @@ use quorate_utl::terminal::{COLUMNS, counted, wrapped};
 use quorate_utl::{ArchivedPast, Origin, PastCopy};
 use serde_json::json;
 
-use super::{FROM, PREFIX, Request, SERIES, cell, columns};
+use super::{FROM, IDENTITY, PREFIX, Request, SERIES, cell, columns};
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
@@ -32,7 +32,14 @@ pub static HISTORY: Command = Command {
     long: "Shows the last changes of keys, as far as the cluster has not compacted them.\n\
            With --from it reads a snapshot file or an archive instead. An archive also\n\
            knows the time and the user of each change.",
-    flags: &[&FROM.definition, &LIMIT.definition, &PREFIX.definition, &REV.definition, &SERIES.definition],
+    flags: &[
+        &FROM.definition,
+        &IDENTITY.definition,
+        &LIMIT.definition,
+        &PREFIX.definition,
+        &REV.definition,
+        &SERIES.definition,
+    ],
     body: Body::Run(run),
     ..Command::EMPTY
 };
@@ -82,9 +89,16 @@ impl Found {
         if PastCopy::is_snapshot(rt, from) {
             return self.add(&PastCopy::of_snapshot(rt, from.as_ref()).map_err(Failure::error)?, request).await;
         }
-        let archive = ArchivedPast::open(rt, from, Point::Latest, &invocation.flag(&SERIES), None)
-            .await
-            .map_err(Failure::error)?;
+        let archive = ArchivedPast::open_with(
+            rt,
+            from,
+            &invocation.flag(&IDENTITY),
+            Point::Latest,
+            &invocation.flag(&SERIES),
+            None,
+        )
+        .await
+        .map_err(Failure::error)?;
         let windows = archive.windows();
         for (at, window) in windows.iter().enumerate() {
             if window.first_revision() > self.newest && at + 1 < windows.len() {
@@ -129,7 +143,7 @@ impl Found {
     }
 
     fn print(&self, request: &Request<'_>) {
-        let source = [&FROM.definition, &SERIES.definition];
+        let source = [&FROM.definition, &IDENTITY.definition, &SERIES.definition];
         let since = if self.oldest > 1 { format!(" since revision {}", self.oldest) } else { String::new() };
         let (Some(((first, _), _)), Some(((last, _), _))) =
             (self.changes.first_key_value(), self.changes.last_key_value())

@@ -23,7 +23,8 @@ use crate::text::quoted;
 
 static PREFIX: Flag<bool> = Flag::switch("prefix", "all keys that begin with the argument");
 static FROM: Flag<String> = Flag::text("from", "", "read this snapshot file or archive");
-static SERIES: Flag<String> = Flag::text("series", "", "the series of the archive, if it has several");
+static SERIES: Flag<String> = Flag::text("series", "", "the series or the cluster in the archive");
+static IDENTITY: Flag<String> = Flag::text("identity", "", "files with the private keys for --from");
 
 impl Server for GrpcClient {
     fn rt(&self) -> &Rt {

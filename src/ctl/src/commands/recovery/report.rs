@@ -9,7 +9,7 @@ use quorate_utl::terminal::{COLUMNS, counted, wrapped};
 use serde_json::{Value, json};
 
 use super::undelete::{AT, DROP_LEASES, OVERWRITE, REV};
-use super::{FROM, Request, SERIES};
+use super::{FROM, IDENTITY, Request, SERIES};
 use crate::screen::say;
 use crate::text::quoted;
 
@@ -105,7 +105,7 @@ impl<'a> Report<'a> {
             })));
             return say!("{}", self.json);
         }
-        let place = [&FROM.definition, &SERIES.definition];
+        let place = [&FROM.definition, &IDENTITY.definition, &SERIES.definition];
         // The revision stands for a time, because `10m ago` would be another moment in the next command.
         let has_moment = [&AT.definition, &REV.definition].iter().any(|flag| request.invocation.flags.has(flag));
         let again = |more: &str| {

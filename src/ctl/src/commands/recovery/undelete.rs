@@ -9,7 +9,7 @@ use quorate_utl::terminal::counted;
 use quorate_utl::{ArchivedPast, Origin, PastCopy, parse_time};
 
 use super::report::{Report, Source};
-use super::{FROM, PREFIX, Request, SERIES};
+use super::{FROM, IDENTITY, PREFIX, Request, SERIES};
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
@@ -39,6 +39,7 @@ pub static UNDELETE: Command = Command {
         &DROP_LEASES.definition,
         &DRY_RUN.definition,
         &FROM.definition,
+        &IDENTITY.definition,
         &OVERWRITE.definition,
         &PREFIX.definition,
         &REV.definition,
@@ -103,9 +104,16 @@ impl Undeleter<'_> {
                 },
             };
         }
-        let archive = ArchivedPast::open(&self.rt, from, point, &invocation.flag(&SERIES), Some(cluster_id))
-            .await
-            .map_err(Failure::error)?;
+        let archive = ArchivedPast::open_with(
+            &self.rt,
+            from,
+            &invocation.flag(&IDENTITY),
+            point,
+            &invocation.flag(&SERIES),
+            Some(cluster_id),
+        )
+        .await
+        .map_err(Failure::error)?;
         if point == Point::Latest {
             return self.plan_from_archive(&archive).await;
         }
