@@ -1269,7 +1269,7 @@ pub const ALL: &[Bug] = &[
         name: "archive-piece-taken-as-written",
         source: "folklore",
         what: "a piece whose upload has failed counts as archived",
-        checker: "archive",
+        checker: "archive_claims",
         membership: false,
     },
     Bug {
@@ -1298,6 +1298,34 @@ pub const ALL: &[Bug] = &[
         source: "folklore",
         what: "a forced cluster continues the series of the old one, because ids and indexes match",
         checker: "archive",
+        membership: false,
+    },
+    Bug {
+        name: "archive-listing-ends-at-an-empty-page",
+        source: "folklore",
+        what: "a listing ends at a page without names, although it has a token",
+        checker: "archive_claims",
+        membership: false,
+    },
+    Bug {
+        name: "archive-parts-never-checked",
+        source: "folklore",
+        what: "a writer takes a snapshot for complete because its manifest is listed",
+        checker: "archive_claims",
+        membership: false,
+    },
+    Bug {
+        name: "archive-pieces-never-checked",
+        source: "folklore",
+        what: "a writer does not notice that the store has lost a piece that it once had",
+        checker: "archive_claims",
+        membership: false,
+    },
+    Bug {
+        name: "archive-gaps-unnamed",
+        source: "folklore",
+        what: "the tools do not name the states between two stretches of an archive",
+        checker: "archive_claims",
         membership: false,
     },
     Bug {

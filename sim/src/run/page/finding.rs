@@ -15,6 +15,7 @@ const WORDS_SHOWN: usize = 500;
 /// What a violation of each checker means.
 const HEADLINES: &[(&str, &str)] = &[
     ("archive", "The archive cannot give back a state that the cluster had."),
+    ("archive_claims", "The archive lacks a state, and neither its lag nor the tools say so."),
     ("alarms", "An alarm was missing, or was there without a cause."),
     ("append_cycles", "Transactions saw each other in an impossible order."),
     ("auto_compaction", "Automatic compaction kept too much or too little."),
