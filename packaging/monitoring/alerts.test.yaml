@@ -183,3 +183,52 @@ tests:
             exp_annotations:
               summary: The changes of etcd do not reach the archive.
               description: The reason is in the log, at "cannot write to the archive".
+
+  - name: the archive is away, and a member that is cut off has nothing to write
+    interval: 5m
+    input_series:
+      - series: quorate_archive_lag_seconds{job="etcd", instance="a"}
+        values: 0 300 600
+      - series: etcd_server_has_leader{job="etcd", instance="a"}
+        values: 1 1 1
+      - series: quorate_archive_lag_seconds{job="etcd", instance="b"}
+        values: 0 0 0
+      - series: etcd_server_has_leader{job="etcd", instance="b"}
+        values: 1 0 0
+    alert_rule_test:
+      - alertname: QuorateArchiveBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd}
+            exp_annotations:
+              summary: The changes of etcd do not reach the archive.
+              description: The reason is in the log, at "cannot write to the archive".
+
+  - name: one member cannot use the archive, and the other one has found a loss
+    interval: 5m
+    input_series:
+      - series: quorate_archive_lag_seconds{job="etcd", instance="a"}
+        values: 0 300 600 900
+      - series: quorate_archive_lag_seconds{job="etcd", instance="b"}
+        values: 0 0 0 0
+      - series: quorate_archive_losses_total{job="etcd", instance="b"}
+        values: 0 0 0 1
+    alert_rule_test:
+      - alertname: QuorateArchiveBehind
+        eval_time: 15m
+      - alertname: QuorateArchiveUnreachable
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: a}
+            exp_annotations:
+              summary: a cannot use the archive, although another member can.
+              description: The reason is in its log, at "cannot write to the archive".
+      - alertname: QuorateArchiveLostStates
+        eval_time: 10m
+      - alertname: QuorateArchiveLostStates
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd}
+            exp_annotations:
+              summary: Some states of etcd cannot be restored from the archive.
+              description: "`quorateutl archive verify` names them. The members have begun a new series."
