@@ -3,7 +3,7 @@
 import argparse
 from pathlib import Path
 
-from groups.restore import recovery_archive, recovery_undelete
+from groups.restore import recovery_archive, recovery_losses, recovery_undelete
 from groups.restore.recovery_tools import Tools, seaweedfs
 from harness import install
 from harness.report import Report
@@ -21,8 +21,16 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(recovery_archive.check_own_directories, tools)
     report.test(recovery_archive.check_beside_etcd, tools, etcd)
     report.test(recovery_archive.check_loss, tools, "directory", str(work / "archive"))
+    report.test(recovery_losses.check_unmounted, tools)
+    report.test(recovery_losses.check_full, tools)
+    report.test(recovery_losses.check_lost_objects, tools)
+    report.test(recovery_losses.check_drill, tools)
+    report.test(recovery_losses.check_encryption, tools)
+    report.test(recovery_losses.check_habits, tools)
+    report.test(recovery_losses.check_requests, tools)
     if report.wants("s3"):
         with seaweedfs(work) as bucket:
             recovery_archive.check_loss(report, tools, "s3", bucket.place("lost"))
             recovery_archive.check_s3(report, tools, bucket)
+            recovery_losses.check_proxy(report, tools, bucket, bucket.place("lost"))
     report.test(recovery_undelete.check_kubernetes, tools)

@@ -62,8 +62,10 @@ class Tools:
     ctl_program: Path
     utl_program: Path
     work: Path
-    # The tools get no keys for S3 but those of a test.
-    environment: dict[str, str] = field(default_factory=lambda: {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "ETCD"))})
+    # The tools get no keys for S3 and no proxy but those of a test.
+    environment: dict[str, str] = field(
+        default_factory=lambda: {k: v for k, v in os.environ.items() if not k.upper().startswith(("AWS_", "ETCD", "HTTPS_PROXY", "NO_PROXY"))}
+    )
 
     def run(self, words: Sequence[Word], text: str = "", **variables: str) -> Ended:
         done = subprocess.run(
