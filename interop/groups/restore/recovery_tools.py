@@ -20,6 +20,8 @@ from harness.server import Server, free_ports
 
 WAIT_SECS_MAX = 90
 COLUMNS = 80
+# The exit status of `undelete` and `history` if keys or changes are missing.
+INCOMPLETE = 7
 Word = str | Path | int
 LOOPBACK = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 

@@ -24,7 +24,8 @@ pub fn all(program: &str) -> Command {
                 .disable_help_subcommand(true)
                 .subcommand(
                     command("status", "Shows hash, revision, number of keys, size and version of a snapshot")
-                        .arg(words("FILENAME")),
+                        .arg(words("FILENAME"))
+                        .arg(identity()),
                 )
                 .subcommand(restore()),
         )
@@ -52,6 +53,7 @@ pub fn all(program: &str) -> Command {
                      database, or a snapshot. Nothing is changed.",
                 )
                 .arg(words("PATH"))
+                .arg(identity())
                 .arg(value("rev", "REVISION", "Highest revision to hash; 0 for the current one").default_value("0"))
                 .arg(wal_dir()),
         )

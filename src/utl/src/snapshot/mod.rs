@@ -2,6 +2,7 @@
 //! `snapshot restore` are the submodules.
 
 pub mod checksum;
+pub mod encrypted;
 pub mod restore;
 pub mod status;
 #[cfg(test)]

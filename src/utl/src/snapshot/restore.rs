@@ -16,6 +16,7 @@ use quorate_store::{Restoration, Store, StoreOptions, import_restored, member_id
 use quorate_types::{LogIndex, Revision, Term, Url};
 
 use super::checksum::{self, Checksum};
+use super::encrypted::Decrypted;
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
 use crate::new_dir::NewDir;
@@ -34,6 +35,8 @@ pub struct RestoreOptions {
     pub initial_cluster_token: String,
     pub initial_advertise_peer_urls: String,
     pub skip_hash_check: bool,
+    /// The files with the private keys, if the snapshot is encrypted.
+    pub identity: String,
     /// How much the revision rises; 0 if it stays.
     pub revision_bump: u64,
 }
@@ -46,13 +49,14 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
     let config = member_config(rt, options)?;
     let founding = plan(rt, &config).await?;
     NewDir::check(rt, &config)?;
-    let kind = check_file(rt, &options.snapshot, options.skip_hash_check)?;
+    let file = Decrypted::open(rt, &options.snapshot, &options.identity).map_err(Failure::new)?;
+    let kind = check_file(rt, &file.path, options.skip_hash_check).map_err(|failure| file.blame(failure))?;
 
     let new = NewDir::begin(rt, &config)?;
     let exported = config.snap_dir().join(EXPORTED);
     let snapshot = match kind {
-        DatabaseKind::Bolt => &options.snapshot,
-        DatabaseKind::Redb => export(rt, &options.snapshot, &exported).map(|()| &exported)?,
+        DatabaseKind::Bolt => &file.path,
+        DatabaseKind::Redb => export(rt, &file.path, &exported).map(|()| &exported)?,
     };
     let revision = write_member(rt, &config, &founding, new, snapshot, options.revision_bump)?;
     tracing::info!(
