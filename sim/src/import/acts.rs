@@ -198,7 +198,12 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
     let one = || Some((Act::on(member?), cast.machine(member?)?));
     let act = match trouble.cause {
         _ if !trouble.matters() && !is_away => return Some(Act::default()),
-        Cause::MemberCrashed | Cause::OutOfMemory | Cause::BadConfiguration | Cause::DiskError => {
+        Cause::MemberCrashed
+        | Cause::OutOfMemory
+        | Cause::BadConfiguration
+        | Cause::DiskError
+        | Cause::Panic
+        | Cause::RestartLoop => {
             return Some(Act::default());
         }
         // Slow requests are mostly the effect of another trouble.
@@ -219,7 +224,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             one().map(|(act, m)| act.at(from, format!("pause {m}"), proof).at(until, format!("resume {m}"), None))?
         }
         Cause::TlsFailure if trouble.until == from && trouble.is_over => return None,
-        Cause::MemberUnreachable | Cause::TlsFailure => {
+        Cause::MemberUnreachable | Cause::TlsFailure | Cause::UnresolvedName => {
             one().map(|(act, m)| act.at(from, format!("isolate {m}"), proof).at(until, "mend all links", None))?
         }
         Cause::Partition | Cause::OneWayLink => {
@@ -330,6 +335,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             );
         }
         Cause::TwoLeaders | Cause::LostWrites | Cause::ForcedNewCluster | Cause::Unknown => return None,
+        Cause::FileLimit | Cause::LargeReads => return None,
     };
     Some(Act { elections: Some(trouble.elections), ..act })
 }

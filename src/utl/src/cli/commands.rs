@@ -136,11 +136,13 @@ fn explain() -> Command {
     command("explain", "Tells from the logs of the members what happened to a cluster, and why")
         .long_about(
             "Tells from the logs of the members what happened to a cluster, and why. It reads the logs of etcd 2 to 3.7, k3s \
-             and Quorate, also gzipped or behind the prefixes of journald, Docker and kubectl. A LOG is a file, a directory, \
-             or - for the standard input. Every format except json prints text.",
+             and Quorate, also as journald, Docker, kubectl and log collectors export them. A LOG is a file, a directory, \
+             a .tar.gz, or - for the standard input. Every format except json prints text.",
         )
         .arg(words("LOG"))
         .arg(value("report", "FILE", "Also write a page with a timeline").value_hint(ValueHint::FilePath))
+        .arg(value("since", "TIME", "Begin at this time: \"2024-05-06 03:10\", 03:10, or 2h before the end of the logs"))
+        .arg(value("until", "TIME", "End at this time"))
         .arg(switch("all", "Leave nothing out to fit a screen"))
         .arg(switch("unplaced", "Only list the lines that are not recognised as a member's"))
         .arg(value("cluster", "ID", "The cluster, if the logs are of several (default: the one with the most logs)"))
