@@ -8,6 +8,7 @@ pub mod import;
 pub mod merge;
 pub mod outages;
 mod output;
+mod program;
 mod reduce;
 mod results;
 pub mod run;

@@ -49,6 +49,7 @@ use crate::world::disk::{Death, DiskCounters, DiskKnobs};
 use crate::world::net::NetKnobs;
 use crate::world::{World, restored};
 
+pub use crate::world::clock::by;
 pub use crate::world::in_world;
 pub use exam::{EXAM, examine};
 pub use log::LogCollector;
@@ -152,7 +153,7 @@ async fn play(
         striking.push(node.spawn(async move { fault.run(&stage, dice).await }));
     }
 
-    let mut unmet_line = None;
+    let (mut unmet_line, mut impact) = (None, None);
     match &options.scenario {
         Some(scenario) => {
             let unrecorded = Recorder::new(world.trace.clone());
@@ -161,7 +162,7 @@ async fn play(
             let player = Player::new(&stage, log.clone(), world.dice("scenario"), caller);
             quorate_runtime::select! {
                 biased;
-                unmet = player.play(&scenario.lines) => unmet_line = unmet,
+                played = player.play_and_measure(scenario) => (unmet_line, impact) = played,
                 // A member that fails without an injected cause ends the run. The scenario may wait for something that
                 // cannot come any more.
                 () = complained(&cluster) => {}
@@ -320,6 +321,7 @@ async fn play(
         let what = "no member came or went, or no snapshot was installed".to_owned();
         violations.push(Violation { checker: "vacuity", what });
     }
+    violations.extend(options.scenario.as_ref().and_then(|scenario| scenario.judge(impact.as_ref()?)));
     let mut disk = DiskCounters::default();
     for machine in &cluster.machines {
         disk += machine.disk.counters();
@@ -345,6 +347,7 @@ async fn play(
         marks: mark::take(),
         bug_reached: bug::reached(),
         violations,
+        impact,
         story: world.story(),
         ..Report::default()
     }
@@ -396,15 +399,6 @@ fn heal(world: &World, cluster: &Arc<Cluster>) {
             cluster.kill(machine, Death::PowerFailure);
         }
         cluster.start(machine);
-    }
-}
-
-/// The result of `work`, or `None` if it is not done by `deadline`. Then `work` is dropped.
-pub async fn by<T>(deadline: SimTime, work: impl Future<Output = T>) -> Option<T> {
-    quorate_runtime::select! {
-        biased;
-        result = work => Some(result),
-        () = clock::sleep_until(deadline) => None,
     }
 }
 

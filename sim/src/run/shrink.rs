@@ -76,6 +76,7 @@ pub fn told(options: &Options, report: &Report) -> Scenario {
     });
     let violation = report.violations.first();
     let scenario = Scenario {
+        budget: None,
         path: format!("seed-{}.scenario", options.seed),
         title: format!("Seed {} finds {}", options.seed, violation.map_or("nothing", |violation| violation.checker)),
         source: "found by the simulator".to_owned(),
