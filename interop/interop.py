@@ -30,7 +30,7 @@ from groups.libraries import clients, embed, logins, postgres
 from groups.packaging import packages, take_over, upgrade
 from groups.restore import recovery, utl
 from groups.security import flaws, tls, tokens
-from groups.simulator import browser, incidents, real, sim_manual, soak_job
+from groups.simulator import browser, cures, incidents, programs, real, sim_manual, soak_job
 from groups.tools import ctl, ctl2, doctor, top, v2_guides
 from harness.install import ROOT
 from harness.report import Report
@@ -79,6 +79,8 @@ GROUPS = {
     "player": ("quorate-sim plays a scenario on real processes", real.check_player),
     "real": ("the documented failures on real processes", real.check_failures),
     "incidents": ("staged incidents are explained and imported", incidents.check),
+    "cures": ("an import fails, and passes with its cure", cures.check),
+    "programs": ("users' programs in the ready scenarios", programs.check),
     "outages": ("how long clients wait after a fault", outages.check),
     "doctor": ("quoratectl doctor, du and reclaim in staged troubles", doctor.check),
     "procfile": ("the cluster of the Procfile", procfile.check),
