@@ -14,7 +14,7 @@ use crate::world::units::Span;
 /// The checker name of the violation that is reported if a run breaks its budget.
 pub const BUDGET: &str = "budget";
 
-/// What users have noticed of a run, from its first acknowledged write until the end of its timeline.
+/// What users have noticed of a run, from its first leader until the end of its timeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Impact {
     /// How often a new leader was elected. A hand-over that the timeline asks for does not count.

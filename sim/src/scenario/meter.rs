@@ -93,6 +93,11 @@ impl Meter {
         futures_util::future::join3(terms, writes, self.hold_leases()).await;
     }
 
+    /// Notes that `term` has a leader. The timeline tells it too, because it may end a leader before the meter looks.
+    pub fn saw_leader(&self, term: u64) {
+        lock(&self.seen).terms.entry(term).or_insert_with(clock::now);
+    }
+
     /// Notes that the leader of `term` has handed over because the timeline asked for it.
     pub fn handed_over(&self, term: u64) {
         lock(&self.seen).planned.insert(term + 1);
@@ -101,12 +106,11 @@ impl Meter {
     /// What was measured until now.
     pub fn impact(&self) -> Impact {
         let seen = lock(&self.seen);
-        let begin = seen.acks.first().copied().unwrap_or_default();
-        let is_counted = |(term, at): &(&u64, &SimTime)| **at > begin && !seen.planned.contains(term);
+        let begin = seen.terms.values().chain(seen.acks.first()).min().copied().unwrap_or_default();
         let times: Vec<_> = [begin].into_iter().chain(seen.acks.iter().copied()).chain([clock::now()]).collect();
         let gaps = times.windows(2).map(|pair| (pair[0], pair[1]));
         Impact {
-            elections: seen.terms.iter().skip(1).filter(is_counted).count() as u64,
+            elections: seen.terms.keys().skip(1).filter(|term| !seen.planned.contains(term)).count() as u64,
             outages: gaps.filter(|(from, to)| to.since(*from) > OUTAGE_MIN).collect(),
             leases_lost: seen.leases_lost,
             failed_calls: seen.failed_calls,
@@ -118,7 +122,7 @@ impl Meter {
             if !machine.is_spare()
                 && let Some(view) = self.processes.raft(machine.machine).await.filter(|view| view.leads())
             {
-                lock(&self.seen).terms.entry(view.term).or_insert_with(clock::now);
+                self.saw_leader(view.term);
             }
             clock::sleep(self.processes.look_every()).await;
         }
@@ -126,7 +130,7 @@ impl Meter {
 
     /// A transaction whose comparison fails. It goes through the log, and a full quota refuses it.
     async fn write(&self) {
-        let counts = !lock(&self.seen).acks.is_empty();
+        let counts = !lock(&self.seen).terms.is_empty();
         let write: Call<'_, ()> = &|connection| {
             let key = Bytes::from_static(b"meter");
             let put = pb::request_op::Request::RequestPut(pb::PutRequest { key: key.clone(), ..Default::default() });

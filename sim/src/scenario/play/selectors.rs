@@ -30,7 +30,9 @@ impl Player {
     /// The machine of the leader. If several members lead, the highest term counts.
     pub(super) async fn leader(&self) -> Option<MachineId> {
         let leading = self.raft_views().await.into_iter().filter(|(_, view)| view.leads());
-        leading.map(|(machine, view)| (view.term, machine)).max().map(|(_, machine)| machine)
+        let (term, machine) = leading.map(|(machine, view)| (view.term, machine)).max()?;
+        self.meter.iter().for_each(|meter| meter.saw_leader(term));
+        Some(machine)
     }
 
     pub(super) async fn one(&mut self, who: &MachineSelector) -> Result<MachineId, String> {
