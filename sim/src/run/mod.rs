@@ -162,7 +162,7 @@ async fn play(
             let player = Player::new(&stage, log.clone(), world.dice("scenario"), caller);
             quorate_runtime::select! {
                 biased;
-                played = player.play_and_measure(scenario) => (unmet_line, impact) = played,
+                played = Box::pin(player.play_and_measure(scenario)) => (unmet_line, impact) = played,
                 // A member that fails without an injected cause ends the run. The scenario may wait for something that
                 // cannot come any more.
                 () = complained(&cluster) => {}
