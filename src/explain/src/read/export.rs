@@ -176,7 +176,7 @@ pub fn table(head: &str) -> Option<(u8, usize)> {
     };
     let mut rows = head.lines().take(5).take_while(|row| !row.contains('{')).enumerate();
     rows.find_map(|(above, row)| {
-        let separator = [b',', b';', b'\t'].into_iter().find(|&byte| row.split(char::from(byte)).any(is_text))?;
+        let separator = b",;\t".iter().copied().find(|&byte| row.split(char::from(byte)).any(is_text))?;
         Some((separator, above))
     })
 }
