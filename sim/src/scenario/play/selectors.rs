@@ -59,7 +59,9 @@ impl Player {
             MachineSelector::Follower => {
                 let leader = self.some_leader().await?;
                 let all = self.raft_views().await.into_iter().map(|(machine, _)| machine);
-                let followers: Vec<_> = all.filter(|&machine| machine != leader).collect();
+                // A simulated process that has ended by itself still tells its last state.
+                let has_ended = |machine| self.processes.last_words(machine, None).is_some();
+                let followers: Vec<_> = all.filter(|&machine| machine != leader && !has_ended(machine)).collect();
                 if followers.is_empty() {
                     return Err("there is no follower".to_owned());
                 }
