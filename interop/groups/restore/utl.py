@@ -8,10 +8,11 @@ The outputs of quorateutl are compared with those of etcdutl 3.7, which runs und
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from groups.restore import utl_clusters, utl_kills, utl_large, utl_old, utl_v2
 from groups.restore.utl_tools import Tools, compare, convert, fill, fill_many, kept_files
-from harness.report import Problem
+from harness.report import Problem, Report
 
 # Each of these must end with the same exit status and the same first lines as in etcdutl. `text`, `dir` and `full` exist.
 WRONG_COMMANDS = """

@@ -121,11 +121,6 @@ fn auto_compaction(settings: &Settings) -> Result<Option<AutoCompaction>, String
 /// Reads `--archive` and `--archive-*`.
 fn archive(settings: &Settings) -> Result<Option<ArchiveSettings>, String> {
     const BACKLOG_BYTES_MIN: u64 = 64 << 10;
-    let recipients = settings.text("archive-recipients");
-    // Here, because the command line is logged before the keys are read.
-    if recipients.contains("AGE-SECRET-KEY-") {
-        return Err("--archive-recipients has a private key: `age-keygen -y FILE` prints its public key".to_owned());
-    }
     let location = match settings.text("archive") {
         "" => return Ok(None),
         given => Location::parse(given, &|name| std::env::var(name).ok()).map_err(|why| format!("--archive: {why}"))?,
@@ -145,7 +140,7 @@ fn archive(settings: &Settings) -> Result<Option<ArchiveSettings>, String> {
         snapshot_interval: time("archive-snapshot-interval")?,
         retention: time("archive-retention")?,
         backlog_bytes: usize::try_from(backlog_bytes).unwrap_or(usize::MAX),
-        recipients: recipients.to_owned(),
+        recipients: settings.text("archive-recipients").to_owned(),
     }))
 }
 
