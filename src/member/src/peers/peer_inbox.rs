@@ -157,9 +157,11 @@ impl Inbox for PeerInbox {
         self.metrics.observe_round_trip(peer, smoothed);
     }
 
-    fn knows_members(&self) -> bool {
+    fn is_stranger(&self, id: MemberId) -> bool {
+        let view = self.reader.view();
         // Members publish their client URLs after the entries of all founders.
-        self.reader.view().members().iter().any(|member| !member.client_urls.is_empty())
+        view.members().iter().any(|member| !member.client_urls.is_empty())
+            && view.members().iter().all(|member| member.id != id)
     }
 
     fn is_removed(&self, id: MemberId) -> bool {

@@ -59,8 +59,8 @@ pub trait Inbox: Send + Sync + 'static {
     /// Delivers a snapshot. `Ok` means that Raft has the message. An error goes to the sender, which tries again later.
     fn deliver_snapshot(&self, received: ReceivedSnapshot) -> BoxFuture<'static, Result<(), String>>;
 
-    /// False until the member has applied its first entries. Until then it cannot tell a peer from a stranger.
-    fn knows_members(&self) -> bool {
+    /// False if `id` is a member, or if this member has not applied enough of its log to tell.
+    fn is_stranger(&self, _id: MemberId) -> bool {
         true
     }
 
