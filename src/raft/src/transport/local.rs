@@ -3,7 +3,7 @@
 //! `Transport` creates it, and each peer (`peer`) refers to it. Every received message except a snapshot reaches Raft
 //! through `LocalMember::deliver`, which drops the types that no peer may send.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub(super) struct LocalMember {
     pub(super) transfers: AtomicUsize,
     /// Counts received snapshots. The count is part of each snapshot's file name.
     pub(super) received_count: AtomicU64,
+    /// The term of the last heartbeat. Raft would drop a snapshot of an earlier term.
+    pub(super) leader_term: AtomicU64,
 }
 
 impl LocalMember {
@@ -54,6 +56,7 @@ impl LocalMember {
             worker: OnceLock::new(),
             transfers: AtomicUsize::new(0),
             received_count: AtomicU64::new(0),
+            leader_term: AtomicU64::new(0),
         }
     }
 
@@ -81,6 +84,9 @@ impl LocalMember {
         }
         if message.r#type() == raftpb::MessageType::MsgSnap {
             return Err("a snapshot came without its database");
+        }
+        if message.r#type() == raftpb::MessageType::MsgHeartbeat {
+            self.leader_term.store(message.term(), Ordering::Relaxed);
         }
         unwrap_entries(&mut message.entries);
         self.inbox.deliver(message).map_err(|Full| "Raft's queue is full, or the member stops")

@@ -4,7 +4,7 @@
 //! First the transfer waits until the member can accept a snapshot ([`Inbox::ready_for_snapshot`]). Then the database
 //! is written to `<snapshot dir>/<index, 16 hex digits>-<number>.snap.db`, a name that no other transfer uses. If the
 //! body ends properly, with the final chunk of HTTP's chunked encoding, the member gets the message and the file. In
-//! all other cases the file is removed.
+//! all other cases the file is removed. A transfer also ends when a later leader is heard, whose snapshot it would delay.
 //!
 //! After a crash, received files are of no use. At its next start the member removes all files whose names end in
 //! [`RECEIVED_SUFFIX`].
@@ -115,7 +115,7 @@ where
         "receiving database snapshot"
     );
     let arriving = ReceiveReport::begin(local, from);
-    let (file, size_bytes, saved) = match save(local, LogIndex(index), &mut input).await {
+    let (file, size_bytes, saved) = match save(local, LogIndex(index), message.term(), &mut input).await {
         Ok(saved) => saved,
         Err(error) => {
             tracing::warn!(
@@ -262,11 +262,12 @@ where
     }
 }
 
-/// Writes the rest of the body to a file for the snapshot at `index`. Returns the path, the length in bytes, and the
-/// time that it took.
+/// Writes the rest of the body to a file for the snapshot at `index`, which the leader of `term` sends. Returns the path,
+/// the length in bytes, and the time that it took.
 async fn save<B>(
     local: &Arc<LocalMember>,
     index: LogIndex,
+    term: u64,
     input: &mut UploadReader<B>,
 ) -> io::Result<(PathBuf, u64, SavedIn)>
 where
@@ -289,6 +290,9 @@ where
     };
     let mut size_bytes = 0;
     while let Some(chunk) = input.chunk().await? {
+        if local.leader_term.load(Ordering::Relaxed) > term {
+            return Err(io::Error::other("a leader was elected meanwhile, and sends its own snapshot"));
+        }
         let (file, offset) = (file.clone(), size_bytes);
         size_bytes += chunk.len() as u64;
         // A single sync at the end would block other users of the disk while the whole file is written.

@@ -7,6 +7,7 @@
 //! must pass that on to Raft, because Raft sends nothing else to the follower until then.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_proto::raftpb;
@@ -22,6 +23,9 @@ use super::peer::Peer;
 use super::request_body::RequestBody;
 use super::settings::{PATH_PACKED_SNAPSHOT, PATH_SNAPSHOT};
 use super::upload::{SnapshotBody, Upload, UploadProgress};
+
+/// A failure is reported no sooner than this after the transfer began. Raft would try again at each heartbeat.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// Reports the end of a transfer exactly once, also if the task of the transfer is dropped.
 pub struct SendReport {
@@ -75,6 +79,7 @@ pub async fn send(report: SendReport, message: raftpb::Message, body: Box<dyn Sn
             peer.deactivate("snapshot", "post", error);
             peer.count_send_failure();
             peer.report_unreachable();
+            peer.rt().sleep_until(report.begun_at + RETRY_AFTER).await;
             report.done(false);
         }
     }

@@ -127,6 +127,19 @@ fn a_sender_waits_while_another_snapshot_is_installed() {
     });
 }
 
+#[test]
+fn the_snapshot_of_a_replaced_leader_is_given_up() {
+    TokioRuntime::run(1, |rt| async move {
+        let (one, two) = pair(&rt).await;
+        let sent = snapshot(&one, &two, 7);
+        let beat = raftpb::Message { term: Some(sent.term() + 1), ..heartbeat(&one, &two, 0) };
+        one.transport.send_snapshot(sent, Box::new(EndlessBody(Arc::default())));
+        two.until("the transfer", |told| told.transfers_begun.pop()).await;
+        one.transport.send(vec![beat]);
+        assert_eq!(one.until("that it failed", |told| told.sent.pop()).await, (two.id, false));
+    });
+}
+
 /// A body without end.
 struct EndlessBody(Arc<Notify>);
 
