@@ -144,8 +144,8 @@ struct Position {
     tail: u64,
     /// Listings have shown all entries up to this one. It is at most `tail`.
     seen: u64,
-    /// The store has accepted the entries up to this one, and a listing has then lacked some. Until they are seen, writing
-    /// them again does not end the lag.
+    /// The store has accepted the entries up to this one, and a listing has then lacked some. The lag goes on until a
+    /// check finds them restorable.
     dropped: u64,
     /// The snapshot from which the last check could restore the last state.
     base: Option<Stamp>,
@@ -270,8 +270,7 @@ impl Archiver {
         let unchecked = position.and_then(|position| position.checked_at).map(overdue);
         // One step writes an entry, and a later one looks for it.
         let unseen = self.backlog.since_after(seen).map(|since| overdue(since) + self.settings.interval * 2);
-        let trusted = if position.is_some_and(|position| position.dropped > seen) { seen } else { tail };
-        let all = [doubt_since, self.backlog.since_after(trusted), unseen, unchecked];
+        let all = [doubt_since, self.backlog.since_after(tail), unseen, unchecked];
         all.into_iter().flatten().fold(self.rt.mono_now(), MonoTime::min)
     }
 
@@ -318,7 +317,8 @@ impl Archiver {
 
     fn found_whole(&self, checked: Position, began: MonoTime) {
         if self.change_own(checked, |position| position.checked_at = Some(began)) {
-            self.knowledge().doubt_since = None;
+            let lacks = self.position().is_some_and(|position| position.dropped > checked.seen);
+            self.knowledge().doubt_since = self.backlog.since_after(checked.seen).filter(|_| lacks);
         }
     }
 

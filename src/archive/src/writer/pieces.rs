@@ -281,7 +281,13 @@ impl<'a> PieceWriter<'a> {
             }
             (seen, self.end) = (last.index, Some((series, last)));
         }
+        if of.position().is_some_and(|position| position.tail > seen) {
+            of.doubt(of.backlog.since_after(seen).unwrap_or(of.started_at));
+        }
         self.change(|position| {
+            if (position.seen + 1..=seen).contains(&position.dropped) {
+                of.wants_check.store(true, Ordering::Relaxed);
+            }
             if position.tail > seen {
                 mark!("archive_piece_written_again");
                 let error = format!("series {series} lacks entries that the store has accepted, from {} on", seen + 1);
