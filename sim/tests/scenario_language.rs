@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_sim::actions::{Action, DiskErrorRates};
 use quorate_sim::scenario::*;
 use quorate_sim::world::dice::{Dice, Latency};
+use quorate_sim::world::mishap::Mishap;
 use quorate_sim::world::net::NetKnobs;
 
 const HEADER: &str =
@@ -245,7 +246,7 @@ fn an_error_is_shown_in_its_line() {
 
 fn drawn_action(dice: &mut Dice) -> Action<MachineSelector> {
     let machine = MachineSelector::Machine(dice.between(1, 7));
-    match dice.below(16) {
+    match dice.below(19) {
         0 => Action::Start(machine),
         1 => Action::Kill(machine),
         2 => Action::Crash(machine),
@@ -279,6 +280,9 @@ fn drawn_action(dice: &mut Dice) -> Action<MachineSelector> {
         12 => Action::ClockRate(machine, dice.below(400_000) as i64 - 200_000),
         13 => Action::MendDisk(machine),
         14 => Action::ClockJump(machine, dice.magnitude(1, 1 << 50) as i64 - (1 << 40)),
+        15 => Action::Mishap(machine, dice.pick(&Mishap::WORDS).0),
+        16 => Action::DiskReads(machine, Duration::from_nanos(dice.magnitude(1, 1 << 40))),
+        17 => Action::DatabaseHangs(machine, Duration::from_nanos(dice.magnitude(1, 1 << 40))),
         _ => Action::ClockLeap(machine, Duration::from_nanos(dice.magnitude(1, 1 << 40))),
     }
 }

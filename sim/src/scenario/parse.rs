@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use calls::{CALLS, call, called};
 use conditions::{expectation, open_watch, quantity};
-use failures::{action, harm};
+use failures::{action, harm, mishap};
 use phrases::{name, range, span, who};
 
 use super::budget::Harm;
@@ -422,6 +422,10 @@ fn deed(words: &mut LineWords) -> Result<Deed, ScenarioError> {
     }
     if words.take("expect") {
         return expectation(words);
+    }
+    // Before the calls, one of which deletes a key.
+    if let Some(action) = mishap(words)? {
+        return Ok(Deed::Act(action));
     }
     if let Some(call) = call(words)? {
         // A start without flags is an action.

@@ -88,6 +88,12 @@ pub(super) fn disk_calls(words: &mut LineWords) -> Result<u64, ScenarioError> {
     Ok(calls)
 }
 
+/// Reads a loss of data, such as `rot the log of`.
+pub(super) fn mishap(words: &mut LineWords) -> Result<Option<Action<MachineSelector>>, ScenarioError> {
+    let Some((mishap, _)) = Mishap::WORDS.into_iter().find(|(_, phrase)| words.take(phrase)) else { return Ok(None) };
+    Ok(Some(Action::Mishap(who(words)?, mishap)))
+}
+
 /// Reads an `Action`: a step that the random faults take, too.
 pub(super) fn action(words: &mut LineWords) -> Result<Option<Action<MachineSelector>>, ScenarioError> {
     Ok(Some(if words.take("kill") {
@@ -122,8 +128,6 @@ pub(super) fn action(words: &mut LineWords) -> Result<Option<Action<MachineSelec
         let who = who(words)?;
         words.need("for")?;
         Action::DatabaseHangs(who, span(words)?)
-    } else if let Some((mishap, _)) = Mishap::WORDS.into_iter().find(|(_, phrase)| words.take(phrase)) {
-        Action::Mishap(who(words)?, mishap)
     } else if words.take("fail disk of") {
         let who = who(words)?;
         let mut rates = DiskErrorRates::default();
