@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_runtime::Rt;
 
 use super::LEASE;
-use super::import::SnapshotFile;
+use super::file::SnapshotFile;
 use crate::error::StoreError;
 use crate::membership::Membership;
 use crate::view::View;

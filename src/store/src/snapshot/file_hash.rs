@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_runtime::Rt;
 use quorate_types::{Error, LeaseId, Revision};
 
-use super::import::SnapshotFile;
+use super::file::SnapshotFile;
 use crate::error::{ReadError, StoreError};
 use crate::hash_kv::{CountedRows, HashKv, HashPurpose, add_row, empty_sum};
 use crate::mvcc::encode::KeyValueRef;

@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_runtime::Rt;
 
 use super::V2;
-use super::import::SnapshotFile;
+use super::file::SnapshotFile;
 use crate::error::StoreError;
 use crate::usage::{UsageQuery, UsageTally};
 use crate::v2;

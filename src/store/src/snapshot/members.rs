@@ -9,7 +9,7 @@ use std::path::Path;
 use quorate_runtime::{Rt, bug};
 use quorate_types::MemberId;
 
-use super::import::SnapshotFile;
+use super::file::SnapshotFile;
 use super::{CLUSTER, CLUSTER_VERSION, DOWNGRADE, MEMBERS, MEMBERS_REMOVED};
 use crate::error::StoreError;
 use crate::membership::{DowngradeInfo, Member, Membership};

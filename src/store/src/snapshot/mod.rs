@@ -33,6 +33,7 @@
 
 mod compare;
 mod export;
+mod file;
 mod file_hash;
 mod file_usage;
 mod hash;
