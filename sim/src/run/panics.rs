@@ -4,15 +4,16 @@
 //! The report contains the first of them.
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Once;
 
 thread_local! {
     static COLLECTED: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+    static SEED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Collects the panics of this thread from now on.
-pub fn collect_here() {
+/// Collects the panics of this thread, which plays `seed`, from now on.
+pub fn collect_here(seed: u64) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let print = std::panic::take_hook();
@@ -25,9 +26,13 @@ pub fn collect_here() {
             });
             if collected.is_none() {
                 print(panic);
+            } else if text(panic.payload()) == "panic in a destructor during cleanup" {
+                // Rust aborts now, so there will be no report.
+                eprintln!("seed {} aborts the simulator after these panics: {:#?}", SEED.get(), self::collected());
             }
         }));
     });
+    SEED.set(seed);
     COLLECTED.set(Some(Vec::new()));
 }
 

@@ -23,8 +23,8 @@ pub(super) fn run(
     let thread = std::thread::spawn(move || {
         let log = thread_log.clone();
         let _logging = tracing::subscriber::set_default(thread_log);
-        panics::collect_here();
         let seed = thread_options.seed;
+        panics::collect_here(seed);
         let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
         let world_slot = thread_slot;
         runtime.block_on(async move {

@@ -73,6 +73,7 @@ pub use maintenance::disk_room::others::{NO_ROOM, ROOM_HEADER};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
 pub use membership::promotion::refusal_text;
 pub use mending::lobby::Lobby;
+pub use mending::record::ask_for_repair;
 pub use mending::wire::{JOIN_PATH, OWN_PROMOTION, REPAIR_PATH, STANDING_PATH};
 pub use messages::DefragmentError;
 pub use metrics::{Metrics, Operation, RequestTimes};

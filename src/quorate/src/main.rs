@@ -16,6 +16,7 @@
 //! clean stop, the process dies of that signal.
 
 #[cfg(feature = "jemalloc")]
+mod abort;
 mod allocator;
 mod discovery_server;
 mod lifecycle;

@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::data_dir::DataDirContent;
 use crate::lifecycle::{ExitReason, notify_ready};
 use crate::log::fatal;
-use crate::{memory, proxies, signals};
+use crate::{abort, memory, proxies, signals};
 
 /// If a signal comes during startup, the process ends at most this much later, whatever the member is doing. That is
 /// safe: the member has acknowledged nothing yet, and it recovers from a crash at any point.
@@ -36,6 +36,7 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
         fatal!(error, "cannot start the member");
         return ExitReason::Status(1);
     }
+    abort::repair_instead(rt.clone(), config.server.member.clone());
     let started = select! {
         biased;
         Ok(signal) = &mut signal => {

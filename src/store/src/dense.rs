@@ -14,22 +14,31 @@ const REACH_BYTES: usize = 8 << 10;
 type BytesTable<'t, const N: usize> = Table<'t, &'static [u8; N], &'static [u8]>;
 
 /// Inserts entries in rising order into one gap of a table.
-pub(crate) struct Inserter<'t, const N: usize>(CursorMut<'t, &'static [u8; N], &'static [u8]>);
+pub(crate) struct Inserter<'t, const N: usize>(Option<CursorMut<'t, &'static [u8; N], &'static [u8]>>);
 
 impl<'t, const N: usize> Inserter<'t, N> {
     /// Begins in the gap where `first` belongs.
     pub(crate) fn new(table: &'t mut BytesTable<'_, N>, first: &[u8; N]) -> Result<Self, redb::Error> {
-        Ok(Self(table.lower_bound_mut(Bound::Included(first))?))
+        Ok(Self(Some(table.lower_bound_mut(Bound::Included(first))?)))
     }
 
     /// Inserts the next entry. Fails if it does not belong into the gap.
     pub(crate) fn push(&mut self, key: &[u8; N], value: &[u8]) -> Result<(), redb::Error> {
-        Ok(self.0.insert_before(key, value)?)
+        Ok(self.0.as_mut().expect("only the end takes the cursor").insert_before(key, value)?)
     }
 
     /// Writes the last page.
-    pub(crate) fn finish(self) -> Result<(), redb::Error> {
-        Ok(self.0.close()?)
+    pub(crate) fn finish(mut self) -> Result<(), redb::Error> {
+        Ok(self.0.take().map_or(Ok(()), CursorMut::close)?)
+    }
+}
+
+impl<const N: usize> Drop for Inserter<'_, N> {
+    fn drop(&mut self) {
+        // After a panic over a damaged page, the cursor's destructor would panic again, and so abort the process.
+        if std::thread::panicking() {
+            std::mem::forget(self.0.take());
+        }
     }
 }
 

@@ -41,6 +41,19 @@ pub fn kept_database(config: &MemberConfig) -> PathBuf {
     config.member_dir().join("quorate.redb.damaged")
 }
 
+/// Makes the next start repair the database, for a process that cannot stop in order. False if the settings forbid that.
+/// Blocking.
+///
+/// # Errors
+/// The note cannot be written.
+pub fn ask_for_repair(rt: &Rt, config: &MemberConfig, reason: String) -> io::Result<bool> {
+    let is_allowed = config.allows(Due::Repair);
+    if is_allowed {
+        Record::change(rt, config, |record| _ = record.due.get_or_insert((Due::Repair, reason)))?;
+    }
+    Ok(is_allowed)
+}
+
 impl Record {
     /// Reads the file. Blocking.
     pub fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Self> {
