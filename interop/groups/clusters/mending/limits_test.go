@@ -2,7 +2,11 @@ package mending
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,5 +93,35 @@ func TestAddedLearnerIsPromotedOnRequest(t *testing.T) {
 	c.Must(m.Spawn())
 	if awaitSound(t, c); id(t, c, m) != oldID {
 		t.Error("it has another id")
+	}
+}
+
+// Over this damage redb panics twice, and Rust aborts the process.
+func TestDamageInTheListOfFreedPages(t *testing.T) {
+	const pageBytes, listBytes = 4096, 2 + 200*8
+	c := cluster.New(t, nil, q, q, q)
+	c.Start()
+	m := c.Members[0]
+	storePods(t, c, 400)
+	oldID, path := id(t, c, m), filepath.Join(m.DataDir, "member/snap/quorate.redb")
+	c.Must(m.Stop())
+	content, err := os.ReadFile(path)
+	c.Must(err)
+	for page := range slices.Chunk(content, pageBytes) {
+		// A leaf has its kind, the number of entries, the end of each value, and then keys of 16 bytes.
+		count := uint32(binary.LittleEndian.Uint16(page[2:]))
+		if page[0] == 1 && binary.LittleEndian.Uint32(page[4:]) == 4+count*(4+16)+listBytes {
+			page[3] ^= 0x40
+		}
+	}
+	c.Must(os.WriteFile(path, content, 0o600))
+	began := time.Now()
+	c.Must(m.Spawn())
+	_, err = c.Leader().Client().Put(t.Context(), "a write", "")
+	c.Must(err)
+	awaitLine(t, c, m, began, "quorate.redb: redb panicked over the content of the file")
+	awaitSound(t, c)
+	if equalHashes(t, c); id(t, c, m) != oldID {
+		t.Errorf("%s has lost its id", m)
 	}
 }
