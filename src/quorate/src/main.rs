@@ -15,8 +15,8 @@
 //! The exit status is etcd's: 2 for a wrong flag, 1 for a wrong configuration or a failed member. After a signal and a
 //! clean stop, the process dies of that signal.
 
-#[cfg(feature = "jemalloc")]
 mod abort;
+#[cfg(feature = "jemalloc")]
 mod allocator;
 mod discovery_server;
 mod lifecycle;
