@@ -52,6 +52,9 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
         for number in range(6):
             tools.do(cluster.endpoints, "put", f"large/{number}", text=str(number) * 1_000_000)
         tools.await_archived(archive, tools.revision(cluster.endpoints))
+        # If the store stalls at the first start, several members begin a series, and then all continue the last one.
+        verify = ("archive", "verify", "--archive", archive, "-w", "json")
+        until("the last series has a snapshot", lambda: bool(tools.utl(*verify).json()["series"][-1]["whole"]))
         with load([member.endpoint for member in cluster.members]) as acknowledged:
             until("the load runs", lambda: len(acknowledged) > 100)
             old_leader, before_kill = cluster.leader(), tools.revision(cluster.endpoints)
@@ -67,8 +70,7 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
                 os.kill(pid, signal.SIGKILL)
     for member in cluster.members:
         shutil.rmtree(member.data_dir)
-    verified = tools.utl("archive", "verify", "--archive", archive, "-w", "json")
-    # If the store stalls at the first start, several members begin a series, and then all continue one of them.
+    verified = tools.utl(*verify)
     stretches = [(whole["to"]["revision"], whole["from"]["revision"]) for series in verified.json()["series"] for whole in series["whole"]]
     is_whole = verified.status == 0 and max(stretches)[1] <= before_kill
     report.check(f"{name}: one series is whole from before the leader was killed to the end", is_whole, verified)

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -60,7 +61,15 @@ func storePods(t *testing.T, c *cluster.Cluster, count int) (victim []byte) {
 	_, err := client.Put(t.Context(), victimKey, string(victim))
 	c.Must(err)
 	put(count-200, count)
+	_, err = client.Put(t.Context(), "last-row", string(lastRow(victim)))
+	c.Must(err)
 	return victim
+}
+
+// lastRow is the value by which flip knows that the rows after the victim are in the file, too.
+func lastRow(victim []byte) []byte {
+	sum := sha256.Sum256(victim)
+	return sum[:]
 }
 
 // flip changes a byte of the victim in the database of a running member. Free pages may have copies, so all are changed.
@@ -68,7 +77,7 @@ func flip(t *testing.T, c *cluster.Cluster, m *cluster.Member, victim []byte) {
 	path, part := filepath.Join(m.DataDir, "member/snap/quorate.redb"), victim[80:112]
 	await(t, c, "the row is in the database of "+m.Name, func(context.Context) error {
 		content, err := os.ReadFile(path)
-		if err != nil || !bytes.Contains(content, part) {
+		if err != nil || !bytes.Contains(content, part) || !bytes.Contains(content, lastRow(victim)) {
 			return errors.Join(err, errors.New("it is not"))
 		}
 		file, err := os.OpenFile(path, os.O_WRONLY, 0)
