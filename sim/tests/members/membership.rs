@@ -12,8 +12,8 @@ use quorate_api::{Api, ApiOptions, PeerPort, serve};
 use quorate_client::{Connection, WatchStream};
 use quorate_member::{Member, MemberConfig, StopReason, peer_http};
 use quorate_proto::etcdserverpb::{
-    InternalRaftRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
-    MemberUpdateRequest, MoveLeaderRequest, PutRequest, WatchCreateRequest,
+    InternalRaftRequest, LeaseGrantRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
+    MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest, PutRequest, WatchCreateRequest,
 };
 use quorate_proto::raftpb;
 use quorate_runtime::net::ListenOptions;
@@ -23,7 +23,7 @@ use quorate_runtime::{Rt, clock};
 use quorate_sim::run::in_world;
 use quorate_sim::world::World;
 use quorate_sim::world::cluster::client_runtime;
-use quorate_types::{Error, MemberId, Revision};
+use quorate_types::{Error, LeaseId, MemberId, Revision};
 use tonic::Status;
 
 use super::founders::{FounderMachine, any_port, founders};
@@ -426,6 +426,20 @@ fn a_leader_that_stops_hands_over_first() {
         let started = cluster.rt.mono_now();
         leader.member.transfer_leadership().await;
         assert!(cluster.rt.mono_now() - started < 2 * ELECTION);
+    });
+}
+
+#[test]
+fn a_leader_that_stops_passes_the_times_of_leases_on() {
+    with_cluster(3, lax, async |cluster| {
+        let (leader, follower) = (&cluster.leader().member, &cluster.followers()[0].member);
+        let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
+        leader.propose(InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() }).await.unwrap();
+        cluster.rt.sleep(Duration::from_secs(10)).await;
+        leader.transfer_leadership().await;
+        leader.stop();
+        let left_secs = follower.lease_time_to_live(LeaseId(7), false).await.unwrap().left_secs;
+        assert!((48..=50).contains(&left_secs), "{left_secs}");
     });
 }
 

@@ -515,7 +515,7 @@ impl Member {
     }
 
     /// Hands leadership over before a clean stop, while this member still serves. Does nothing unless this member leads
-    /// and there are other voters. Takes at most an election timeout and a heartbeat.
+    /// and there are other voters. Takes at most four election timeouts and a heartbeat.
     pub async fn transfer_leadership(&self) {
         self.parts.leadership.transfer_leadership().await;
     }

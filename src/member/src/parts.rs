@@ -135,12 +135,13 @@ impl MemberParts {
             disk_room: DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: Arc::clone(&hasher.worker) },
             apply_commands: apply_commands.clone(),
         };
+        let lessor = Lessor::new(config.lease_checkpoint_interval);
         Self {
             logins: Logins::new(rt, reader, &linearizer, &proposer, apply_commands.clone()),
             leases: LeaseHandler {
                 rt: rt.clone(),
                 config: Arc::clone(config),
-                lessor: Lessor::new(config.lease_checkpoint_interval),
+                lessor: Arc::clone(&lessor),
                 status: Arc::clone(status),
                 reader: reader.clone(),
                 linearizer: Arc::clone(&linearizer),
@@ -184,6 +185,7 @@ impl MemberParts {
                 status: Arc::clone(status),
                 reader: reader.clone(),
                 transport: Arc::clone(transport),
+                lessor,
                 raft_commands: raft_commands.clone(),
             },
             downgrades: Downgrades {

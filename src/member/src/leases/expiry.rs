@@ -56,6 +56,7 @@ impl LeaseRevoker {
                 biased;
                 () = self.stopping.asked() => return,
                 () = self.rt.sleep(LOOK_INTERVAL) => {}
+                () = self.lessor.wake.notified() => {}
             }
             select! {
                 biased;
@@ -70,6 +71,7 @@ impl LeaseRevoker {
         let is_stale = bug!("lease-revoked-by-a-stale-leader");
         if leads_in.is_none() && !is_stale {
             Box::pin(self.hand_over()).await;
+            self.lessor.handed.send_replace(());
             // This member may lead again by now.
             if self.status.leads_in().is_none() {
                 self.lessor.end();

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::sync::watch;
+use quorate_runtime::sync::{Notify, watch};
 use quorate_runtime::{Rt, bug, mark};
 use quorate_store::{Command, Response, Store};
 use quorate_types::{Error, LeaseId, Term};
@@ -27,6 +27,10 @@ pub struct Lessor {
     count: Mutex<LeaseCount>,
     /// Rises with each revocation, each checkpoint, and each begin or end of counting.
     pub(super) news: watch::Sender<u64>,
+    /// Has the task in `expiry` look at once.
+    pub(super) wake: Notify,
+    /// Changes each time that task has tried to hand the count over.
+    pub(super) handed: watch::Sender<()>,
 }
 
 /// A change of a lease that an entry may have made.
@@ -56,7 +60,15 @@ impl LeaseChange {
 impl Lessor {
     /// Makes a lessor that does not count yet.
     pub fn new(checkpoint_interval: Option<Duration>) -> Arc<Self> {
-        Arc::new(Self { count: Mutex::new(LeaseCount::new(checkpoint_interval)), news: watch::Sender::new(0) })
+        let (count, news) = (Mutex::new(LeaseCount::new(checkpoint_interval)), watch::Sender::new(0));
+        Arc::new(Self { count, news, wake: Notify::new(), handed: watch::Sender::new(()) })
+    }
+
+    /// Has the remaining times sent to the new leader now. The receiver changes when that has been tried.
+    pub fn hand_over_now(&self) -> watch::Receiver<()> {
+        let tried = self.handed.subscribe();
+        self.wake.notify_one();
+        tried
     }
 
     /// Follows the entries that were applied and are visible in `view`. The apply loop calls this after each batch.

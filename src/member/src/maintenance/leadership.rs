@@ -14,18 +14,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_raft::transport::Transport;
-use quorate_runtime::clock::MonoTime;
+use quorate_runtime::clock::{MonoTime, timeout};
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{Rt, bug};
 use quorate_store::StoreReader;
 use quorate_types::{Error, MemberId};
 
 use crate::config::MemberConfig;
+use crate::leases::Lessor;
 use crate::messages::RaftCommand;
 use crate::status::PublishedStatus;
 
 /// Pause between two checks whether the leader has changed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A member that stops waits this many election timeouts until its successor has the times of leases. That takes some
+/// round trips.
+const LEASE_TIMEOUTS: u32 = 3;
 
 /// Hands this member's leadership to another voter.
 pub struct LeadershipTransfer {
@@ -35,6 +40,7 @@ pub struct LeadershipTransfer {
     pub status: Arc<PublishedStatus>,
     pub reader: StoreReader,
     pub transport: Arc<Transport>,
+    pub lessor: Arc<Lessor>,
     pub raft_commands: mpsc::UnboundedSender<RaftCommand>,
 }
 
@@ -53,14 +59,16 @@ impl LeadershipTransfer {
             return Err(Error::BadLeaderTransferee);
         }
         let longest = self.config.request_timeout();
-        self.hand_over(to, limit.unwrap_or(longest).min(longest)).await
+        self.hand_over(to, limit.unwrap_or(longest).min(longest)).await?;
+        self.lessor.hand_over_now();
+        Ok(())
     }
 
     /// Hands leadership over before a clean stop, while this member still serves. Does nothing unless this member leads
     /// and there are other voters.
     ///
     /// The voters are tried in turn until one takes over, beginning with the voter that has been connected for the
-    /// longest time. Takes at most an election timeout and a heartbeat.
+    /// longest time. Gives up after an election timeout.
     pub async fn transfer_leadership(&self) {
         let leader = self.status.leader();
         let skip = |why: &'static str| {
@@ -86,6 +94,7 @@ impl LeadershipTransfer {
         for (_, candidate) in candidates {
             match self.hand_over(candidate, share).await {
                 Ok(()) => {
+                    let _ = timeout(&*self.rt, limit * LEASE_TIMEOUTS, self.lessor.hand_over_now().changed()).await;
                     // Members that do not know the new leader yet send their proposals here, and this member passes
                     // them on. These proposals would be lost if this member stopped now.
                     return self.rt.sleep(Duration::from_millis(self.config.heartbeat_ms)).await;
