@@ -2,6 +2,7 @@
 //! time. A job begins only when the disk has room for it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
@@ -96,7 +97,12 @@ impl ApplyLoop {
                     free = room.wait_for_job(needed_bytes, &status.flush_lacks_bytes, make_room) => free_bytes = free,
                 }
                 if let Some(free_bytes) = free_bytes.filter(|_| job.can_shrink()) {
+                    let compacts = job.compacts();
                     job.fit_into(disk_room::shrinking_job_bytes(&room.config, free_bytes, has_old_reads));
+                    if compacts && !job.compacts() {
+                        let lacking_bytes = disk_room::COMPACTION_BYTES.saturating_sub(free_bytes);
+                        status.flush_lacks_bytes.store(lacking_bytes, Ordering::Relaxed);
+                    }
                 }
             }
             let done = spawn::run_on(&*worker, move || FinishedJob::of(job, &rt)).await?;

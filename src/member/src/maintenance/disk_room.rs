@@ -60,6 +60,9 @@ const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// The space that a flush needs in addition to its rows: the upper pages of the tables, and the allocator's state.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 
+/// With this much free space a compaction goes on.
+pub const COMPACTION_BYTES: u64 = 1 << 20;
+
 /// A log segment may take its volume's size divided by this number. The same limit holds for the rows that wait for the
 /// database.
 const VOLUME_PART: u64 = 16;
@@ -217,7 +220,8 @@ impl DiskRoom {
             let free = self.on_worker(|rt, config| rt.free_space_bytes(&config.snap_dir())).await;
             match free {
                 Ok(free_bytes) if free_bytes < needed_bytes => {
-                    lacking.store(needed_bytes - free_bytes, Ordering::Relaxed);
+                    // Whoever makes room wants to compact next.
+                    lacking.store(needed_bytes + COMPACTION_BYTES - free_bytes, Ordering::Relaxed);
                     if !has_told {
                         has_told = true;
                         mark!("flush_waited_for_room");

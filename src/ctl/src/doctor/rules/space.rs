@@ -107,7 +107,8 @@ pub(super) fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     if !without_space.is_empty() {
         let names: Vec<String> = without_space.iter().map(|id| facts.name_of(*id)).collect();
         let cause = sizes.unwrap_or_else(|| {
-            "No database is near its quota: a disk is nearly full, or room was made and the alarm was not disarmed."
+            "No database is near its quota: a disk is nearly full (look at `df` there), or room was made and the alarm \
+             was not disarmed."
                 .into()
         });
         let text = format!("The cluster refuses writes: there is an alarm NOSPACE for {}. {cause}", listed(&names));
