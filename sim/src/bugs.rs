@@ -56,6 +56,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "learner-stays-aside-when-promoted",
+        source: "found here: on real processes",
+        what: "a learner with a full volume stays aside although it was promoted, and the others have no leader without it",
+        checker: EXPECT,
+        membership: false,
+    },
+    Bug {
         name: "compaction-reckons-with-no-bytes",
         source: "found here: on real processes",
         what: "a compaction writes living neighbours anew without looking whether there is room",

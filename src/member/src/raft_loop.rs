@@ -355,6 +355,9 @@ impl RaftLoop {
 
     fn step(&mut self, message: raftpb::Message) {
         let from = MemberId(message.from());
+        if matches!(message.r#type(), raftpb::MessageType::MsgPreVote | raftpb::MessageType::MsgVote) {
+            self.context.status.was_asked_to_vote.store(true, Ordering::Relaxed);
+        }
         if let Err(error) = self.node.step(message) {
             tracing::warn!(from = %from, error = %error, "dropped a peer's message");
         }

@@ -58,7 +58,9 @@ pub struct PublishedStatus {
     pub is_to_step_aside: AtomicBool,
     /// True while this member takes no part in Raft.
     pub is_aside: AtomicBool,
-    /// The bytes that a waiting flush lacks on the database's volume; 0 if none waits.
+    /// True once a peer has asked for this member's vote.
+    pub was_asked_to_vote: AtomicBool,
+    /// The bytes that a waiting flush or compaction lacks on the database's volume; 0 if none waits.
     pub flush_lacks_bytes: AtomicU64,
     /// True while the apply loop has entries, and waits for the database's disk.
     pub apply_waits_for_disk: AtomicBool,
@@ -102,6 +104,7 @@ impl PublishedStatus {
             lacks_room: AtomicBool::default(),
             is_to_step_aside: AtomicBool::default(),
             is_aside: AtomicBool::default(),
+            was_asked_to_vote: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),
             apply_waits_for_disk: AtomicBool::default(),
             is_apply_queue_full: AtomicBool::default(),

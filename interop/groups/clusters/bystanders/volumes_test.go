@@ -141,6 +141,27 @@ func TestFullLearnerOfEtcd(t *testing.T) {
 	stepsAside(t, c, c.JoinAsLearner(q), v, c.Members[0])
 }
 
+// An etcd promotes a learner that has stepped aside, and then has no majority without it.
+func TestFullLearnerIsPromoted(t *testing.T) {
+	for _, kind := range []cluster.Kind{q, e} {
+		c := cluster.New(t, nil, kind)
+		v := mount(t, c, "m2", 256*mb)
+		c.Start()
+		voter, learner := c.Members[0], c.JoinAsLearner(q)
+		id, err := learner.ID(t.Context())
+		c.Must(err)
+		v.fill()
+		time.Sleep(6 * time.Second)
+		if _, err = voter.Client().MemberPromote(t.Context(), id); (err == nil) != (kind == e) {
+			t.Errorf("the promotion by %s: %v", voter, err)
+		}
+		awaitAlarm(c, voter, kind == e)
+		v.clear()
+		awaitAlarm(c, voter, false)
+		keepsServing(t, c, time.Second, voter)
+	}
+}
+
 // stallSnapshot begins a snapshot and stops reading. The returned function reads the rest, and verifies the checksum.
 func stallSnapshot(t *testing.T, c *cluster.Cluster, m *cluster.Member) func() error {
 	stream, err := m.Client().Snapshot(t.Context())

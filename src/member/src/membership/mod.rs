@@ -38,6 +38,7 @@ use quorate_types::{Error, LogIndex, MemberId};
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::ids;
+use crate::maintenance::disk_room::others::{self, NO_ROOM};
 use crate::messages::RaftCommand;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
@@ -207,8 +208,18 @@ impl Reconfigurer {
         let leader = matched(self.own).ok_or(Error::NotLeader)?;
         let learner = matched(id).ok_or(Error::MemberNotFound)?;
         // A voter is refused for being one when the change is applied, however far behind it is.
-        let is_learner = self.reader.view().members().iter().any(|member| member.id == id && member.is_learner);
-        if is_learner && learner * 100 < leader * READY_PERCENT && !bug!("learner-promoted-unseen") {
+        let stored = self.reader.view().members().iter().find(|member| member.id == id && member.is_learner).cloned();
+        let Some(stored) = stored else { return Ok(()) };
+        // One that has stepped aside is silent, but may have nearly all of the log.
+        if progress.iter().any(|peer| peer.id == id && !peer.is_active)
+            && others::answer_of(&self.rt, &stored, self.config.election_timeout())
+                .await
+                .is_some_and(|it| it == NO_ROOM)
+        {
+            tracing::warn!(learner_id = %id, "rejecting promote learner: its volume is nearly full");
+            return Err(Error::LearnerNotReady);
+        }
+        if learner * 100 < leader * READY_PERCENT && !bug!("learner-promoted-unseen") {
             tracing::warn!(
                 local_member_id = %self.own,
                 learner_id = %id,

@@ -168,7 +168,9 @@ impl DiskRoomMonitor {
         }
         let members = self.reader.view().members().to_vec();
         if members.iter().find(|member| member.id == self.own).is_some_and(|own| own.is_learner) {
-            return Some(false);
+            // One that has stepped aside does not hear of its promotion. But only voters are asked for a vote.
+            let is_promoted = self.status.was_asked_to_vote.load(Ordering::Relaxed);
+            return Some(is_promoted && !bug!("learner-stays-aside-when-promoted"));
         }
         let others = others::ask(&self.rt, self.own, members, self.config.peer_dial_timeout()).await;
         let (now, since) = (self.rt.mono_now(), state.leaderless_since.take());
@@ -181,7 +183,9 @@ impl DiskRoomMonitor {
 
     async fn raise(&self, room: &DiskRoom, state: &mut MonitorState, free_bytes: u64) -> io::Result<()> {
         // A member that does not know the members yet may be a learner.
-        if self.is_raised() || self.reader.view().members().iter().all(|member| member.id != self.own) {
+        if self.is_raised()
+            || self.reader.view().members().iter().all(|member| member.id != self.own || member.is_learner)
+        {
             return Ok(());
         }
         tracing::warn!(

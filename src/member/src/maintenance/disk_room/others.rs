@@ -72,13 +72,18 @@ pub async fn ask(rt: &Rt, own: MemberId, members: Vec<StoredMember>, limit: Dura
 
 /// `None` if the member lacks room, or does not answer.
 async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<bool> {
+    let answer = answer_of(rt, member, limit).await?;
+    (answer != NO_ROOM).then_some(answer == ENOUGH)
+}
+
+/// The answer of `member`, if it gives one.
+pub async fn answer_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderValue> {
     for url in &member.peer_urls {
         let headers = HeaderMap::from_iter([(ROOM_HEADER, HeaderValue::from_static("?"))]);
         if let Ok((_, headers, _)) =
             peer_http::call(rt, url, Method::GET, "/version", headers, Bytes::new(), limit).await
         {
-            let answer = headers.get(ROOM_HEADER).map_or(ENOUGH.as_bytes(), HeaderValue::as_bytes);
-            return (answer != NO_ROOM.as_bytes()).then_some(answer == ENOUGH.as_bytes());
+            return Some(headers.get(ROOM_HEADER).cloned().unwrap_or(HeaderValue::from_static(ENOUGH)));
         }
     }
     None
