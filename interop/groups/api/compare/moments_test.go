@@ -230,7 +230,7 @@ func pileUp(s *stage) {
 	// less busy later.
 	const sample, wanted = 200, 6 * time.Second
 	begun := time.Now()
-	_, err = kv.Txn(ctx, busy(sample))
+	sampled, err := kv.Txn(ctx, busy(sample))
 	s.Must(err)
 	ranges := int(sample * wanted / time.Since(begun))
 
@@ -245,8 +245,9 @@ func pileUp(s *stage) {
 	s.ask("the backlog", 1, func(int) Request { return ask(busy(ranges)) })
 	// A busy machine may take long to read this large request. Requests that overtake it would not have to wait.
 	s.Eventually("the transaction is under way", func(ctx context.Context) error {
-		count, err := waiting(ctx)
-		if err == nil && count == 0 {
+		status, err := s.Members[0].Status(ctx)
+		// After a stall in the sample the transaction is too short. The moment is then missed, and tried again.
+		if err == nil && status.RaftIndex == status.RaftAppliedIndex && status.Header.Revision == sampled.Header.Revision {
 			err = errors.New("no entry waits")
 		}
 		return err

@@ -194,15 +194,18 @@ func TestParsersTakeTimeAndMemoryInProportion(t *testing.T) {
 			if os.Getenv("QUORATE_INTEROP_FULL") != "" {
 				m = alone(t, "")
 			}
+			limit := 2 * time.Second
 			for _, bytes := range []int{parser.bytes / 10, parser.bytes} {
 				before := m.processorTime("")
 				grown := m.peakGrowth(func() { parser.send(m, bytes) })
 				took := m.processorTime("") - before
 				t.Logf("%s, %d kB: +%d kB, %s", parser.name, bytes/1e3, grown/1e3, took)
 				// The constant is for code that is used for the first time, and for the allocator's large pages.
-				if grown > 4*bytes+40e6 || took > 2*time.Second {
+				if grown > 4*bytes+40e6 || took > limit {
 					t.Error("out of proportion")
 				}
+				// On a slow machine ten times the bytes may take ten times as long, but not a hundred times.
+				limit = max(limit, 20*took)
 			}
 		})
 	}
