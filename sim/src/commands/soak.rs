@@ -115,7 +115,7 @@ pub fn print_sum(tally: &Tally) {
 fn conclude(matches: &ArgMatches, tally: &Tally, is_interrupted: bool) -> Result<bool, String> {
     let shard: Option<Shard> = matches.get_one("shard").copied();
     // Only a complete soak with all faults can be expected to meet the demands.
-    let is_whole = !matches.contains_id("fault") && !is_interrupted && shard.is_none();
+    let is_whole = has_all_faults(matches) && !is_interrupted && shard.is_none();
     let paged = &tally.failed[..tally.failed.len().min(PAGES_MAX)];
     let directory = path_of(matches, "reports");
     let results = results_of(tally, is_whole, |seed| directory.is_some() && paged.iter().any(|run| run.seed == seed));
@@ -136,6 +136,11 @@ fn conclude(matches: &ArgMatches, tally: &Tally, is_interrupted: bool) -> Result
         None => results.write(matches)?,
     }
     Ok(results.is_good())
+}
+
+/// With lost data no operator acts.
+fn has_all_faults(matches: &ArgMatches) -> bool {
+    !matches.contains_id("fault") && !matches.get_flag("lost-data")
 }
 
 /// The name of the page of a failed run.
@@ -182,7 +187,7 @@ fn identity(matches: &ArgMatches) -> Result<SoakIdentity, String> {
     Ok(SoakIdentity {
         build: format!("{:08x}", crc32c::crc32c(&program)),
         options: format!("soak{limits}{choices}"),
-        has_all_faults: !matches.contains_id("fault"),
+        has_all_faults: has_all_faults(matches),
     })
 }
 
