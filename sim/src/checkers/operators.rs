@@ -1,7 +1,8 @@
 //! The checker `operators`: what a member tells an operator about itself is true.
 //!
 //! - A running member has applied everything that it had applied before, even after a crash. So its revision, its term
-//!   and its indexes never go back. Its status is never behind its earlier answers to clients.
+//!   and its indexes never go back. Its status is never behind its earlier answers to clients. Exception: the commit index
+//!   is not synced, so after a start a member may lack the last entries until it has had a leader.
 //! - All members name the same leader for a term.
 //! - At the same revision, and with the same compaction, all members have the same hash. Exception, as in etcd: if no
 //!   key exists at that revision, a compaction at that revision may give a second hash.
@@ -31,6 +32,8 @@ pub struct OperatorsChecker;
 struct StatusCall<'a> {
     call: &'a OperatorCall,
     status: &'a pb::StatusResponse,
+    /// True if neither this status nor an earlier one of its process names a leader.
+    is_starting: bool,
 }
 
 /// Reads one number from a status.
@@ -75,7 +78,16 @@ impl Checker for OperatorsChecker {
                         .iter()
                         .any(|&(machine, at)| machine == call.request.machine && at <= call.end)
                     {
-                        by_member.entry(member).or_default().push(StatusCall { call, status });
+                        let earlier = by_member.entry(member).or_default();
+                        let start = evidence
+                            .installed
+                            .iter()
+                            .rfind(|it| it.machine == call.request.machine && it.at <= call.end);
+                        let had_leader = |told: &StatusCall| {
+                            told.status.leader != 0 && start.is_none_or(|start| told.call.start >= start.at)
+                        };
+                        let is_starting = status.leader == 0 && !earlier.iter().any(had_leader);
+                        earlier.push(StatusCall { call, status, is_starting });
                     }
                 }
                 Some(OperatorAnswer::HashKv(answer)) => {
@@ -108,7 +120,7 @@ impl Checker for OperatorsChecker {
         }
         let told = ToldRevisions::of(&evidence.operations);
         for (member, statuses) in &by_member {
-            for status in statuses {
+            for status in statuses.iter().filter(|status| !status.is_starting) {
                 let newest = told.newest(*member, status.call.start);
                 if newest > revision(status.status) {
                     let call = status.call.describe();
@@ -118,7 +130,8 @@ impl Checker for OperatorsChecker {
         }
         for statuses in by_member.values() {
             for (name, figure) in RISING {
-                never_falls(name, statuses.iter().map(|told| (told.call, figure(told.status))))?;
+                let bound = statuses.iter().filter(|told| *name == "term" || !told.is_starting);
+                never_falls(name, bound.map(|told| (told.call, figure(told.status))))?;
             }
         }
         Ok(())
@@ -281,6 +294,21 @@ mod tests {
         ] {
             let said = judged(vec![status(1, |_| {}), status(3, lowered)]).unwrap_err();
             assert!(said.contains("went back"), "{said}");
+        }
+    }
+
+    #[test]
+    fn only_a_start_excuses_a_lower_index_and_only_without_a_leader() {
+        let behind = |at_ms, leader| {
+            status(at_ms, |status| {
+                (status.raft_index, status.raft_applied_index, status.leader) = (4, 4, leader);
+                status.errors.extend((leader == 0).then(|| Error::NoLeader.message().to_owned()));
+                status.version = if at_ms > 9000 { "3.8.0" } else { "3.7.1" }.to_owned();
+            })
+        };
+        assert_eq!(judged(vec![status(1, |_| {}), behind(9001, 0)]), Ok(()));
+        for late in [behind(3, 0), behind(9001, 7)] {
+            assert!(judged(vec![status(1, |_| {}), late]).unwrap_err().contains("went back"));
         }
     }
 
