@@ -213,7 +213,9 @@ func TestFullMemberIsEmptied(t *testing.T) {
 					if asked[2] == "k" {
 						amount /= 1000
 					}
-					v.leave(v.free() + int64((amount+1)*mb))
+					enough := v.free() + int64((amount+0.1)*mb)
+					v.clear()
+					v.leave(enough)
 					said, status = ctl(t, m, "reclaim")
 				}
 				t.Logf("%s: from %d to %d MB free in %s", when, before/mb, v.free()/mb, time.Since(began).Round(time.Second))
