@@ -147,7 +147,9 @@ impl LeaseJudge<'_> {
                 if life.granted_ttl().is_some_and(|ttl| ttl != answer.granted_ttl) {
                     return wrong("another TTL than was granted");
                 }
-                match answer.keys.iter().find(|key| !life.attached.contains(&key[..])) {
+                // The history lacks the puts that a declared loss has taken back.
+                let may_be_lost = self.evidence.losses.iter().any(|loss| call.start < loss.at);
+                match answer.keys.iter().find(|key| !life.attached.contains(&key[..]) && !may_be_lost) {
                     Some(key) => wrong(&format!("{key:?} was never attached to it")),
                     None => Ok(()),
                 }
