@@ -46,7 +46,7 @@ func (v volume) free() int64 {
 }
 
 // fill lets another file take all space but 3 MB.
-func (v volume) fill() { v.leave(3 * mb) }
+func (v volume) fill() { v.leave(min(v.free(), 3*mb)) }
 
 func (v volume) leave(free int64) {
 	file, err := os.OpenFile(filepath.Join(v.dir, "other"), os.O_CREATE|os.O_WRONLY, 0o600)
@@ -56,6 +56,8 @@ func (v volume) leave(free int64) {
 	v.c.Must(err)
 	if more := v.free() - free; more > 0 {
 		v.c.Must(syscall.Fallocate(int(file.Fd()), 0, end, more))
+	} else {
+		v.c.Must(file.Truncate(end + more))
 	}
 }
 
@@ -213,9 +215,7 @@ func TestFullMemberIsEmptied(t *testing.T) {
 					if asked[2] == "k" {
 						amount /= 1000
 					}
-					enough := v.free() + int64((amount+0.1)*mb)
-					v.clear()
-					v.leave(enough)
+					v.leave(v.free() + int64((amount+0.1)*mb))
 					said, status = ctl(t, m, "reclaim")
 				}
 				t.Logf("%s: from %d to %d MB free in %s", when, before/mb, v.free()/mb, time.Since(began).Round(time.Second))
