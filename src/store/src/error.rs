@@ -92,11 +92,17 @@ pub enum StoreError {
 impl StoreError {
     /// True if the content of the file is wrong, so that another copy of the state would help.
     pub fn is_damage(&self) -> bool {
-        use redb::Error::{TableDoesNotExist, TableIsMultimap, TableTypeMismatch, TypeDefinitionChanged};
+        use redb::Error as Redb;
         match self {
             Self::Database { source, .. } => matches!(
                 **source,
-                TableDoesNotExist(_) | TableIsMultimap(_) | TableTypeMismatch { .. } | TypeDefinitionChanged { .. }
+                Redb::TableDoesNotExist(_)
+                    | Redb::TableIsMultimap(_)
+                    | Redb::TableTypeMismatch { .. }
+                    | Redb::TypeDefinitionChanged { .. }
+                    // A changed key beside the place of an insertion, and a changed version in the header.
+                    | Redb::UnorderedKey
+                    | Redb::UpgradeRequired(_)
             ),
             other => matches!(other, Self::Damaged { .. }),
         }
