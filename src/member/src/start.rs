@@ -170,7 +170,7 @@ async fn check_promises(core: &Core, log: (u64, u64), worker: &Arc<dyn Worker>) 
     let (peers, limit) = (peer_urls(core), core.config.election_timeout() / 2);
     let Some(reason) = wire::broken_promise(&core.rt, &peers, limit, core.own.0, log).await else { return Ok(()) };
     mark!("rollback_noticed_at_the_start");
-    make_due(core, (Due::Rejoin, reason.clone()), worker).await;
+    let _ = make_due(core, (Due::Rejoin, reason.clone()), worker).await;
     Err(StartError::mismatch(&core.config.wal_path(), &reason))
 }
 
@@ -371,15 +371,16 @@ async fn leave_word(core: &Core, worker: Arc<dyn Worker>) {
     if due.0 != Due::AskIfRemoved && voters.contains(&core.own) && voters.len() < 3 && !may_know_more {
         return;
     }
-    if make_due(core, due, &worker).await {
-        core.stopping.set_starts_again();
+    match make_due(core, due, &worker).await {
+        Ok(()) => core.stopping.set_starts_again(),
+        Err(error) => core.stopping.doubt_removal(&error),
     }
 }
 
-/// True if the record has `due` now.
-async fn make_due(core: &Core, due: (Due, String), worker: &Arc<dyn Worker>) -> bool {
+/// Writes `due` to the record.
+async fn make_due(core: &Core, due: (Due, String), worker: &Arc<dyn Worker>) -> std::io::Result<()> {
     let (rt, config, peers) = (core.rt.clone(), Arc::clone(&core.config), peer_urls(core));
     let write = move || Record::change(&rt, &config, |record| (record.due, record.peers) = (Some(due), peers));
-    let Ok(written) = spawn::run_on(&**worker, write).await else { return false };
-    written.inspect_err(|error| tracing::warn!(%error, "cannot note what the next start is to mend")).is_ok()
+    let written = spawn::run_on(&**worker, write).await.map_err(|_gone| std::io::Error::other("the process ends"))?;
+    written.map(drop).inspect_err(|error| tracing::warn!(%error, "cannot note what the next start is to mend"))
 }

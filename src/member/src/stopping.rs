@@ -125,6 +125,14 @@ impl StopSignal {
         }
     }
 
+    /// Turns a stop for a removal into a failure, after which a supervisor starts the member again.
+    pub fn doubt_removal(&self, error: &std::io::Error) {
+        if *self.reason.borrow() == Some(StopReason::Removed) {
+            let reason = format!("this member was removed, and cannot ask whether its volume has gone back: {error}");
+            self.reason.send_replace(Some(StopReason::Failed(reason)));
+        }
+    }
+
     /// True once the member was asked to stop.
     pub fn is_asked(&self) -> bool {
         self.reason.borrow().is_some()
