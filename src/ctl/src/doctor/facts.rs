@@ -162,4 +162,13 @@ impl Facts {
         let committed = self.members.iter().filter_map(|other| Some(other.looks.as_ref().ok()?[0].committed())).max();
         member.look().is_some_and(|look| Some(look.applied()) < committed)
     }
+
+    /// True if `member` is behind, and most snapshots that were sent to it have failed there.
+    pub fn loses_snapshots(&self, member: &MemberFacts) -> bool {
+        let count = |look: &Look, outcome: &str| -> f64 {
+            let name = format!("etcd_network_snapshot_receive_{outcome}");
+            look.metrics.series(&name).iter().map(|sender| sender.value).sum()
+        };
+        self.is_behind(member) && member.look().is_some_and(|look| count(look, "failures") > count(look, "success"))
+    }
 }

@@ -20,6 +20,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         match &member.looks {
             Err(absence) => found.push(absent(facts, member, absence)),
             Ok([_, look]) if look.has_stepped_aside() => found.push(stepped_aside(facts, member)),
+            Ok(_) if member.has_leader() && facts.loses_snapshots(member) => found.push(lost_snapshots(facts, member)),
             Ok(_) if has_leader && !member.has_leader() => {
                 let name = member.name();
                 let text = format!(
@@ -48,6 +49,16 @@ fn stepped_aside(facts: &Facts, member: &MemberFacts) -> Finding {
     );
     let next = NextCommand::other("df -h").remark(format!("on {name}"));
     Finding::new(Warning, "disk-full", vec![name], text).then(next)
+}
+
+fn lost_snapshots(facts: &Facts, member: &MemberFacts) -> Finding {
+    let name = member.name();
+    let text = format!(
+        "{name} needs a snapshot to catch up, and cannot take it in. Usually its volume has no space for the snapshot and \
+         a second database. Its log has the reason."
+    );
+    let space = NextCommand::other("df -h").remark(format!("on {name}"));
+    Finding::new(Warning, "lag", vec![name], text).then(space).then(log_of(facts, member))
 }
 
 fn why(absence: &Absence) -> &str {
@@ -194,7 +205,8 @@ fn broken_links(facts: &Facts, member: &MemberFacts, has_leader: bool) -> Option
         from.looks.iter().flatten().filter(|look| look.reaches(to.listed.id) == Some(false)).count() == 2
     };
     let others = facts.answering().filter(|(_, look)| look.has_leader() == has_leader && !look.has_stepped_aside());
-    let others = others.map(|(other, _)| other);
+    // A leader counts a peer as lost after each snapshot that fails.
+    let others = others.map(|(other, _)| other).filter(|other| !facts.loses_snapshots(other));
     // Each pair is reported once, at the member with the lower id.
     let others = others
         .filter(|other| other.listed.id > member.listed.id && (is_apart(member, other) || is_apart(other, member)));

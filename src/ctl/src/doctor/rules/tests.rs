@@ -174,6 +174,24 @@ fn a_member_that_has_stepped_aside_is_not_blamed_on_the_network() {
 }
 
 #[test]
+fn a_member_that_cannot_take_in_its_snapshot_is_not_blamed_on_the_network() {
+    let mut facts = cluster("etcd_server_proposals_applied_total 900");
+    let lost = "etcd_network_active_peers{Remote=\"3\"} 0\netcd_server_proposals_applied_total 900";
+    let [first, last] = facts.members[0].looks.as_mut().unwrap();
+    for look in [first, last] {
+        look.metrics = Metrics::parse(&format!(
+            "{lost}\netcd_network_active_peers{{Remote=\"2\"}} 1\netcd_server_has_leader 1\n\
+             etcd_server_go_version{{server_go_version=\"go1\"}} 1\netcd_server_version{{server_version=\"3.6.1\"}} 1"
+        ));
+    }
+    tell(&mut facts, 2, "etcd_server_proposals_applied_total 5");
+    assert_eq!(troubles(&facts), ["broken-link m1,m3", "lag m3"]);
+    tell(&mut facts, 2, "etcd_server_proposals_applied_total 5\netcd_network_snapshot_receive_failures{From=\"1\"} 4");
+    assert_eq!(troubles(&facts), ["lag m3"]);
+    assert!(judge(&facts)[0].text.contains("no space for the snapshot"));
+}
+
+#[test]
 fn damage_is_critical_without_a_sound_majority() {
     let mut facts = cluster("");
     let errors = vec!["the database waits for a repair: row 7".to_owned()];
