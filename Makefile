@@ -40,7 +40,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
 CLUSTERS := browser sim-manual soak-job chart top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench growth instructions profiled soak coverage mutants same-trace nightly clean
+.PHONY: help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -191,6 +191,9 @@ interop-clusters: server sim-binary server-with-bugs ## test clusters of real pr
 interop-full: server sim-binary server-with-bugs ## both with more rounds and the long migration, and clients in Node.js, Rust and Java
 	python3 interop/interop.py --full $(call programs,release)
 
+interop-full-%: server sim-binary server-with-bugs
+	python3 interop/interop.py --full $(call programs,release) --part $*
+
 # The path of a program that interop installs or builds.
 interop-path = $$(cd interop && python3 -c 'from harness import install; print(install.$(1)())' | tail -1)
 BENCH := $(TARGET)/release/quorate-bench
@@ -213,12 +216,20 @@ bench: release ## compare with etcd 3.7: disk and processor, throughput, a membe
 profiled: ## build the simulator with profile-guided optimisation: it runs a third faster
 	scripts/profiled.sh $(TARGET) $(WORKSPACE)
 
-soak: profiled ## simulate 2,000 random runs, then as many with membership changes (SEEDS=n for another number)
-	$(TARGET)/profiled/quorate-sim soak --seeds $(or $(SEEDS),2000)
-	$(TARGET)/profiled/quorate-sim soak --seeds $(or $(SEEDS),2000) --membership
+soak: soak-plain soak-membership ## simulate 2,000 random runs, then as many with membership changes (SEEDS=n for another number)
 
-nightly: interop-full bench fuzz soak same-trace ## everything that takes too long for the gate, also scenarios and bugs
-	$(MAKE) scenarios bugs SIMULATOR=$(TARGET)/profiled/quorate-sim
+soak-plain soak-membership: profiled
+	$(TARGET)/profiled/quorate-sim soak --seeds $(or $(SEEDS),2000) $(if $(filter %-membership,$@),--membership)
+
+profiled-scenarios profiled-bugs: profiled
+	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
+
+# The builds are parts of their own, so that they do not count for the first test.
+PARTS = sim-binary server release profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) bench fuzz \
+    soak-plain soak-membership same-trace profiled-scenarios profiled-bugs
+
+nightly: ## everything that takes too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz bench")
+	@scripts/nightly.sh $(TARGET)/nightly $(PARTS)
 
 # OPTIONS are those of `quorate-mutants`, such as OPTIONS="--sample 7 --only store/src/auth".
 BLIND_SPOTS = $(CARGO) build $(WORKSPACE) --bin quorate-mutants --examples && $(TARGET)/debug/quorate-mutants

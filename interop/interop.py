@@ -21,6 +21,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
 
 from groups.api import compare, concurrency, gateway, lease, maintenance, traces, v2, watch
@@ -96,6 +97,21 @@ GROUPS = {
     "chart": ("the Helm chart on a kube-apiserver: install, grow, shrink, lose a claim, upgrade", chart.check),
     "chaos": ("clusters under faults", chaos.check),
 }
+# The parts of `make nightly`. The group `outages` belongs to `make bench`.
+PARTS = {
+    "api": ["watch", "lease", "maintenance", "concurrency", "compare", "http", "v2", "traces"],
+    "clients": ["python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "patroni", "logins"],
+    "tools": ["etcdctl", "ctl", "ctl2", "v2-guides", "top", "doctor", "tls", "flaws", "tokens"],
+    "files": ["wal", "bolt", "syscalls", "durability", "utl", "recovery"],
+    "clusters": ["bootstrap", "discovery", "cluster", "proxy", "procfile", "bystanders", "mending"],
+    "mixed": ["mixed", "migration"],
+    "moves": ["moves"],
+    "chaos": ["chaos"],
+    "simulator": ["browser", "sim-manual", "soak-job", "player", "real"],
+    "incidents": ["incidents", "cures", "programs"],
+    "packages": ["packages", "upgrade", "take-over", "chart"],
+}
+assert sorted(chain(["outages"], *PARTS.values())) == sorted(GROUPS), "each group is in one part"
 # Each of these is one story, whose checks need those before them. So --test cannot divide it.
 UNDIVIDED = {
     "ctl", "ctl2", "python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "v2-guides", "browser", "sim-manual", "soak-job",
@@ -126,12 +142,19 @@ def parse_options():
         help="a build of the server whose seeded bugs can be switched on (%(default)s)",
     )
     parser.add_argument("--only", nargs="+", choices=GROUPS, default=list(GROUPS), metavar="GROUP", help=", ".join(GROUPS))
+    parser.add_argument("--part", choices=PARTS, help="the groups of one part of `make nightly`, in place of --only")
+    parser.add_argument("--list-parts", action="store_true", help="print the names of these parts")
     parser.add_argument("--test", metavar="NAME", help="run only this test of the group; * is any text, and an unknown name lists the tests")
     parser.add_argument("--at-a-time", type=int, default=1, metavar="N", help="number of groups that run in parallel, in the order of --only (%(default)s)")
     parser.add_argument("--full", action="store_true", help="run the full form, with more kills, rounds and data")
     durability.add_options(parser)
     moves.add_options(parser)
     options = parser.parse_args()
+    if options.list_parts:
+        print(*PARTS)
+        parser.exit()
+    if options.part and APART not in os.environ:
+        options.only = PARTS[options.part]
     # The gate tests the packages with its debug build, which packaging/install.sh would refuse for its seeded bugs.
     os.environ["QUORATE_TEST_PACKAGE"] = "yes"
     if options.test is not None and len(options.only) != 1:
