@@ -395,6 +395,9 @@ pub const EXPECT: &str = "expect";
 /// The checker name of the violation that is reported if the run panics, usually in an assertion of the product.
 pub const NO_PANIC: &str = "no_panic";
 
+/// The checker name of the violation that is reported if the simulated time stands still.
+pub const PROGRESS: &str = "progress";
+
 /// True if the events that the options demand have happened.
 fn is_eventful(options: &Options, stage: &Stage) -> bool {
     !options.membership || (mark::count("snapshot_installed") > 0 && stage.has_struck("member_added"))

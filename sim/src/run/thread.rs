@@ -1,15 +1,31 @@
-//! Gives a run its own thread and runtime, and turns a panic there into a violation.
+//! Gives a run its own thread and runtime, and turns a panic or a standstill there into a violation.
 
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use super::{LogCollector, NO_PANIC, Options, Report, panics};
+use super::{LogCollector, NO_PANIC, Options, PROGRESS, Report, panics};
 use crate::checkers::Violation;
 use crate::timeline::DeedLog;
+use crate::world::clock::SimTime;
 use crate::world::{World, lock};
+
+/// A run stands still if its time has not moved at this many looks in a row. Counting looks leaves out the time in
+/// which the process was stopped.
+const LOOKS_MAX: u32 = 300;
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Calls `play` in a new world.
 pub(super) fn run(
     options: &Options,
+    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, DeedLog) -> Report + Send + 'static,
+) -> Report {
+    run_watched(options, LOOK_INTERVAL, play)
+}
+
+fn run_watched(
+    options: &Options,
+    look_interval: Duration,
     play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, DeedLog) -> Report + Send + 'static,
 ) -> Report {
     #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
@@ -19,8 +35,10 @@ pub(super) fn run(
     let (thread_options, thread_log, thread_slot) = (options.clone(), log.clone(), Arc::clone(&world_slot));
     let deeds = DeedLog::default();
     let thread_deeds = deeds.clone();
+    let (running, ended) = mpsc::channel();
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     let thread = std::thread::spawn(move || {
+        let _running = running;
         let log = thread_log.clone();
         let _logging = tracing::subscriber::set_default(thread_log);
         let seed = thread_options.seed;
@@ -37,18 +55,20 @@ pub(super) fn run(
             Report { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
         })
     });
-    let mut report = match thread.join() {
-        Ok(report) => report,
-        Err(panic) => {
-            let world = lock(&world_slot);
-            let story = world.as_ref().map(|world| world.story()).unwrap_or_default();
-            Report {
-                seconds: story.last().map_or(0.0, |(at, _)| at.as_nanos() as f64 / 1e9),
-                violations: vec![Violation { checker: NO_PANIC, what: panics::text(&*panic) }],
-                story,
-                ..Report::default()
-            }
+    let failed = |checker, what| {
+        let story = lock(&world_slot).as_ref().map(|world| world.story()).unwrap_or_default();
+        Report {
+            seconds: story.last().map_or(0.0, |(at, _)| at.as_nanos() as f64 / 1e9),
+            violations: vec![Violation { checker, what }],
+            story,
+            ..Report::default()
         }
+    };
+    let time_of_run = || lock(&world_slot).as_ref().map(|world| world.trace.last_at()).unwrap_or_default();
+    let mut report = match standstill(&ended, look_interval, time_of_run) {
+        // Nothing can end the thread, so it is left behind.
+        Some(at) => failed(PROGRESS, format!("time stands still after {at}: a task loops or blocks, and never waits")),
+        None => thread.join().unwrap_or_else(|panic| failed(NO_PANIC, panics::text(&*panic))),
     };
     report.took = begin.elapsed();
     report.deeds = deeds.all();
@@ -59,4 +79,38 @@ pub(super) fn run(
         report.log_lines = log.lines();
     }
     report
+}
+
+/// Waits until the sender of `ended` is dropped. If the time of the run stands still before that, returns it.
+fn standstill(ended: &mpsc::Receiver<()>, interval: Duration, time_of_run: impl Fn() -> SimTime) -> Option<SimTime> {
+    let (mut at, mut looks) = (time_of_run(), 0);
+    while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+        let before = std::mem::replace(&mut at, time_of_run());
+        looks = if at == before { looks + 1 } else { 0 };
+        if looks == LOOKS_MAX {
+            return Some(at);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn a_task_that_never_waits_ends_the_run_with_a_verdict() {
+        let may_end = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&may_end);
+        let report = run_watched(&Options::new(0), Duration::from_millis(1), async move |_, _, _, _| {
+            while !seen.load(Ordering::Relaxed) {
+                std::hint::spin_loop();
+            }
+            Report::default()
+        });
+        may_end.store(true, Ordering::Relaxed);
+        assert_eq!(Vec::from_iter(report.violations.iter().map(|violation| violation.checker)), [PROGRESS]);
+    }
 }

@@ -7,7 +7,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::world::{clock, lock};
+use crate::world::clock::{self, SimTime};
+use crate::world::lock;
 
 /// The kinds of events in the trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,7 @@ pub enum TraceEvent {
 struct TraceState {
     hash: u64,
     events: u64,
+    last_at: SimTime,
     /// A line for each event, if `keep_lines` was called. The lines show where two runs begin to differ.
     lines: Option<Vec<String>>,
 }
@@ -41,7 +43,8 @@ pub struct Trace(Arc<Mutex<TraceState>>);
 
 impl Default for Trace {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(TraceState { hash: 0x517c_c1b7_2722_0a95, events: 0, lines: None })))
+        let state = TraceState { hash: 0x517c_c1b7_2722_0a95, events: 0, last_at: SimTime::default(), lines: None };
+        Self(Arc::new(Mutex::new(state)))
     }
 }
 
@@ -49,7 +52,8 @@ impl Trace {
     /// Mixes an event into the hash, with the current simulated time.
     pub fn note(&self, event: TraceEvent, words: &[u64], bytes: &[u8]) {
         let mut state = lock(&self.0);
-        let mut hash = mix(state.hash, clock::now().as_nanos() << 3 | event as u64);
+        state.last_at = clock::now();
+        let mut hash = mix(state.hash, state.last_at.as_nanos() << 3 | event as u64);
         for &word in words {
             hash = mix(hash, word);
         }
@@ -78,6 +82,11 @@ impl Trace {
     /// The hash so far.
     pub fn hash(&self) -> u64 {
         lock(&self.0).hash
+    }
+
+    /// The time of the last event. Threads outside the world may ask for it.
+    pub fn last_at(&self) -> SimTime {
+        lock(&self.0).last_at
     }
 
     /// The number of events so far.

@@ -5,7 +5,7 @@ use quorate_report::Moment;
 use super::times::{healed_at, micros};
 use crate::checkers::Violation;
 use crate::history::shown::cut;
-use crate::run::{EXPECT, NO_PANIC, Observed, Report};
+use crate::run::{EXPECT, NO_PANIC, Observed, PROGRESS, Report};
 use crate::world::clock::SimTime;
 use crate::world::net::MachineId;
 
@@ -47,6 +47,7 @@ const HEADLINES: &[(&str, &str)] = &[
     ("vacuity", "Too little happened for the run to prove anything."),
     (EXPECT, "The cluster did not do what the scenario expects."),
     (NO_PANIC, "The program panicked."),
+    (PROGRESS, "A task kept all others from running."),
 ];
 
 /// What a violation of this checker means, in one sentence.
