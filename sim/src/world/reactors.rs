@@ -30,6 +30,11 @@ pub fn hold_up(time: Duration) {
     POLLED.set(POLLED.get().map(|(number, spent)| (number, spent + time)));
 }
 
+/// The time for which the present poll has held up its reactor so far.
+pub fn held_up() -> Duration {
+    POLLED.get().map_or(Duration::ZERO, |(_, spent)| spent)
+}
+
 /// For each reactor of a process, the time until which it is busy.
 #[derive(Clone)]
 pub struct Reactors(Arc<[AtomicU64]>);

@@ -445,11 +445,13 @@ impl DiskState {
             if call == DiskCall::Name {
                 cost_ns /= 20;
             }
-            let hangs = start < self.knobs.database_hangs_until && !self.of_log.contains(&words[0]);
-            let done = if hangs { self.knobs.database_hangs_until } else { start }.plus_nanos(cost_ns);
+            // Earlier reads of the same poll may have waited for the end of a hang already.
+            let begun = self.cursor.unwrap_or_else(|| start.plus(reactors::held_up()));
+            let hangs = begun < self.knobs.database_hangs_until && !self.of_log.contains(&words[0]);
+            let done = if hangs { self.knobs.database_hangs_until } else { begun }.plus_nanos(cost_ns);
             match &mut self.cursor {
                 Some(cursor) => (end, *cursor) = (done, done),
-                None => reactors::hold_up(done.since(start)),
+                None => reactors::hold_up(done.since(begun)),
             }
         }
         let words = [self.machine, call as u64, words[0], words[1], words[2]];

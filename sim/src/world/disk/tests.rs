@@ -163,3 +163,19 @@ fn a_job_that_ends_early_because_the_disk_is_quick_again_loses_nothing() {
         assert_eq!(read(&disk.begin_process(), "/var/lib/file").unwrap(), [7; 2000]);
     });
 }
+
+#[test]
+fn the_reads_of_one_poll_wait_for_a_hang_only_once() {
+    let waited = crate::world::in_world(1, |world| async move {
+        let disk = disk(1);
+        let file = create(&disk.begin_process(), "/var/lib/database", b"a");
+        disk.tune(|knobs| knobs.database_hangs_until = clock::now().plus(Duration::from_secs(2)));
+        let reading = async move { (0..50).for_each(|_| file.read_exact_at(&mut [0], 0).unwrap()) };
+        let (reactors, node, began) = (reactors::Reactors::new(1), world.new_node("process"), clock::now());
+        for task in [Box::pin(reading) as quorate_runtime::BoxFuture<'static, ()>, Box::pin(async {})] {
+            node.spawn(reactors.place(0, task)).await.unwrap();
+        }
+        clock::now().since(began)
+    });
+    assert_eq!(waited.as_secs(), 2);
+}
