@@ -26,6 +26,8 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("no leader since the start", "", &[CLUSTERS]),
     ("lost TCP streaming connection", "growth peers outage members", &[STOPS]),
     ("peer became inactive", "growth peers outage members", &[STOPS]),
+    // The refusal of a founder that is still starting can arrive after that founder's own first stream.
+    ("the peer does not know this member yet", "", &[CLUSTERS]),
     ("messages from the peer are dropped", "", &[STOPS]),
     ("failed to send database snapshot", "", &["growth"]),
     ("failed to find remote peer in cluster", "pages", &["members mending"]),
@@ -35,8 +37,8 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("error processing raft message", "peers", &["members"]),
     ("ignored streaming request; ID mismatch", "peers", &[]),
     // Power failures.
-    ("repaired WAL", "", &["times failover"]),
-    ("the log ended in a write that was never acknowledged", "", &["times failover"]),
+    ("repaired WAL", "", &[V3, "times failover v2_keys"]),
+    ("the log ended in a write that was never acknowledged", "", &[V3, "times failover v2_keys"]),
     // Slow members.
     ("leader failed to send out heartbeat on time", "", &["failover"]),
     ("slow fdatasync", "", &["failover"]),
