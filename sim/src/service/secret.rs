@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::reclaim::{erase_request, has_erased};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::ERASED;
 use super::scene::{Scene, wait};
@@ -15,6 +15,8 @@ use crate::world::clock;
 const KEY: &str = "secret";
 const VALUE: &str = "what nobody may read any more";
 const LIMIT: Duration = Duration::from_secs(300);
+/// The volumes may have been full until now. Their members must take the alarm back within this time.
+const ALARM_LIMIT: Duration = Duration::from_secs(10);
 
 pub async fn check(scene: &Scene) {
     let erased = by(clock::now().plus(LIMIT), erase(scene)).await;
@@ -25,7 +27,13 @@ pub async fn check(scene: &Scene) {
 
 async fn erase(scene: &Scene) -> Result<(), Status> {
     let mut kv = scene.kv(1).await;
-    kv.put(pb::PutRequest { key: KEY.into(), value: VALUE.into(), ..Default::default() }).await?;
+    let alarm_ends_by = clock::now().plus(ALARM_LIMIT);
+    while let Err(error) = kv.put(pb::PutRequest { key: KEY.into(), value: VALUE.into(), ..Default::default() }).await {
+        if error.code() != Code::ResourceExhausted || clock::now() > alarm_ends_by {
+            return Err(error);
+        }
+        wait(500).await;
+    }
     // Sometimes it reaches the database first.
     wait(scene.world.dice("secret").below(4000)).await;
     let deleted = kv.delete_range(pb::DeleteRangeRequest { key: KEY.into(), ..Default::default() }).await?;
