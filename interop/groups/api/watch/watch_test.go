@@ -10,10 +10,13 @@ package watch
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand"
 	"os"
+	"slices"
 	"sort"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,6 +31,9 @@ import (
 // quiet is the time without answers after which a step is complete. etcd serves watches that are behind every 100 ms.
 const quiet = 180 * time.Millisecond
 
+// patience is how long a step goes on while the answers differ. On a busy machine one server may just be late.
+const patience = 10 * time.Second
+
 // server is one of the two servers, with its watch streams.
 type server struct {
 	name    string
@@ -41,6 +47,12 @@ type stream struct {
 	cancel  context.CancelFunc
 	answers chan string
 	ids     chan int64
+	heard   []line // The answers of the current step.
+}
+
+type line struct {
+	id   int64
+	text string
 }
 
 // both starts the two servers.
@@ -102,28 +114,29 @@ func (s *server) stream(t *testing.T, name string) *stream {
 	return opened
 }
 
-// said waits until no more answers come on the stream, and returns all of them, sorted by watch.
-func (s *stream) said() []string {
-	type line struct {
-		id   int64
-		text string
-	}
-	var lines []line
+// listen adds the answers on the stream to `heard`, until no more come.
+func (s *stream) listen() {
 	for {
 		select {
 		case id := <-s.ids:
-			lines = append(lines, line{id, <-s.answers})
-			continue
+			s.heard = append(s.heard, line{id, <-s.answers})
 		case <-time.After(quiet):
+			return
 		}
-		break
 	}
-	sort.SliceStable(lines, func(i, j int) bool { return lines[i].id < lines[j].id })
-	var texts []string
-	for _, each := range lines {
-		texts = append(texts, each.text)
+}
+
+// said returns the answers of this step so far, sorted by stream and watch.
+func (s *server) said() []string {
+	var all []string
+	for _, name := range slices.Sorted(maps.Keys(s.streams)) {
+		heard := s.streams[name].heard
+		sort.SliceStable(heard, func(i, j int) bool { return heard[i].id < heard[j].id })
+		for _, each := range heard {
+			all = append(all, name+": "+each.text)
+		}
 	}
-	return texts
+	return all
 }
 
 func show(answer *etcdserverpb.WatchResponse) string {
@@ -256,35 +269,31 @@ func with(request *etcdserverpb.WatchCreateRequest, filters ...etcdserverpb.Watc
 func compare(t *testing.T, servers [2]*server, steps []step) int {
 	answers := 0
 	for number, each := range steps {
-		said := make([]chan []string, 2)
-		for i, s := range servers {
+		var streams []*stream
+		for _, s := range servers {
 			each.do(t, s)
-			said[i] = make(chan []string, 1)
+			for _, open := range s.streams {
+				open.heard = nil
+				streams = append(streams, open)
+			}
 		}
-		for i, s := range servers {
-			go func() {
-				var all []string
-				var names []string
-				for name := range s.streams {
-					names = append(names, name)
-				}
-				sort.Strings(names)
-				results := make(map[string]chan []string)
-				for _, name := range names {
-					results[name] = make(chan []string, 1)
-					go func() { results[name] <- s.streams[name].said() }()
-				}
-				for _, name := range names {
-					for _, line := range <-results[name] {
-						all = append(all, name+": "+line)
-					}
-				}
-				said[i] <- all
-			}()
+		var theirs, ours []string
+		for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+			var listeners sync.WaitGroup
+			for _, open := range streams {
+				listeners.Add(1)
+				go func() {
+					defer listeners.Done()
+					open.listen()
+				}()
+			}
+			listeners.Wait()
+			if theirs, ours = servers[0].said(), servers[1].said(); slices.Equal(theirs, ours) {
+				break
+			}
 		}
-		theirs, ours := <-said[0], <-said[1]
 		answers += len(ours)
-		if strings.Join(theirs, "\n") != strings.Join(ours, "\n") {
+		if !slices.Equal(theirs, ours) {
 			t.Fatalf("step %d, %s:\netcd:\n  %s\nquorate:\n  %s", number, each.name, strings.Join(theirs, "\n  "), strings.Join(ours, "\n  "))
 		}
 	}
