@@ -569,7 +569,12 @@ impl RaftLoop {
         self.propose_held();
         self.ask_for_reads();
         while let Some(work) = self.node.take_work() {
+            let ends_a_question = !work.reads.is_empty();
             self.take(work);
+            if ends_a_question {
+                // Nothing else may wake this loop for the reads that came meanwhile.
+                self.ask_for_reads();
+            }
         }
         self.context.status.is_apply_queue_full.store(self.queues.is_apply_full(), Ordering::Relaxed);
         self.refresh_status();

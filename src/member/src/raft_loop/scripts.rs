@@ -265,7 +265,7 @@ fn describe(message: &Message) -> String {
 
 #[test]
 fn scripts_show_what_they_expect() {
-    for name in ["held_proposals", "delayed_commit", "far_reads", "hanging_database", "full_volume"] {
+    for name in ["held_proposals", "delayed_commit", "far_reads", "next_read", "hanging_database", "full_volume"] {
         let network = Network::default();
         let mut script = Script { voters: (1..=3).map(|id| (id, Voter::new(id, &network))).collect(), network };
         script.settle();
