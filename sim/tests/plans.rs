@@ -65,6 +65,8 @@ fn a_sweep_in_which_little_happens_has_unmet_demands() {
     assert!(unmet(&tally).iter().any(|what| what == "no call of /etcdserverpb.Maintenance/Status was answered"));
     tally.ruled_out = Options { membership: true, ..Options::new(0) }.ruled_out();
     assert!(!unmet(&tally).iter().any(|what| what.contains("quorum_lost")), "it cannot come in such runs");
+    let demands_repairs = |all: &[String]| all.iter().any(|what| what.contains("mark database_repaired"));
+    assert!(demands_repairs(&all) && !demands_repairs(&unmet(&tally)), "no member loses data in such runs");
     tally.runs = RUNS_FOR_CRASHES - 1;
     assert_eq!(unmet(&tally), Vec::<String>::new(), "too few runs to judge");
 }

@@ -193,7 +193,14 @@ impl Evidence {
         let elections = self.elections.iter().map(CallSpan::from);
         let (alarms, operators) = (self.alarms.iter().map(CallSpan::from), self.operators.iter().map(CallSpan::from));
         let (auth, v2) = (self.auth.iter().map(CallSpan::from), self.v2.iter().map(CallSpan::from));
-        operations.chain(leases).chain(locks).chain(elections).chain(alarms).chain(operators).chain(auth).chain(v2)
+        let watches = self.watches.iter().map(|watch| CallSpan {
+            client: watch.client,
+            start: watch.start,
+            end: watch.end,
+            is_answered: !watch.responses.is_empty(),
+        });
+        let calls = operations.chain(leases).chain(locks).chain(elections).chain(alarms);
+        calls.chain(operators).chain(auth).chain(v2).chain(watches)
     }
 }
 

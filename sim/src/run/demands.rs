@@ -7,7 +7,7 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 
 use super::soak::Tally;
-use crate::faults::versions;
+use crate::faults::{lost_data, versions};
 use crate::world::cluster::Depth;
 
 /// The name of every [`mark!`](quorate_runtime::mark!) in the product. A test compares this list with the sources.
@@ -98,6 +98,7 @@ pub const MARKS: &[&str] = &[
     "wal_segment_cut",
     "wal_segment_only_reserved",
     "wal_segment_prepared_in_place",
+    "wal_segment_shortened",
     "wal_torn_tail_cut",
     "watch_answer_in_fragments",
     "watcher_begins_far_back",
@@ -108,6 +109,18 @@ pub const MARKS: &[&str] = &[
     "watchers_in_step_must_catch_up",
     "watchers_wait_for_a_read",
     "write_lost_with_its_leader",
+];
+
+/// The marks that only members with lost data reach.
+const MARKS_OF_MENDING: [&str; 8] = [
+    "damaged_log_shed",
+    "database_repaired",
+    "founded_with_all",
+    "left_for_a_repair",
+    "old_self_removed",
+    "promoted_itself",
+    "repair_overtakes_the_log",
+    "rollback_noticed_at_the_start",
 ];
 
 /// A sweep of at least this many runs must have crashes that lose unsynced bytes, and a torn tail of the log.
@@ -186,7 +199,8 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
     }
     if tally.runs >= RUNS_FOR_ALL {
         unmet.extend(tally.missing_pairs().map(|(fault, workload)| format!("{fault} never met {workload}")));
-        let marks = MARKS.iter().filter(|mark| !tally.marks.contains_key(*mark));
+        let is_ruled_out = |mark| tally.ruled_out.contains(&lost_data::NAME) && MARKS_OF_MENDING.contains(mark);
+        let marks = MARKS.iter().filter(|mark| !tally.marks.contains_key(*mark) && !is_ruled_out(*mark));
         unmet.extend(marks.map(|mark| format!("the mark {mark} was never reached")));
     }
     unmet

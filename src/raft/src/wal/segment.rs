@@ -33,6 +33,10 @@ const FILL_CHUNK_BYTES: usize = 1 << 20;
 /// After so many pieces the file is synced, so that a large write-back does not delay the small syncs of the log.
 const FILL_SYNC_CHUNKS: usize = 4;
 
+/// A segment that is shortened for lack of space takes this part of the free space, but at least these bytes.
+const SHORT_SEGMENT_PART: u64 = 8;
+const SHORT_SEGMENT_BYTES_MIN: u64 = 64 << 10;
+
 static ZEROS: [u8; FILL_CHUNK_BYTES] = [0; FILL_CHUNK_BYTES];
 
 /// The name of a segment: `<seq>-<index>.wal`, both with 16 hexadecimal digits.
@@ -101,6 +105,7 @@ pub(super) fn check_sequence(dir: &Path, segments: &[SegmentName]) -> Result<(),
 pub(super) struct PreparedFile {
     pub(super) path: PathBuf,
     pub(super) file: Box<dyn File>,
+    pub(super) len_bytes: u64,
 }
 
 /// Writes zeros over `from..to`. With `sync`, it syncs on the way and at the end.
@@ -183,11 +188,12 @@ impl Preallocator {
         let which = 0;
         self.ordered = Some(which);
         let rt = self.rt.clone();
-        let path = self.dir.join(PREPARED_NAMES[which]);
+        let (dir, path) = (self.dir.clone(), self.dir.join(PREPARED_NAMES[which]));
         let (segment_bytes, writes_zeros, sync) = (self.segment_bytes, self.writes_zeros, self.sync);
         let shared = self.shared.clone();
         self.worker.submit(Box::new(move || {
-            let prepared = match prepare(&rt, path, segment_bytes, writes_zeros, sync, &shared.abandoned) {
+            let len_bytes = affordable_bytes(&rt, &dir, segment_bytes);
+            let prepared = match prepare(&rt, path, len_bytes, writes_zeros, sync, &shared.abandoned) {
                 Ok(prepared) => Some(prepared),
                 Err(error) => {
                     // Not fatal: the log will make the file itself when it begins the segment, and will report an error
@@ -221,15 +227,15 @@ impl Preallocator {
             }
         }
         mark!("wal_segment_prepared_in_place");
-        self.prepare_now()
+        self.prepare_now(affordable_bytes(&self.rt, &self.dir, self.segment_bytes))
     }
 
     /// Makes a file full of zeros on the calling thread.
-    pub(super) fn prepare_now(&self) -> Result<PreparedFile, WalError> {
+    pub(super) fn prepare_now(&self, len_bytes: u64) -> Result<PreparedFile, WalError> {
         // The worker may still be writing its file, so this one takes the other name.
         let which = self.ordered.map_or(0, |ordered| 1 - ordered);
         let path = self.dir.join(PREPARED_NAMES[which]);
-        prepare(&self.rt, path.clone(), self.segment_bytes, self.writes_zeros, self.sync, &AtomicBool::new(false))
+        prepare(&self.rt, path.clone(), len_bytes, self.writes_zeros, self.sync, &AtomicBool::new(false))
             .map_err(WalError::io("fill with zeros", &path))
     }
 }
@@ -240,10 +246,22 @@ impl Drop for Preallocator {
     }
 }
 
+/// The size of the next segment. The log's old segments go only when the database has their entries, so a segment that
+/// took the space of the database's flush would keep a full member full for ever.
+fn affordable_bytes(rt: &Rt, dir: &Path, segment_bytes: u64) -> u64 {
+    match rt.free_space_bytes(dir) {
+        Ok(free_bytes) if free_bytes / 2 < segment_bytes => {
+            mark!("wal_segment_shortened");
+            (free_bytes / SHORT_SEGMENT_PART).max(SHORT_SEGMENT_BYTES_MIN).min(segment_bytes)
+        }
+        _ => segment_bytes,
+    }
+}
+
 fn prepare(
     rt: &Rt,
     path: PathBuf,
-    segment_bytes: u64,
+    len_bytes: u64,
     writes_zeros: bool,
     sync: bool,
     abandoned: &AtomicBool,
@@ -256,17 +274,17 @@ fn prepare(
     remove_if_there(rt, &path)?;
     let file = rt.open(&path, OpenMode::CreateNew)?;
     // The sync of the segment's header makes the length durable.
-    if !writes_zeros && file.reserve(segment_bytes).is_ok() {
+    if !writes_zeros && file.reserve(len_bytes).is_ok() {
         mark!("wal_segment_only_reserved");
-        return Ok(PreparedFile { path, file });
+        return Ok(PreparedFile { path, file, len_bytes });
     }
-    if let Err(error) = fill_zeros_unless(&*file, 0, segment_bytes, sync, abandoned) {
+    if let Err(error) = fill_zeros_unless(&*file, 0, len_bytes, sync, abandoned) {
         // If the disk is full, other files need this space. An error of the removal is ignored: the error of the write
         // is the one to report.
         let _ = rt.remove_file(&path);
         return Err(error);
     }
-    Ok(PreparedFile { path, file })
+    Ok(PreparedFile { path, file, len_bytes })
 }
 
 fn remove_if_there(rt: &Rt, path: &Path) -> io::Result<()> {

@@ -84,6 +84,7 @@ struct MachineState {
     /// True while the results of finished jobs are held back.
     hold_reports: bool,
     reports: Vec<Report>,
+    free_bytes: Option<u64>,
 }
 
 #[derive(Default)]
@@ -248,6 +249,11 @@ impl TestDisk {
     /// With `true`, jobs on workers run, but their results are held back until [`TestDisk::deliver_reports`].
     pub fn hold_reports(&self, hold: bool) {
         self.state().hold_reports = hold;
+    }
+
+    /// Sets the free space that the disk reports. Writes succeed all the same.
+    pub fn report_free_bytes(&self, free_bytes: u64) {
+        self.state().free_bytes = Some(free_bytes);
     }
 
     /// Delivers the results that were held back.
@@ -461,7 +467,7 @@ impl Disk for TestDisk {
     }
 
     fn free_space_bytes(&self, _path: &Path) -> io::Result<u64> {
-        Ok(u64::MAX)
+        Ok(self.state().free_bytes.unwrap_or(u64::MAX))
     }
 
     fn lock_exclusive(&self, path: &Path) -> io::Result<Box<dyn FileLock>> {

@@ -41,6 +41,8 @@ pub struct Wal {
     /// The segments that still exist; records go to the last one.
     segments: Vec<OpenSegment>,
     tail: Box<dyn File>,
+    /// The size that the last segment may reach.
+    tail_bytes_max: u64,
     /// Where the next record goes.
     offset_bytes: u64,
     /// True if the last segment has records after its header. If it has none, a new segment would not give more room.
@@ -87,7 +89,7 @@ impl Wal {
         let preallocator =
             Preallocator::new(rt.clone(), dir.to_path_buf(), options.segment_bytes, !options.unsafe_no_fsync);
         preallocator.remove_leftovers()?;
-        let prepared = preallocator.prepare_now()?;
+        let prepared = preallocator.prepare_now(options.segment_bytes)?;
         let name = SegmentName { seq: 0, index: LogIndex(0) };
         let metadata = Bytes::from(metadata.encode_to_vec());
         let mut encoder = RecordEncoder::new(0);
@@ -118,6 +120,7 @@ impl Wal {
             snapshots: vec![SnapshotPosition::START],
             segments: vec![segment],
             tail,
+            tail_bytes_max: options.segment_bytes,
             offset_bytes,
             tail_is_used: !first.entries.is_empty(),
             durable: durable_end(name, offset_bytes, options),
@@ -156,6 +159,7 @@ impl Wal {
             snapshots: recovered.snapshots.iter().map(SnapshotPosition::of).collect(),
             segments,
             tail,
+            tail_bytes_max: options.segment_bytes,
             offset_bytes,
             tail_is_used: true,
             durable: durable_end(name, offset_bytes, options),
@@ -308,9 +312,9 @@ impl Wal {
         let entries = self.last_index.next().0.saturating_sub(self.tail_name().index.0).max(1);
         self.preallocator.writes_zeros =
             self.offset_bytes / entries < tunable!("log-large-entry-bytes", LARGE_ENTRY_BYTES);
-        if self.tail_is_used && end_bytes > self.options.segment_bytes {
+        if self.tail_is_used && end_bytes > self.tail_bytes_max {
             self.cut()?;
-        } else if end_bytes > self.options.segment_bytes / 2 {
+        } else if end_bytes > self.tail_bytes_max / 2 {
             self.preallocator.order();
         }
         Ok(())
@@ -372,6 +376,7 @@ impl Wal {
         }
 
         let prepared = self.preallocator.take()?;
+        self.tail_bytes_max = prepared.len_bytes;
         let name = SegmentName { seq: self.tail_name().seq + 1, index: self.last_index.next() };
         self.encoder.clear();
         self.encoder.push_chain();
@@ -430,7 +435,7 @@ fn publish(
     header: &[u8],
     options: WalOptions,
 ) -> Result<(Box<dyn File>, OpenSegment), WalError> {
-    let PreparedFile { path, file } = prepared;
+    let PreparedFile { path, file, .. } = prepared;
     file.write_all_at(header, 0).map_err(WalError::io("write", &path))?;
     if !options.unsafe_no_fsync {
         file.sync_data().map_err(WalError::unsynced(&path))?;

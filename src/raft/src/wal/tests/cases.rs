@@ -157,6 +157,23 @@ fn the_log_goes_on_if_the_next_segment_is_prepared_late_or_not_at_all() {
 }
 
 #[test]
+fn segments_leave_most_of_a_nearly_full_disk_to_the_database() {
+    let (disk, options) = (TestDisk::default(), WalOptions { segment_bytes: 1_000_000, ..small() });
+    let mut wal = create(&disk, options);
+    disk.report_free_bytes(1_040_000);
+    for index in 1..=130 {
+        let entries = vec![entry(index, 1, vec![7; 10_000])];
+        wal.append(&Batch { hard_state: None, entries, sync: true }).unwrap();
+    }
+    assert_eq!(wal.segment_count(), 4);
+    let first = dir().join("0000000000000000-0000000000000000.wal");
+    let mut later = disk.paths().into_iter().filter(|path| *path != first);
+    assert!(later.all(|path| disk.contents(&path).unwrap().len() <= 130_000));
+    drop(wal);
+    assert_eq!(open(&disk, options).unwrap().1.entries.len(), 130);
+}
+
+#[test]
 fn a_batch_larger_than_a_segment_gets_one_of_its_own() {
     let disk = TestDisk::default();
     let mut wal = create(&disk, small());
