@@ -88,12 +88,23 @@ pub async fn trial(world: &Arc<World>, log: Log<'_>, fast_failover: bool) -> Res
     let (served, struck) = quorate_runtime::join!(clients, strike);
     let outage = served.iter().map(|(outage, _)| *outage).max().unwrap_or_default();
     let elections = scene.term() - term;
-    let in_time = trouble.outage_ms.as_ref().is_none_or(|bounds| bounds.contains(&outage.as_millis()));
-    let is_explained = |reason| log().iter().any(|line| line.contains("won an election") && line.contains(reason));
+    let is_explained =
+        |reason: &str| log().iter().any(|line| line.contains("won an election") && line.contains(reason));
+    // Two of four survivors may notice a silence within one round trip, and get two votes each. Then Raft's timer decides.
+    let is_split = scene.cluster.machines.len() == 5
+        && trouble.election == troubles::SILENT_LEADER.election
+        && elections == 2
+        && !is_explained(&format!(" term={} ", term + 1));
+    let timer_ms = if is_split { 2 * u128::from(limits.settings.election_ms) } else { 0 };
+    let in_time = (trouble.outage_ms.as_ref())
+        .is_none_or(|bounds| (*bounds.start()..=bounds.end() + timer_ms).contains(&outage.as_millis()));
     let checks = [
         (OUTAGE, demand(in_time, &format!("a client waited {outage:?}, not {:?} ms", trouble.outage_ms))),
         (OUTAGE, struck),
-        (ELECTIONS, same("the number of elections", elections, u64::from(trouble.election.is_some()))),
+        (
+            ELECTIONS,
+            same("the number of elections", elections - u64::from(is_split), u64::from(trouble.election.is_some())),
+        ),
         (ELECTIONS, demand(trouble.election.is_none_or(is_explained), "the winner has not logged the right reason")),
         (APPLIED_ONCE, served.into_iter().try_for_each(|(_, verdict)| verdict)),
     ];

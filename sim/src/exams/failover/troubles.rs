@@ -59,7 +59,7 @@ const LOST_LEADER: Trouble = Trouble {
     election: Some("the leader's process ended"),
 };
 
-const SILENT_LEADER: Trouble = Trouble {
+pub const SILENT_LEADER: Trouble = Trouble {
     name: "the leader freezes",
     strike: |scene, _| Box::pin(scene.pause(scene.leader, LONG_MS)),
     outage_ms: Some(0..=700),
