@@ -160,8 +160,9 @@ fn the_log_goes_on_if_the_next_segment_is_prepared_late_or_not_at_all() {
 fn segments_leave_most_of_a_nearly_full_disk_to_the_database() {
     let (disk, options) = (TestDisk::default(), WalOptions { segment_bytes: 1_000_000, ..small() });
     let mut wal = create(&disk, options);
+    append(&mut wal, 1, 1..=1);
     disk.report_free_bytes(1_040_000);
-    for index in 1..=130 {
+    for index in 2..=130 {
         let entries = vec![entry(index, 1, vec![7; 10_000])];
         wal.append(&Batch { hard_state: None, entries, sync: true }).unwrap();
     }
