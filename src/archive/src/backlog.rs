@@ -44,6 +44,8 @@ struct State {
     dropped_since: Option<MonoTime>,
     /// The last entry that was seen in the archive.
     archived: u64,
+    /// The last entry of a leader's snapshot that no record follows yet, and since when its state may wait.
+    skipped: Option<(u64, MonoTime)>,
 }
 
 /// Encoded records.
@@ -79,7 +81,7 @@ impl Backlog {
         let mut state = self.state();
         if record.index != state.last + 1 {
             let dropped_since = state.since_after(state.archived).or(state.dropped_since);
-            *state = State { dropped_since, ..State::default() };
+            *state = State { dropped_since, skipped: state.skipped, ..State::default() };
         }
         let before = match state.fingerprints.back() {
             Some(before) => *before,
@@ -87,6 +89,9 @@ impl Backlog {
             // The fingerprint is unknown until the next request.
             None => return,
         };
+        if let Some((_, since)) = state.skipped.take() {
+            state.dropped_since.get_or_insert(since);
+        }
         let is_full = state.open.len() >= CHUNK_BYTES.min(self.bytes_max / 4);
         if state.opened.is_some_and(|(_, since)| is_full || now - since >= CHUNK_TIME) {
             state.seal();
@@ -106,6 +111,22 @@ impl Backlog {
         state.opened.get_or_insert((record.index, now));
         (state.last, state.revision) = (record.index, record.revision);
         record.encode(&mut state.open);
+    }
+
+    /// Tells that a snapshot of the leader has brought the state to the entry `index` at `now`.
+    pub fn skip_to(&self, index: u64, now: MonoTime) {
+        let skipped = &mut self.state().skipped;
+        *skipped = Some((index, skipped.map_or(now, |(_, since)| since)));
+    }
+
+    /// The entry of such a snapshot and the time since which it waits, until a record follows it.
+    pub(crate) fn skipped(&self) -> Option<(u64, MonoTime)> {
+        self.state().skipped
+    }
+
+    /// Tells that the archive reaches the entry `index` of such a snapshot.
+    pub(crate) fn skipped_is_archived(&self, index: u64) {
+        self.state().skipped.take_if(|(skipped, _)| *skipped == index);
     }
 
     /// The fingerprint of this member's log at an entry, if it is known.

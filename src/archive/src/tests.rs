@@ -246,6 +246,20 @@ fn a_full_backlog_drops_its_oldest_entries_and_still_counts_their_age() {
 }
 
 #[test]
+fn the_state_of_a_leaders_snapshot_waits_for_the_archive_too() {
+    let (backlog, at) = (Backlog::new(1 << 20), |secs| MonoTime::from_nanos(0) + Duration::from_secs(secs));
+    backlog.skip_to(50, at(1));
+    backlog.skip_to(99, at(2));
+    backlog.skipped_is_archived(50);
+    assert_eq!(backlog.skipped(), Some((99, at(1))));
+    backlog.push(&LOG.record(100), at(60));
+    assert_eq!(
+        (backlog.skipped(), backlog.since_after(98), backlog.since_after(99)),
+        (None, Some(at(1)), Some(at(60)))
+    );
+}
+
+#[test]
 fn a_snapshot_of_the_leader_does_not_end_the_wait_of_older_entries() {
     let at = |secs| MonoTime::from_nanos(0) + Duration::from_secs(secs);
     for (archived, waits_since) in [(3, 4), (5, 60)] {

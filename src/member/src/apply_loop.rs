@@ -297,6 +297,9 @@ impl ApplyLoop {
         self.context.v2_clock.restart(self.store.reader().v2_time(), self.context.rt.mono_now());
         self.context.status.applied.store(index.0, Ordering::Release);
         self.context.metrics.snapshot_applies.set(0);
+        if let Some(feed) = &self.context.archive {
+            feed.skipped_to(index);
+        }
         mark!("snapshot_installed");
         let (applied, term) = self.store.applied();
         tracing::info!(

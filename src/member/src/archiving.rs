@@ -41,6 +41,11 @@ impl ArchiveFeed {
         let time_ms = self.rt.wall_now().unix_millis();
         self.backlog.push(&Record { index: index.0, term: term.0, revision: revision.0, time_ms, kind, data }, now);
     }
+
+    /// Tells that a snapshot of the leader has brought the state to the entry `index`.
+    pub fn skipped_to(&self, index: LogIndex) {
+        self.backlog.skip_to(index.0, self.rt.mono_now());
+    }
 }
 
 /// The fingerprint at the entry `applied`. `None` unless `entries` have a request before it, and no membership change since:

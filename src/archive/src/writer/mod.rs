@@ -270,7 +270,8 @@ impl Archiver {
         let unchecked = position.and_then(|position| position.checked_at).map(overdue);
         // One step writes an entry, and a later one looks for it.
         let unseen = self.backlog.since_after(seen).map(|since| overdue(since) + self.settings.interval * 2);
-        let all = [doubt_since, self.backlog.since_after(tail), unseen, unchecked];
+        let skipped = self.backlog.skipped().map(|(_, since)| since);
+        let all = [doubt_since, self.backlog.since_after(tail), unseen, unchecked, skipped];
         all.into_iter().flatten().fold(self.rt.mono_now(), MonoTime::min)
     }
 

@@ -128,7 +128,7 @@ impl<'a> PieceWriter<'a> {
         }
         // A leader that has lost its quorum still has entries to write.
         let leads = leader == Some(*own) || (leader.is_none() && was_writing);
-        let has_work = self.of.is_in_doubt() || self.unseen_since().is_some();
+        let has_work = self.of.is_in_doubt() || self.unseen_since().is_some() || backlog.skipped().is_some();
         let has_news = self.of.wants_look.swap(false, Ordering::Relaxed) || has_changed || (leads && !was_writing);
         self.is_calm &= !has_news && !self.of.is_in_doubt();
         let look_every = match self.is_calm {
@@ -197,6 +197,7 @@ impl<'a> PieceWriter<'a> {
                 }
             }
         }
+        self.look_for_skipped().await?;
         let others = self.follow().await?;
         let leader = of.source.leader();
         if others.iter().any(|other| Some(*other) == leader || *other < of.own) {
@@ -214,6 +215,19 @@ impl<'a> PieceWriter<'a> {
             self.stands_in = true;
         }
         self.looked_at = Some(began_at);
+        Ok(())
+    }
+
+    /// After a leader's snapshot, no fingerprint is known until the next request. So the index alone must do.
+    async fn look_for_skipped(&self) -> Result<(), ArchiveError> {
+        let Archiver { archive, backlog, cluster, .. } = self.of;
+        let Some((index, _)) = backlog.skipped() else { return Ok(()) };
+        let Some(newest) = archive.series().await?.into_iter().rfind(|name| name.cluster == *cluster) else {
+            return Ok(());
+        };
+        if !archive.pieces(newest.id, index).await?.is_empty() && !archive.snapshots(newest.id).await?.is_empty() {
+            backlog.skipped_is_archived(index);
+        }
         Ok(())
     }
 
