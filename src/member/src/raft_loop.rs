@@ -242,6 +242,9 @@ impl RaftLoop {
                 () = &mut tick => {
                     let late = rt.mono_now().max(next_tick) - next_tick;
                     self.node.on_missed_ticks(late.div_duration_f32(self.context.limits.heartbeat) as usize);
+                    if late > self.context.limits.heartbeat {
+                        self.log.stall.on_pause(late, rt.mono_now());
+                    }
                     self.on_tick(&mut proposals);
                     next_tick = next_tick.max(rt.mono_now()) + self.context.limits.heartbeat;
                     tick = rt.sleep_until(next_tick);

@@ -33,6 +33,11 @@ impl LogStall {
         self.since = None;
     }
 
+    /// Notes that the whole process has stood still for `pause`. That is not the disk's fault.
+    pub fn on_pause(&mut self, pause: Duration, now: MonoTime) {
+        self.since = self.since.map(|since| (since + pause).min(now));
+    }
+
     /// Hands leadership over if this member, `own`, leads and its write has taken longer than `limit`. The raft loop
     /// calls this on each tick.
     pub fn hand_over_if_stalled(&self, node: &mut Node, own: MemberId, now: MonoTime, limit: Duration) {
