@@ -29,6 +29,7 @@ pub struct OwnTrouble {
     /// Since when the apply loop has waited for the disk after this entry.
     stall: Option<(MonoTime, LogIndex)>,
     has_told_of_stall: bool,
+    has_handed_over_in_stall: bool,
 }
 
 impl OwnTrouble {
@@ -87,7 +88,7 @@ impl RaftLoop {
         let going_on = self.trouble.stall.filter(|(_, after)| *after == applied);
         self.trouble.stall = waits.then(|| going_on.unwrap_or((now, applied)));
         let Some(stalled) = self.trouble.stall.map(|(since, _)| now - since).filter(|time| *time >= election) else {
-            self.trouble.has_told_of_stall = false;
+            (self.trouble.has_told_of_stall, self.trouble.has_handed_over_in_stall) = (false, false);
             return;
         };
         if !std::mem::replace(&mut self.trouble.has_told_of_stall, true) {
@@ -95,8 +96,11 @@ impl RaftLoop {
             tracing::warn!(stalled_ms, "committed entries cannot be applied: the database waits for its disk");
         }
         let (led_for, pause) = self.trouble.term_and_pause(now, election);
-        let is_due = led_for >= pause.min(STALLED_PAUSE_TIMEOUTS * election) && !bug!("leader-stays-without-applying");
-        if let Some(successor) = self.live_successor().filter(|_| is_due) {
+        // Its predecessor could not know of the stall. Only once, or stalled members would pass the lead round for ever.
+        let passes_on = stalled > led_for && !self.trouble.has_handed_over_in_stall;
+        let is_due = passes_on || led_for >= pause.min(STALLED_PAUSE_TIMEOUTS * election);
+        if let Some(successor) = self.live_successor().filter(|_| is_due && !bug!("leader-stays-without-applying")) {
+            self.trouble.has_handed_over_in_stall = true;
             mark!("leader_that_cannot_apply_lets_go");
             tracing::warn!(
                 local_member_id = %self.context.own,

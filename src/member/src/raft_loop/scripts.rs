@@ -140,7 +140,9 @@ impl Voter {
         self.waiting.retain(|number, answer| {
             answer.try_recv().map(|result| writeln!(output, "    n{id} answers read {number}: {result:?}")).is_err()
         });
-        while let Ok(message) = self.from_raft.try_recv() {
+        while !self.status.apply_waits_for_disk.load(Ordering::Relaxed)
+            && let Ok(message) = self.from_raft.try_recv()
+        {
             let RaftToApply::Committed(entries) = message else { continue };
             for entry in entries {
                 let what = match entry.payload {
@@ -265,7 +267,8 @@ fn describe(message: &Message) -> String {
 
 #[test]
 fn scripts_show_what_they_expect() {
-    for name in ["held_proposals", "delayed_commit", "far_reads", "next_read", "hanging_database", "full_volume"] {
+    let of_troubles = ["hanging_database", "hanging_successor", "full_volume"];
+    for name in ["held_proposals", "delayed_commit", "far_reads", "next_read"].into_iter().chain(of_troubles) {
         let network = Network::default();
         let mut script = Script { voters: (1..=3).map(|id| (id, Voter::new(id, &network))).collect(), network };
         script.settle();
