@@ -124,6 +124,8 @@ def changes(watch):
     """Returns (revision, key, value) for each event. The value of a deleted key is None."""
     seen = []
     for line in watch.lines():
+        if not line.startswith("{"):
+            raise AssertionError(f"the watch has printed {line!r}")
         for event in json.loads(line).get("Events") or []:
             row = event["kv"]
             seen.append((row["mod_revision"], text(row["key"]), None if event.get("type") == 1 else text(row.get("value", ""))))
