@@ -76,7 +76,9 @@ pub async fn trial(world: &Arc<World>, log: Log<'_>, fast_failover: bool) -> Res
     let (term, is_over) = (scene.term(), Cell::new(false));
     let spared =
         (trouble.spares)(leader, follower).into_iter().chain(followers).filter(|_| trouble.outage_ms.is_some());
-    let clients = join_all(spared.map(|machine| clients(&scene, machine, &is_over)));
+    // An etcd would refuse none of these calls: it believes in a dead leader for an election timeout.
+    let wants_leader = trouble.name == troubles::LOST_LEADER.name;
+    let clients = join_all(spared.map(|machine| clients(&scene, machine, wants_leader, &is_over)));
     let strike = async {
         wait(200).await;
         world.tell(format!("the trouble: {}", trouble.name));
@@ -121,8 +123,9 @@ pub async fn trial(world: &Arc<World>, log: Log<'_>, fast_failover: bool) -> Res
 
 /// Writes, reads and renews at one member until the trouble is over. Returns the longest wait, and the verdict on the
 /// answers.
-async fn clients(scene: &Scene, machine: u64, is_over: &Cell<bool>) -> (Duration, Verdict) {
+async fn clients(scene: &Scene, machine: u64, wants_leader: bool, is_over: &Cell<bool>) -> (Duration, Verdict) {
     let examiner = scene.examiner(machine);
+    let examiner = if wants_leader { examiner.with("hasleader", "true") } else { examiner };
     let key = json!({"key": base64(format!("of m{machine}"))});
     let (longest, puts) = (Cell::new(Duration::ZERO), Cell::new(0));
     let repeat = async |pause_ms, call: &dyn Fn() -> LocalBoxFuture<'static, Verdict>| {

@@ -50,7 +50,7 @@ pub struct Trouble {
 /// Longer than Raft's own timer ever waits.
 const LONG_MS: u64 = 2500;
 
-const LOST_LEADER: Trouble = Trouble {
+pub const LOST_LEADER: Trouble = Trouble {
     name: "the leader is killed",
     prepare: |_, _| {},
     strike: |scene, _| Box::pin(scene.for_a_while(Action::Kill(scene.leader), LONG_MS, Action::Start(scene.leader))),
