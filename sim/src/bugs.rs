@@ -805,6 +805,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "calls-refused-in-a-fast-failover",
+        source: "found here: on real processes",
+        what: "a call that requires a leader is refused in the moment between a dead leader and its successor",
+        checker: APPLIED_ONCE,
+        membership: false,
+    },
+    Bug {
         name: "forwarded-for-any-term",
         source: "F-23",
         what: "a write is repeated although the old leader can still pass it on",

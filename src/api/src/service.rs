@@ -7,7 +7,6 @@ use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
@@ -126,26 +125,6 @@ impl ApiService {
         })
     }
 
-    /// True while an etcd would still believe in the leader that this member has lost.
-    fn has_just_lost_its_leader(&self) -> bool {
-        let member = &self.api.member;
-        member.raft_status().leader.is_none()
-            && member.read_age().is_some_and(|age| age < member.config().election_timeout())
-    }
-
-    /// Answers `request` after a fast failover. etcd's client ends a watch for good if it is refused for lack of a
-    /// leader, and it comes here from the dead leader at just this moment.
-    fn await_successor(&self, request: Request<RequestBody>) -> ResponseFuture {
-        const LOOK_EVERY: Duration = Duration::from_millis(5);
-        let service = self.clone();
-        Box::pin(async move {
-            while service.has_just_lost_its_leader() {
-                service.api.member.runtime().sleep(LOOK_EVERY).await;
-            }
-            service.answer(request).await
-        })
-    }
-
     /// Passes `request` to `dispatch` or to `router`, as the listener's traffic allows.
     fn answer(&self, request: Request<RequestBody>) -> ResponseFuture {
         let (api, remote) = (self.api.clone(), self.remote.clone());
@@ -216,12 +195,6 @@ where
 
     fn call(&mut self, request: Request<B>) -> ResponseFuture {
         let request = RequestBody::of(&self.api, request);
-        if self.must_hold(request.uri().path()) {
-            self.hold(request)
-        } else if self.has_just_lost_its_leader() && admission::wants_leader(request.headers()) {
-            self.await_successor(request)
-        } else {
-            self.answer(request)
-        }
+        if self.must_hold(request.uri().path()) { self.hold(request) } else { self.answer(request) }
     }
 }

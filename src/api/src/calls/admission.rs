@@ -7,7 +7,10 @@
 //! Two kinds of requests do not pass here: pages of plain HTTP, which `access` checks, and requests of other members
 //! (`peer`). Locks and elections call the handlers of KV and Lease directly; only the original call is admitted.
 
+use std::time::Duration;
+
 use http::{HeaderMap, HeaderName};
+use quorate_runtime::bug;
 use quorate_types::Error;
 use tonic::Status;
 
@@ -20,18 +23,31 @@ const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// The header with the version of the client library. Any valid UTF-8 is accepted.
 pub const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 
-/// Returns `call` if this member may answer it now. Otherwise counts it as failed and returns the error for the client.
+/// How often a call that waits for a fast failover looks for the new leader. Calls wait so only for one election timeout.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// Succeeds if this member may answer `call` now. Otherwise counts it as failed and returns the error for the client.
 ///
 /// `headers` are those of the call. `learner_may` says whether a learner may answer it.
-pub fn admit(api: &Api, mut call: MeteredCall, headers: &HeaderMap, learner_may: bool) -> Result<MeteredCall, Status> {
-    match check(api, headers, learner_may) {
-        Ok(()) => Ok(call),
-        Err(error) => {
-            let status = errors::status(error);
-            call.finish(status.code());
-            Err(status)
+pub async fn admit(api: &Api, call: &mut MeteredCall, headers: &HeaderMap, learner_may: bool) -> Result<(), Status> {
+    loop {
+        match check(api, headers, learner_may) {
+            Ok(()) => return Ok(()),
+            // etcd's client ends a watch for good at this error, and it comes here from the dead leader at just this moment.
+            Err(Error::NoLeader) if has_just_lost_its_leader(api) => api.rt.sleep(LOOK_EVERY).await,
+            Err(error) => {
+                let status = errors::status(error);
+                call.finish(status.code());
+                return Err(status);
+            }
         }
     }
+}
+
+/// True while an etcd would still believe in the leader that this member has lost.
+fn has_just_lost_its_leader(api: &Api) -> bool {
+    api.member.read_age().is_some_and(|age| age < api.member.config().election_timeout())
+        && !bug!("calls-refused-in-a-fast-failover")
 }
 
 fn check(api: &Api, headers: &HeaderMap, learner_may: bool) -> Result<(), Error> {

@@ -175,16 +175,18 @@ pub fn bidi(call: GrpcCall, handler: fn(Arc<Api>, RequestStream, LeaderLost) -> 
         Ok(encoding) => encoding,
         Err(status) => return now(respond::refuse(status)),
     };
-    let metered = api.metrics.begin_stream(method, &parts.headers).with_deadline(deadline.clone());
-    let metered = match admit(&api, metered, &parts.headers, false) {
-        Ok(metered) => metered,
-        Err(status) => return now(respond::refuse(status)),
-    };
-    let requests = MessageReader::new(body, encoding, api.message_bytes_max);
-    let incoming = RequestStream { requests, counter: metered.received_counter(), remote };
-    let leader_lost = api.leader_watch.lost(admission::wants_leader(&parts.headers));
-    let messages = until_deadline(deadline, handler(api, incoming, leader_lost));
-    now(respond::answer(ApiBody::stream(messages, metered)))
+    let mut metered = api.metrics.begin_stream(method, &parts.headers).with_deadline(deadline.clone());
+    Box::pin(async move {
+        let admitted = deadline::in_time(deadline.as_ref(), admit(&api, &mut metered, &parts.headers, false)).await;
+        if let Err(status) = admitted.unwrap_or_else(|| Err(deadline::time_is_over())) {
+            return Ok(respond::refuse(status));
+        }
+        let requests = MessageReader::new(body, encoding, api.message_bytes_max);
+        let incoming = RequestStream { requests, counter: metered.received_counter(), remote };
+        let leader_lost = api.leader_watch.lost(admission::wants_leader(&parts.headers));
+        let messages = until_deadline(deadline, handler(api, incoming, leader_lost));
+        Ok(respond::answer(ApiBody::stream(messages, metered)))
+    })
 }
 
 /// A call that has passed `admission`, with its decoded request.
@@ -212,8 +214,8 @@ where
     let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests).await?;
     elements::check(method, &message, api.elements_max)?;
     let request: Q = frame::decode(message.clone())?;
-    let metered = api.metrics.begin(method, &parts.headers, message.len());
-    let mut metered = admit(api, metered, &parts.headers, learner_may(&request))?;
+    let mut metered = api.metrics.begin(method, &parts.headers, message.len());
+    admit(api, &mut metered, &parts.headers, learner_may(&request)).await?;
     // Boxed, because each call copies this future.
     if api.member.is_out_of_touch()
         && let Some(status) = Box::pin(elsewhere::refusal(api, method, &parts.headers, &message)).await
