@@ -19,7 +19,7 @@ const REMEMBERED_TIMEOUTS: u32 = 300;
 /// The longest pause between two hand-overs is two to this power, in election timeouts.
 const DOUBLINGS_MAX: usize = 6;
 /// A leader that cannot apply renews no lease, so its pause is at most this many election timeouts.
-const STALLED_PAUSE_TIMEOUTS: u32 = 4;
+const STALLED_PAUSE_TIMEOUTS: u32 = 2;
 
 /// What the raft loop remembers for these decisions.
 #[derive(Default)]
