@@ -55,3 +55,21 @@ impl LogStall {
         node.transfer_leader(successor);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_of_the_process_does_not_count_as_time_of_the_write() {
+        let (mut stall, second) = (LogStall::default(), Duration::from_secs(1));
+        let at = |secs: u32| MonoTime::from_nanos(0) + secs * second;
+        stall.on_pause(second, at(1));
+        assert_eq!(stall.since, None);
+        stall.begin(at(1));
+        stall.on_pause(5 * second, at(8));
+        assert_eq!(stall.since, Some(at(6)));
+        stall.on_pause(5 * second, at(9));
+        assert_eq!(stall.since, Some(at(9)), "the pause began before the write");
+    }
+}
