@@ -511,13 +511,17 @@ impl Recorder {
         state.observations.iter().filter(is_kept).cloned().collect()
     }
 
-    /// The watches that began after all losses, in the order in which they began. A watch that is still open ends now.
+    /// The watches, in the order in which they began. A watch that is still open ends now, and one that began before a
+    /// loss ends with it.
     pub fn watches(&self) -> Vec<watch::WatchHistory> {
         let state = lock(&self.state);
-        let is_kept = |watch: &&watch::WatchHistory| state.losses.iter().all(|loss| watch.start >= loss.at);
         let until_now =
             |watch: &watch::WatchHistory| watch::WatchHistory { end: watch.end.min(clock::now()), ..watch.clone() };
-        state.watches.iter().filter(is_kept).map(until_now).collect()
+        state
+            .watches
+            .iter()
+            .map(|watch| state.losses.iter().fold(until_now(watch), watch::WatchHistory::before))
+            .collect()
     }
 
     /// All declared losses, in order.

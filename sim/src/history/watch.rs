@@ -6,6 +6,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::contains;
 use crate::world::clock::SimTime;
+use crate::world::loss::DeclaredLoss;
 
 /// One watch, from the request that created it to the last response that its client read. If a client resumes a watch
 /// on another stream, that is another watch.
@@ -35,6 +36,20 @@ impl WatchHistory {
     /// Every event of the watch with its time.
     pub fn events(&self) -> impl Iterator<Item = (SimTime, &Event)> {
         self.responses.iter().flat_map(|(at, response)| response.events.iter().map(move |event| (*at, event)))
+    }
+
+    /// The part of the watch that `loss` has left valid. The survivor may lack entries that make no revision, such as
+    /// compactions. So the part ends before the survivor's revision, and before a cancellation.
+    pub(super) fn before(mut self, loss: &DeclaredLoss) -> Self {
+        if self.start < loss.at {
+            let is_valid = |response: &pb::WatchResponse| {
+                !response.canceled && response.header.as_ref().is_none_or(|header| header.revision < loss.revision)
+            };
+            let valid = self.responses.iter().take_while(|(at, response)| *at < loss.at && is_valid(response)).count();
+            self.responses.truncate(valid);
+            self.end = self.end.min(loss.at);
+        }
+        self
     }
 
     /// True if the watch covers the key `name`. As in etcd, an empty key in the request means the smallest key.

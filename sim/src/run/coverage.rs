@@ -34,7 +34,10 @@ pub fn of(
             let Some(newest) = calls.partition_point(|call| call.start <= at).checked_sub(1) else {
                 continue;
             };
-            if calls[newest].end > at && last_answered.is_some_and(|last| last > newest) {
+            // An older call may still be open, too: a watch.
+            let is_under_way =
+                calls[newest].end > at || calls[..newest].iter().any(|call| call.is_answered && call.end > at);
+            if is_under_way && last_answered.is_some_and(|last| last > newest) {
                 pairs.insert((fault, workload));
             }
         }
