@@ -175,10 +175,15 @@ async fn insist(client: &mut SimClient) {
     let until = clock::now().plus_nanos(PATIENCE.as_nanos() as u64);
     while client.goes_on() && clock::now() < until && client.is_far_behind(&address) {
         if let Some(connection) = client.connection_to(address.clone()).await {
-            let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
-            while let Some(Ok(_)) = within(PATIENCE, maintenance.defragment(pb::DefragmentRequest {})).await
-                && client.is_far_behind(&address)
-            {}
+            let (client, address, connection) = (&*client, &address, &connection);
+            let repeat = || async move {
+                let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
+                while let Some(Ok(_)) = within(PATIENCE, maintenance.defragment(pb::DefragmentRequest {})).await
+                    && client.is_far_behind(address)
+                {}
+            };
+            // With two callers, one is waiting when the leader's snapshot arrives.
+            quorate_runtime::join!(repeat(), repeat());
         }
         clock::sleep(AGAIN).await;
     }
