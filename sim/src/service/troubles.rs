@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::BYSTANDER;
 use super::plan::Trouble;
 use super::scene::{LARGE_VOLUME_BYTES, SYNC, Scene, steady, wait};
 use crate::actions::Action;
@@ -14,6 +15,11 @@ use crate::world::net::MachineId;
 const LASTS: Duration = Duration::from_secs(9);
 /// The time in which a member must have caught up after its trouble, besides some round trips.
 const RECOVERY: Duration = Duration::from_secs(6);
+
+/// A member that is still behind then may be getting a snapshot of 16 MiB: a round trip for each window of the
+/// network, and a read for each page.
+const SNAPSHOT_WINDOWS: u32 = 64;
+const SNAPSHOT_PAGES: u32 = 4096;
 
 const SLOW_SYNC: Duration = Duration::from_millis(200);
 const TURN: Duration = Duration::from_secs(3);
@@ -35,9 +41,9 @@ pub async fn strike(scene: &Scene) {
         }
         // Several members suffer at once, each in its own way.
         let troubles = [*trouble, *dice.pick(&[Trouble::VolumeFills, Trouble::Freezes]), Trouble::VolumeFills];
-        let victims = minority(scene, &mut dice).into_iter().zip(troubles);
+        let victims = minority(scene, &mut dice);
         let recovery = RECOVERY + 16 * scene.plan.round_trip + 1000 * scene.plan.read;
-        let suffering = victims.map(|(machine, trouble)| {
+        let suffering = victims.iter().copied().zip(troubles).map(|(machine, trouble)| {
             scene.make_sick(machine, LASTS + recovery);
             suffer(scene, machine, trouble, dice.fork("victim"))
         });
@@ -45,10 +51,26 @@ pub async fn strike(scene: &Scene) {
         scene.write_pause.set(if *trouble == Trouble::DatabaseHangs { SHORT_WRITE_PAUSE } else { WRITE_PAUSE });
         suffering.await;
         scene.write_pause.set(WRITE_PAUSE);
-        clock::sleep(recovery).await;
+        await_recovery(scene, &victims, recovery).await;
     }
     // The members that have recovered must serve, too.
     wait(3000).await;
+}
+
+/// Waits until the victims are healthy, so that the next trouble leaves a healthy majority.
+async fn await_recovery(scene: &Scene, victims: &[MachineId], recovery: Duration) {
+    let revision = |machine| scene.cluster.machine(machine).member().map_or(0, |member| member.view().revision().0);
+    let missed = scene.voters().map(revision).max().unwrap_or_default();
+    let behind = || victims.iter().copied().filter(|victim| revision(*victim) < missed);
+    clock::sleep(recovery).await;
+    if behind().next().is_some() {
+        let snapshot = SNAPSHOT_WINDOWS * scene.plan.round_trip + SNAPSHOT_PAGES * scene.plan.read;
+        behind().for_each(|victim| scene.make_sick(victim, snapshot));
+        clock::sleep(snapshot).await;
+    }
+    if let Some(victim) = behind().next() {
+        scene.violate(BYSTANDER, format!("m{victim} has not caught up with revision {missed} after its trouble"));
+    }
 }
 
 /// Draws as many voters as may fail, or only the learner, or both.
