@@ -596,11 +596,11 @@ mod tests {
             recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 2 });
             assert_eq!((recorder.operations().len(), recorder.newest_revision()), (1, 2));
             assert_eq!(recorder.unexplained(2, 4), [3, 4], "another call may have made them since");
-            assert_eq!(recorder.watches().len(), 0);
+            assert_eq!(recorder.watches().len(), 1, "its part before the loss stays");
             second().await;
             recorder.begin_watch(1, 2, pb::WatchCreateRequest::default());
             put_at(3);
-            assert_eq!((recorder.operations().len(), recorder.watches().len()), (2, 1));
+            assert_eq!((recorder.operations().len(), recorder.watches().len()), (2, 2));
             assert_eq!(recorder.unexplained(2, 3), Vec::<i64>::new());
         });
     }
