@@ -55,7 +55,13 @@ func (v volume) leave(free int64) {
 	end, err := file.Seek(0, io.SeekEnd)
 	v.c.Must(err)
 	if more := v.free() - free; more > 0 {
-		v.c.Must(syscall.Fallocate(int(file.Fd()), 0, end, more))
+		err := syscall.Fallocate(int(file.Fd()), 0, end, more)
+		// The member may take space after the look at the volume.
+		for errors.Is(err, syscall.ENOSPC) && more > 1 {
+			more = max(min(more-1, v.free()-free), 1)
+			err = syscall.Fallocate(int(file.Fd()), 0, end, more)
+		}
+		v.c.Must(err)
 	} else {
 		v.c.Must(file.Truncate(end + more))
 	}
