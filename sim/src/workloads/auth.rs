@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
@@ -260,7 +261,11 @@ fn draw_request(client: &mut SimClient, mark: &str) -> KvRequest {
             let value = client.value(mark, 0);
             Op::RequestPut(pb::PutRequest { key, value, prev_kv, ..Default::default() })
         }
-        5 => Op::RequestDeleteRange(pb::DeleteRangeRequest { key, prev_kv, ..Default::default() }),
+        5 => {
+            // The end is a key of this workload too, so the keys of locks and lists stay.
+            let range_end = if client.dice.percent(50) { client.key() } else { Bytes::new() };
+            Op::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv })
+        }
         _ => {
             let (key, range_end) = draw_bounds(client);
             Op::RequestRange(pb::RangeRequest { key, range_end, ..Default::default() })
