@@ -8,7 +8,7 @@ use quorate_types::Revision;
 use serde::Serialize;
 
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, CommandOutput, Format};
+use crate::output::{self, CommandOutput, Format, Out};
 use crate::overlay;
 use crate::stopped::{ClaimedMember, DatabaseKind, Owner, Patience, data_dir_of};
 
@@ -46,6 +46,7 @@ pub async fn run(
     revision: i64,
     patience: Patience,
     format: Format,
+    out: Out<'_>,
 ) -> Outcome {
     let is_dir = rt.metadata(path).map_err(Failure::io("stat", path))?.is_dir;
     let above = overlay::read_only(rt);
@@ -62,7 +63,8 @@ pub async fn run(
         of_file(rt, &database, revision)?
     };
     let HashKv { hash, hash_revision, compact_revision, .. } = hash;
-    output::print(&HashOutput { hash, hash_revision: hash_revision.0, compact_revision: compact_revision.0 }, format)
+    let answer = HashOutput { hash, hash_revision: hash_revision.0, compact_revision: compact_revision.0 };
+    output::print(&answer, format, out)
 }
 
 /// The hash of a database or a snapshot.

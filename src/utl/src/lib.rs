@@ -61,6 +61,7 @@ use dump::db::RecordFilter;
 use dump::wal::EntryFilter;
 use failure::{ExitStatus, Failure, Outcome};
 use migrate::Release;
+use output::Out;
 use quorate_runtime::Rt;
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 use snapshot::restore::RestoreOptions;
@@ -98,7 +99,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// # Errors
 /// The text says what is wrong, and what the operator can do.
 pub async fn run_on(rt: &Rt, words: &[&str]) -> Result<(), String> {
-    run_saying(rt, words, &convert::say_in_log).await
+    run_saying(rt, words, &convert::say_in_log, &output::write_out).await
 }
 
 /// Runs a command about an archive as [`run_on`] does, and returns what it prints, in one line.
@@ -111,7 +112,20 @@ pub async fn output_on(rt: &Rt, words: &[&str]) -> Result<String, String> {
         said.borrow_mut().extend(line.split_whitespace().flat_map(|word| [word, " "]));
         Ok(())
     };
-    run_saying(rt, words, &say).await.map_err(|error| said.take() + &error).map(|()| said.take())
+    run_saying(rt, words, &say, &output::write_out).await.map_err(|error| said.take() + &error).map(|()| said.take())
+}
+
+/// Runs `dump`, `hashkv` or `snapshot status` as [`run_on`] does, and returns what it prints.
+///
+/// # Errors
+/// As [`run_on`].
+pub async fn answer_on(rt: &Rt, words: &[&str]) -> Result<String, String> {
+    let answer = std::cell::RefCell::new(String::new());
+    let out = |text: &str| {
+        answer.borrow_mut().push_str(text);
+        Ok(())
+    };
+    run_saying(rt, words, &convert::say_in_log, &out).await.map(|()| answer.take())
 }
 
 /// Examines a data directory as `check` does, on a runtime of the caller. Returns a text for each fault.
@@ -123,14 +137,14 @@ pub async fn check_on(rt: &Rt, data_dir: &std::path::Path) -> Result<Vec<String>
     report.map(|report| report.faults).map_err(|failure| failure.text(". "))
 }
 
-async fn run_saying(rt: &Rt, words: &[&str], say: Say<'_>) -> Result<(), String> {
+async fn run_saying(rt: &Rt, words: &[&str], say: Say<'_>, out: Out<'_>) -> Result<(), String> {
     let program = "quorateutl";
     let executed = async {
         match cli::parse(program, [program].iter().chain(words).map(OsString::from).collect())? {
             CliAction::Help(text) => output::write_out(&text),
             CliAction::Command(names, values) => {
                 let names: Vec<&str> = names.iter().map(String::as_str).collect();
-                execute(rt, program, &names, &values, say).await
+                execute(rt, program, &names, &values, say, out).await
             }
         }
     };
@@ -149,7 +163,7 @@ pub async fn back_up_on(rt: &Rt, request: BackupRequest) -> Result<(), String> {
 async fn execute_for_member(rt: &Rt, program: &str, names: &[&str], values: &Values) -> Outcome {
     let data_dir = data_dir(values);
     let say = |line: String| output::write_out(&(line + "\n"));
-    execute(&ownership::for_member_in(rt, &data_dir), program, names, values, &say).await?;
+    execute(&ownership::for_member_in(rt, &data_dir), program, names, values, &say, &output::write_out).await?;
     if names == ["backup"] {
         ownership::give_copy(&data_dir, &values.required_path("to")?);
     }
@@ -171,7 +185,7 @@ fn logged<T>(work: impl FnOnce() -> T) -> T {
     tracing::subscriber::with_default(subscriber, work)
 }
 
-async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: Say<'_>) -> Outcome {
+async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: Say<'_>, out: Out<'_>) -> Outcome {
     let wal_dir = values.path("wal-dir");
     let decrypted = |path: &std::path::Path| Decrypted::open(rt, path, &values.text("identity")).map_err(Failure::new);
     match names {
@@ -182,7 +196,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
                 return Err(Failure::with_status(ExitStatus::BadArguments, what));
             };
             let file = decrypted(file)?;
-            snapshot::status::run(rt, &file.path, values.format()?).map_err(|failure| file.blame(failure))
+            snapshot::status::run(rt, &file.path, values.format()?, out).map_err(|failure| file.blame(failure))
         }
         ["archive", command] => {
             let location = match (values.is_given("archive"), &values.words()[..]) {
@@ -203,7 +217,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
             let (path, revision) = (values.only_word()?, values.number("rev")?.unwrap_or(0));
             let file = decrypted(&path)?;
             let hashed =
-                hashkv::run(rt, &file.path, wal_dir, revision.cast_signed(), values.patience()?, values.format()?);
+                hashkv::run(rt, &file.path, wal_dir, revision.cast_signed(), values.patience()?, values.format()?, out);
             hashed.await.map_err(|failure| file.blame(failure))
         }
         ["defrag"] => defrag::run(rt, &values.required_path("data-dir")?, values.patience()?).await,
@@ -225,7 +239,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
                 kind: values.text("type"),
                 prefix: values.bytes("prefix"),
             };
-            dump::wal::run(rt, &values.required_path("data-dir")?, wal_dir, &filter, values.format()?)
+            dump::wal::run(rt, &values.required_path("data-dir")?, wal_dir, &filter, values.format()?, out)
         }
         ["dump", "db"] => {
             let filter = RecordFilter {
@@ -235,7 +249,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
                 prefix: values.bytes("prefix"),
             };
             let data_dir = values.required_path("data-dir")?;
-            dump::db::run(rt, &data_dir, wal_dir, &filter, values.patience()?, values.format()?).await
+            dump::db::run(rt, &data_dir, wal_dir, &filter, values.patience()?, values.format()?, out).await
         }
         ["backup"] => {
             values.require(&["data-dir", "to"])?;

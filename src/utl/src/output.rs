@@ -41,8 +41,11 @@ pub trait CommandOutput: Serialize {
     fn fields(&self) -> Vec<(&'static str, String)>;
 }
 
+/// Where a command's answer goes: [`write_out`], unless a caller of this crate wants the text.
+pub type Out<'a> = &'a dyn Fn(&str) -> Outcome;
+
 /// Prints an answer with etcdutl's layout.
-pub fn print(answer: &impl CommandOutput, format: Format) -> Outcome {
+pub fn print(answer: &impl CommandOutput, format: Format, out: Out<'_>) -> Outcome {
     let text = match format {
         Format::Simple => {
             let values: Vec<String> = answer.columns().into_iter().map(|(_, value)| value).collect();
@@ -55,7 +58,7 @@ pub fn print(answer: &impl CommandOutput, format: Format) -> Outcome {
             return Err(Failure::with_status(ExitStatus::BadFeature, "protobuf not supported as output format"));
         }
     };
-    write_out(&text)
+    out(&text)
 }
 
 /// One JSON object and a line break.

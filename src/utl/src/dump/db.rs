@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{DumpLine, DumpPrinter, text_of};
 use crate::failure::Outcome;
-use crate::output::Format;
+use crate::output::{Format, Out};
 use crate::overlay;
 use crate::stopped::{ClaimedMember, Patience};
 
@@ -51,8 +51,9 @@ pub async fn run(
     filter: &RecordFilter,
     patience: Patience,
     format: Format,
+    out: Out<'_>,
 ) -> Outcome {
-    let mut printer = DumpPrinter::new(format)?;
+    let mut printer = DumpPrinter::new(format, out)?;
     let claimed = ClaimedMember::take(&overlay::read_only(rt), data_dir, wal_dir, patience).await?;
     let member = claimed.look(rt)?;
     let view = member.store.reader().view();

@@ -5,12 +5,13 @@ pub mod db;
 mod message;
 pub mod wal;
 
-use std::io::{self, BufWriter, Write};
-
 use serde_json::{Map, Value};
 
 use crate::failure::{ExitStatus, Failure, Outcome};
-use crate::output::Format;
+use crate::output::{Format, Out};
+
+/// Lines are gathered up to this size, because each write is a system call.
+const GATHERED_BYTES: usize = 64 << 10;
 
 /// A record: its type, and its values in the order in which they are shown.
 pub struct DumpLine {
@@ -19,15 +20,16 @@ pub struct DumpLine {
 }
 
 /// Prints lines as text or as JSON objects.
-pub struct DumpPrinter {
-    out: BufWriter<io::Stdout>,
+pub struct DumpPrinter<'a> {
+    out: Out<'a>,
+    gathered: String,
     is_json: bool,
-    first_error: Option<io::Error>,
+    first_error: Option<Failure>,
 }
 
-impl DumpPrinter {
-    /// A printer to stdout. Fails unless the format is `simple` or `json`.
-    pub fn new(format: Format) -> Outcome<Self> {
+impl<'a> DumpPrinter<'a> {
+    /// Fails unless the format is `simple` or `json`.
+    pub fn new(format: Format, out: Out<'a>) -> Outcome<Self> {
         let is_json = match format {
             Format::Simple => false,
             Format::Json => true,
@@ -36,7 +38,7 @@ impl DumpPrinter {
                 return Err(Failure::with_status(ExitStatus::BadFeature, what));
             }
         };
-        Ok(Self { out: BufWriter::new(io::stdout()), is_json, first_error: None })
+        Ok(Self { out, gathered: String::new(), is_json, first_error: None })
     }
 
     /// Prints one line. After a write error, further lines are dropped, and `finish` reports the error.
@@ -45,17 +47,15 @@ impl DumpPrinter {
             return;
         }
         let text = if self.is_json { json(line) } else { simple(&line) };
-        self.first_error = writeln!(self.out, "{text}").err();
+        self.gathered.extend([&text, "\n"]);
+        if self.gathered.len() >= GATHERED_BYTES {
+            self.first_error = (self.out)(&std::mem::take(&mut self.gathered)).err();
+        }
     }
 
-    /// Writes what is buffered, and returns the first error. A closed pipe is not an error.
-    pub fn finish(mut self) -> Outcome {
-        match self.first_error.take().or_else(|| self.out.flush().err()) {
-            Some(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Failure::new(format!("write stdout: {error}")))
-            }
-            _ => Ok(()),
-        }
+    /// Writes the last lines, and returns the first error.
+    pub fn finish(self) -> Outcome {
+        self.first_error.map_or_else(|| (self.out)(&self.gathered), Err)
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::message::ShownRequest;
 use super::{DumpLine, DumpPrinter, text_of};
 use crate::failure::Outcome;
-use crate::output::Format;
+use crate::output::{Format, Out};
 
 /// Which entries are printed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,9 +45,16 @@ struct ShownEntry {
 }
 
 /// Prints the log of a member. The member may be running, and the log may be one of etcd's: the files are only read.
-pub fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, filter: &EntryFilter, format: Format) -> Outcome {
+pub fn run(
+    rt: &Rt,
+    data_dir: &Path,
+    wal_dir: Option<PathBuf>,
+    filter: &EntryFilter,
+    format: Format,
+    out: Out<'_>,
+) -> Outcome {
     let dir = wal_dir.unwrap_or_else(|| data_dir.join("member/wal"));
-    let mut printer = DumpPrinter::new(format)?;
+    let mut printer = DumpPrinter::new(format, out)?;
     let mut ids = None;
     let torn = visit_records(rt, &dir, |record| match record {
         // Each segment repeats the ids.

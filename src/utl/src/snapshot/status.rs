@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::{checksum, restore};
 use crate::archive::scratch::Scratch;
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, CommandOutput, Format};
+use crate::output::{self, CommandOutput, Format, Out};
 use crate::progress;
 use crate::stopped::DatabaseKind;
 use crate::terminal::wrapped;
@@ -58,13 +58,13 @@ impl CommandOutput for SnapshotStatus {
 }
 
 /// Prints the status of the snapshot `path`.
-pub fn run(rt: &Rt, path: &Path, format: Format) -> Outcome {
+pub fn run(rt: &Rt, path: &Path, format: Format, out: Out<'_>) -> Outcome {
     let status = read(rt, path)?;
     // A copy of Quorate's database has checksums of its own. Scripts for etcdutl expect status 0 for one of etcd's.
     if DatabaseKind::of(rt, path)? != DatabaseKind::Redb && !checksum::is_there(rt, path)? {
         eprintln!("{}", wrapped(checksum::UNCHECKED));
     }
-    output::print(&status, format)
+    output::print(&status, format, out)
 }
 
 /// Reads the whole snapshot. Keeps all its keys in memory, without their values, to count them.
