@@ -6,6 +6,7 @@ Cargo takes the last commit, not the working tree.
 
 import argparse
 import os
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -22,11 +23,21 @@ def dependencies() -> str:
     return shown.replace("//! ", "").replace('"URL of this repository"', f'"{install.ROOT.as_uri()}", rev = "{commit}"')
 
 
+def path_with_protoc(folder: Path) -> str:
+    """A `PATH` with protox as `protoc`. The build of raft-rs asks for the version, which protox does not tell."""
+    program = folder / "protoc"
+    folder.mkdir()
+    program.write_text(f'#!/bin/sh\nif [ "$1" = --version ]; then echo protox 0.10; else exec {shlex.quote(str(install.protoc()))} "$@"; fi\n')
+    program.chmod(0o755)
+    return f"{folder}{os.pathsep}{os.environ['PATH']}"
+
+
 def check(report: Report, _options: argparse.Namespace, work: Path) -> None:
     (work / "src").mkdir()
     (work / "src" / "lib.rs").write_text("#![cfg(test)]\n" + (CRATE / "example.rs").read_text())
     (work / "Cargo.toml").write_text(f'[package]\nname = "stranger"\nedition = "2024"\n\n[profile.dev]\ndebug = false\n\n{dependencies()}')
-    environment = {**os.environ, "PROTOC": str(install.protoc()), "CARGO_TARGET_DIR": str(install.cache_dir() / "cargo")}
+    environment = {**os.environ, "PATH": path_with_protoc(work / "bin"), "CARGO_TARGET_DIR": str(install.cache_dir() / "cargo")}
+    environment.pop("PROTOC", None)
     ran = subprocess.run([install.cargo(), "test", "--lib"], cwd=work, env=environment, capture_output=True, text=True, check=False)
     has_passed = ran.returncode == 0 and "1 passed" in ran.stdout
     report.check("a crate outside the checkout starts three members, stops one and goes on", has_passed, (ran.stderr + ran.stdout)[-4000:])

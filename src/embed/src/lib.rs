@@ -6,7 +6,7 @@
 //! ```toml
 //! [dev-dependencies]
 //! quorate-embed = { git = "URL of this repository" }  # its library is called `quorate`
-//! etcd-client = "0.21"                                # needs protoc
+//! etcd-client = "0.21"                                # needs protoc in PATH; raft-rs refuses a PROTOC that is not version 3
 //! tempfile = "3"
 //! tokio = { version = "1", features = ["macros", "rt"] }
 //! ```
