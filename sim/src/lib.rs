@@ -9,7 +9,8 @@
 //! 4. Each of the [`checkers`] decides if the answers that clients got can be true. They replay the writes on a
 //!    [`model`] of the store, which is simple and slow.
 //!
-//! Before all this, a second cluster sits one of the [`exams`], without faults. Some seeds also play a [`service`] run.
+//! Before all this, a second cluster sits one of the [`exams`], without faults. Some seeds also play a [`service`] run,
+//! or a [`recovery`] run.
 //!
 //! The modules form layers. The [`world`] uses no other part of the crate. Above it are [`actions`], which change the
 //! world, and [`timeline`], which records each step with its time. [`workloads`] and [`faults`] use these three.
@@ -35,6 +36,7 @@ pub mod import;
 mod lists;
 pub mod model;
 pub mod recorded;
+pub mod recovery;
 pub mod run;
 pub mod scenario;
 pub mod service;

@@ -21,6 +21,7 @@ const COMMANDS: &[Entry] = &[
     (commands::merge::command, commands::merge::execute),
     (commands::outages::command, commands::outages::execute),
     (commands::service::command, commands::service::execute),
+    (commands::service::recovery_command, commands::service::execute_recovery),
     (commands::bugs::command, commands::bugs::execute),
     (commands::scenario::command, commands::scenario::execute),
     (commands::import::command, commands::import::execute),

@@ -20,4 +20,3 @@ mod scenarios;
 mod shrinking;
 mod stalled_disk;
 mod tools;
-mod undelete;

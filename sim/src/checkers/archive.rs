@@ -1,9 +1,12 @@
 //! The checker `archive`: a restore to a revision has the keys and the hash that the cluster had then, and a restore to an
 //! entry also has its leases, users and alarms. `archive verify` finds no fault in a series of which the store has lost
-//! nothing. The healed cluster archives its last
-//! revision. `run::archive` collects the evidence.
+//! nothing. Members remove no revision that is younger than the retention. The healed cluster archives its last revision.
+//! `run::archive` collects the evidence.
+
+use std::ops::RangeInclusive;
 
 use super::{ArchiveClaims, Case, Checker};
+use crate::world::clock::SimTime;
 
 /// What was found out about the archive of a run.
 #[derive(Clone, Debug, Default)]
@@ -14,10 +17,25 @@ pub struct ArchiveEvidence {
     pub faults: Vec<String>,
     /// The restores.
     pub restores: Vec<Restore>,
+    /// What members have removed.
+    pub prunings: Vec<Pruning>,
     /// True if a member was forced into a new cluster, so that two logs may have written to one series.
     pub was_forced: bool,
     /// What members and tools have said of the archive.
     pub claims: ArchiveClaims,
+}
+
+/// A removal of snapshots from the archive.
+#[derive(Clone, Debug)]
+pub struct Pruning {
+    /// When it was seen.
+    pub at: SimTime,
+    /// All later revisions are younger than the retention.
+    pub promised_after: i64,
+    /// The revisions that could be restored from the removed snapshots.
+    pub gone: Vec<RangeInclusive<i64>>,
+    /// The revisions that can still be restored.
+    pub left: Vec<RangeInclusive<i64>>,
 }
 
 /// A restore to a state that a member had.
@@ -57,7 +75,16 @@ impl Checker for ArchiveChecker {
     }
 
     fn check(&self, case: &Case) -> Result<(), String> {
-        let ArchiveEvidence { lacking, faults, restores, was_forced, .. } = &case.evidence.archive;
+        let ArchiveEvidence { lacking, faults, restores, prunings, was_forced, .. } = &case.evidence.archive;
+        for Pruning { at, promised_after, gone, left } in prunings {
+            let is_lost =
+                |revision: &i64| revision > promised_after && !left.iter().any(|range| range.contains(revision));
+            if let Some(lost) = gone.iter().cloned().flatten().find(is_lost) {
+                return Err(format!(
+                    "at {at} revision {lost} was removed, although all after {promised_after} are within the retention"
+                ));
+            }
+        }
         let is_excused = |error: &str| *was_forced && error.contains("two clusters have written to one series");
         for Restore { what, is_exact, expected, found } in restores {
             let is_right = |found: &ArchivedState| {
@@ -99,5 +126,16 @@ mod tests {
         assert!(!passes(true, Ok(later.clone())) && !passes(false, Ok(ArchivedState { keys: 2, ..later })));
         assert!(!passes(false, Ok(ArchivedState { hash: Some(8), ..expected.clone() })));
         assert!(!passes(false, Err("two clusters have written to one series".to_owned())));
+    }
+
+    #[test]
+    fn only_revisions_from_before_the_retention_may_be_removed() {
+        let passes = |first_left| {
+            let (gone, left) = (vec![2..=20], vec![first_left..=20]);
+            let prunings = vec![Pruning { at: SimTime::default(), promised_after: 7, gone, left }];
+            let archive = ArchiveEvidence { prunings, ..ArchiveEvidence::default() };
+            ArchiveChecker.check(&Case::of(&Evidence { archive, ..Evidence::default() })).is_ok()
+        };
+        assert!(passes(8) && !passes(9));
     }
 }

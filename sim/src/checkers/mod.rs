@@ -45,7 +45,7 @@ use prost::Message as _;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::witness::{StateReport, V2Applied};
 
-pub use self::archive::{ArchiveEvidence, ArchivedState, Restore};
+pub use self::archive::{ArchiveEvidence, ArchivedState, Pruning, Restore};
 pub use self::archive_claims::{ArchiveClaims, LagClaim};
 pub use self::case::Case;
 pub use self::equal_tellings::Telling;

@@ -1,18 +1,29 @@
-//! The command `service`: plays service runs, in which no client may wait for another one or for a sick member.
+//! The commands `service` and `recovery`, which play only these runs of each seed.
 
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
-use quorate_sim::run::{Options, service, soak};
+use quorate_sim::run::{Options, OtherWorld, recovery, service, soak};
 
 use super::arguments::{bug, chosen_bug, jobs, number, number_of};
 use super::exit_code;
 
 pub fn command() -> Command {
-    Command::new("service")
-        .about("Lets heavy clients work and a minority suffer, and bounds the waits of all other clients")
+    with_arguments(
+        "service",
+        "Lets heavy clients work and a minority suffer, and bounds the waits of all other clients",
+    )
+}
+
+pub fn recovery_command() -> Command {
+    with_arguments("recovery", "Restores an archive by time, and writes deleted keys back under faults")
+}
+
+fn with_arguments(name: &'static str, about: &'static str) -> Command {
+    Command::new(name)
+        .about(about)
         .arg(number("seeds", "Number of seeds").default_value("100"))
         .arg(number("from", "The first seed").default_value("0"))
         .arg(bug("Switch on this seeded bug"))
@@ -20,9 +31,17 @@ pub fn command() -> Command {
 }
 
 pub fn execute(matches: &ArgMatches) -> ExitCode {
+    play(matches, service::world())
+}
+
+pub fn execute_recovery(matches: &ArgMatches) -> ExitCode {
+    play(matches, recovery::world())
+}
+
+fn play(matches: &ArgMatches, world: OtherWorld) -> ExitCode {
     let (from, count) = (number_of(matches, "from"), number_of(matches, "seeds"));
     let bar = ProgressBar::new(count);
-    let options = Options { world: Some(service::world()), bug: chosen_bug(matches), ..Options::new(0) };
+    let options = Options { world: Some(world), bug: chosen_bug(matches), ..Options::new(0) };
     let tally = soak::soak(from..from.saturating_add(count), number_of(matches, "jobs") as usize, &options, |_| {
         bar.inc(1);
         ControlFlow::Continue(())

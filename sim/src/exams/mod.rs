@@ -20,7 +20,7 @@ mod times;
 mod top;
 mod v2;
 mod v3;
-mod verdict;
+pub(crate) mod verdict;
 mod warnings;
 mod wire;
 

@@ -4,31 +4,25 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_archive::names::Stamp;
 use quorate_archive::{Archive, Catalog, Flaw, Location, Point, Series};
-use quorate_member::offline::StoppedMember;
-use quorate_member::{Member, MemberConfig};
+use quorate_member::Member;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_runtime::Rt;
-use quorate_runtime::disk::remove_all;
 use quorate_store::View;
 use quorate_utl::ArchivedPast;
 
 use super::by;
-use crate::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Restore};
+use super::retention::Retention;
+use crate::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Pruning, Restore};
+use crate::recovery::tools::{self, ARCHIVE, TOOL_MACHINE};
 use crate::world::bucket::{ProcessId, SimBucket};
-use crate::world::clock::{self, MachineClock, SimTime};
-use crate::world::cluster::{Cluster, client_machine, machine_name};
-use crate::world::disk::SimDisk;
-use crate::world::reactors::Reactors;
-use crate::world::runtime::SimRuntime;
-use crate::world::tools::Layout;
-use crate::world::trace::Trace;
+use crate::world::clock::{self, SimTime};
+use crate::world::cluster::{Cluster, client_machine};
 use crate::world::{World, lock};
 
 /// The longest time between two noted states.
@@ -42,10 +36,6 @@ const SMALL_LAG: Duration = Duration::from_secs(5);
 const NOTICE_LIMIT: Duration = Duration::from_secs(4);
 /// The number of noted states that are restored, and of series that are verified.
 const RESTORES: usize = 3;
-/// The number of the machine on which the tools run. No client or operator has it.
-const TOOL_MACHINE: u64 = 77;
-const ARCHIVE: &str = "/archive";
-const NEW_DIR: &str = "/restored.etcd";
 
 /// Watches the archive of a run.
 pub(super) struct ArchiveAuditor {
@@ -58,6 +48,7 @@ pub(super) struct ArchiveAuditor {
     /// The revision that the healed cluster has shown as archived.
     archived: OnceLock<i64>,
     lags: Mutex<Vec<LagClaim>>,
+    prunings: Mutex<Vec<Pruning>>,
     /// The time after which every member must know of a loss.
     notice_time: Duration,
 }
@@ -80,6 +71,7 @@ impl ArchiveAuditor {
             notice_time: settings.check_interval() + NOTICE_LIMIT,
             archived: OnceLock::new(),
             lags: Mutex::default(),
+            prunings: Mutex::default(),
             world: Arc::clone(world),
             cluster,
             bucket,
@@ -97,18 +89,20 @@ impl ArchiveAuditor {
         });
         let reading = Arc::clone(&auditor);
         world.new_node("reader of the archive's lag").spawn(async move {
-            let mut readings = BTreeMap::new();
+            let (mut readings, mut retention) = (BTreeMap::new(), Retention::new(settings.retention));
             loop {
                 clock::sleep(READ_EVERY).await;
-                reading.read_lags(&mut readings);
+                let restorable = reading.bucket.restorable();
+                reading
+                    .read_lags(&mut readings, restorable.iter().map(|(_, range)| range.end().index).max().unwrap_or(0));
+                lock(&reading.prunings).extend(retention.look(&reading.cluster, &reading.bucket, restorable));
             }
         });
         Some(auditor)
     }
 
-    /// Notes what each member with a small lag claims.
-    fn read_lags(&self, readings: &mut BTreeMap<ProcessId, Readings>) {
-        let restorable = self.bucket.restorable().iter().map(|(_, range)| range.end().index).max().unwrap_or(0);
+    /// Notes what each member with a small lag claims. The store can restore the entry `restorable`.
+    fn read_lags(&self, readings: &mut BTreeMap<ProcessId, Readings>, restorable: u64) {
         for machine in self.cluster.members() {
             let (Some(member), process) = (machine.member(), (machine.machine, machine.starts())) else { continue };
             let ([lag_secs, requests], at) = (figures(&member), clock::now());
@@ -172,12 +166,8 @@ impl ArchiveAuditor {
 
     /// Verifies series, and restores noted states.
     pub async fn examine(&self) -> ArchiveEvidence {
-        let rt = self.tool_runtime();
-        let archive = Archive::open(&rt, &Location::Dir(ARCHIVE.into())).expect("a directory needs no keys");
-        let objects = self.bucket.objects();
-        for (path, object) in &objects {
-            archive.put(path, object.clone()).await.expect("a healthy disk");
-        }
+        let (rt, objects) = (tools::runtime(&self.world), self.bucket.objects());
+        let archive = tools::copy(&rt, &objects).await;
         let catalog = Catalog::read(&archive).await.expect("a healthy disk");
         let (mut dice, mut faults) = (self.world.dice("restores"), Vec::new());
         let is_intact = |series: &&Series| {
@@ -226,10 +216,12 @@ impl ArchiveAuditor {
                 found,
             });
         }
+        let prunings = std::mem::take(&mut *lock(&self.prunings));
         ArchiveEvidence {
             lacking: self.lacking.get().copied(),
             faults,
             restores,
+            prunings,
             was_forced: self.cluster.was_forced(),
             claims: Box::pin(self.claims(&rt, &catalog, &objects)).await,
         }
@@ -276,46 +268,10 @@ impl ArchiveAuditor {
         }
         claims
     }
-
-    fn tool_runtime(&self) -> Rt {
-        // The trace would have the name of the directory for temporary files, which the environment decides.
-        let (world, machine, trace) = (&self.world, client_machine(TOOL_MACHINE), Trace::default());
-        world.net.add_machine(machine, &machine_name(machine), [10, 0, 1, TOOL_MACHINE as u8].into());
-        let disk = SimDisk::new(machine, world.dice("disk of the tools"), trace.clone());
-        Arc::new(SimRuntime {
-            machine,
-            node: world.new_node("tools for the archive"),
-            clock: Arc::new(MachineClock::new(Duration::from_secs(1))),
-            disk: disk.begin_process().for_tools(Layout::Usual),
-            net: Arc::clone(&world.net),
-            tls: OnceLock::new(),
-            secures_all: false,
-            wakes: Arc::clone(&world.wakes),
-            dice: Arc::new(Mutex::new(world.dice("tools for the archive"))),
-            trace,
-            reactors: Reactors::new(1),
-            busy_percent: 0,
-        })
-    }
 }
 
 async fn restore(rt: &Rt, series: &str, point: &str) -> Result<ArchivedState, String> {
-    remove_all(&**rt, Path::new(NEW_DIR)).expect("a healthy disk");
-    let words = [
-        "snapshot",
-        "restore",
-        "--archive",
-        ARCHIVE,
-        "--series",
-        series,
-        point,
-        "--bump-revision=0",
-        "--data-dir",
-        NEW_DIR,
-    ];
-    quorate_utl::output_on(rt, &words).await?;
-    let member = StoppedMember::open(rt, &MemberConfig::single("", Path::new(NEW_DIR), "", ""))
-        .map_err(|error| error.to_string())?;
+    let member = tools::restore(rt, &["--series", series, point]).await?;
     state_of(&member.store.reader().view()).ok_or_else(|| "the restored database cannot be read".to_owned())
 }
 

@@ -5,23 +5,21 @@ use std::sync::Arc;
 use quorate_runtime::bug;
 
 use super::observer::Observer;
-use super::{Options, Report, play, service, thread};
+use super::{Options, Report, play, recovery, service, thread};
 use crate::checkers::Violation;
 use crate::exams;
 
 /// The checker name of the violation that is reported if an exam fails.
 pub const EXAM: &str = "exam";
 
-/// One seed in this many also plays a service run.
-const SERVICE_EVERY: u64 = 10;
-
 pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Report {
     let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
     let mut exam = if has_exam { examine(options) } else { Report::default() };
     let is_plain = options.bug.is_none() && !options.membership && !options.unsafe_no_fsync;
-    if has_exam && is_plain && exam.is_good() && options.seed % SERVICE_EVERY == SERVICE_EVERY - 1 {
-        let served = service::run(options);
-        exam = Report { took: exam.took + served.took, ..served };
+    // Of ten seeds, one also plays a service run, and one a recovery run.
+    if has_exam && is_plain && exam.is_good() && [4, 9].contains(&(options.seed % 10)) {
+        let further = if options.seed % 10 == 9 { service::run(options) } else { recovery::run(options) };
+        exam = Report { took: exam.took + further.took, ..further };
     }
     // With a seeded bug the run goes on, because the checker that must find the bug may come later.
     if !exam.violations.is_empty() && options.bug.is_none() {

@@ -12,13 +12,16 @@ pub mod audit;
 pub mod coverage;
 pub mod demands;
 mod exam;
+mod inspection;
 mod log;
 mod observer;
 pub mod outages;
 pub mod page;
 mod panics;
 mod plan;
+pub mod recovery;
 mod report;
+mod retention;
 pub mod service;
 pub mod shards;
 pub mod shrink;
@@ -100,6 +103,7 @@ async fn play(
 ) -> Report {
     let plan = Plan::draw(options);
     let leaves_alarms_to_clients = options.scenario.is_none() && plan.leaves_alarms_to_clients();
+    let promises = audit::Promises::of(&plan);
     bug::switch_to(options.bug);
     thresholds::switch_to(&plan.thresholds);
 
@@ -236,6 +240,8 @@ async fn play(
     if let Some(auditor) = &archive_auditor {
         auditor.await_last_revision().await;
     }
+    let is_audited = options.scenario.is_none() && told.is_some() && cluster.complaints().is_empty();
+    let broken_promise = if is_audited { Box::pin(promises.check(&cluster)).await } else { None };
     let numbered = workloads.iter().zip(0..).filter(|(workload, _)| workload.is_some());
     let client_numbers = numbered.map(|(_, number)| number).chain([auditor_number]).collect();
 
@@ -320,7 +326,7 @@ async fn play(
     let mut violations = checkers::judge(&evidence);
     // A scenario may damage files on purpose.
     if options.scenario.is_none() && violations.is_empty() {
-        violations.extend(audit::files(&world, &cluster));
+        violations.extend(broken_promise.into_iter().chain(audit::files(&world, &cluster)));
     }
     if let Some(what) = unmet_line {
         // A failed line of the scenario comes first, because the other violations may follow from it.

@@ -42,7 +42,7 @@ struct State {
     hidden: BTreeMap<String, SimTime>,
     /// The percentage of puts at which the store breaks its word.
     faithless_percent: u64,
-    /// When it last lost or held back an object, and the series that have lost any.
+    /// When it last lost or held back an object, and the series that have lost any; for an object outside them, its path.
     harmed_at: Option<SimTime>,
     harmed: BTreeSet<String>,
     /// The most keys that an answer covers.
@@ -110,6 +110,12 @@ impl SimBucket {
     /// True if the store has lost an object of this series.
     pub fn has_harmed(&self, series: &str) -> bool {
         lock(&self.state).harmed.contains(series)
+    }
+
+    /// True if the store has lost the object that announces this series.
+    pub fn has_harmed_name(&self, series: &str) -> bool {
+        let prefix = format!("{}/{series}-", names::SERIES);
+        lock(&self.state).harmed.iter().any(|path| path.starts_with(&prefix))
     }
 
     /// For each complete snapshot of an announced series: that series, and the snapshot up to the last entry to which pieces
@@ -202,7 +208,7 @@ impl State {
 
     fn harm(&mut self, path: &str, time: Duration) {
         self.harmed_at = self.harmed_at.max(Some(clock::now().plus(time)));
-        self.harmed.extend(split(path).map(|[series, ..]| series.to_owned()));
+        self.harmed.insert(split(path).map_or(path, |[series, ..]| series).to_owned());
     }
 
     /// Draws how long a call takes, whether it has its effect, and whether its caller is told of success.

@@ -1,0 +1,178 @@
+//! The cluster of a recovery run, its faults, and the operator's way to it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_client::Connection;
+use quorate_member::MemberConfig;
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_runtime::Rt;
+use quorate_undelete::{KeyRange, Live, Past as _, Server, UndeleteError};
+use tonic::{Code, Response, Status};
+
+use crate::exams::verdict::{Verdict, wait};
+use crate::faults::{self, Stage};
+use crate::history::Recorder;
+use crate::timeline::DeedLog;
+use crate::world::clock::{self, by};
+use crate::world::cluster::{Cluster, Depth, Limits, client_machine, client_runtime};
+use crate::world::{World, settings};
+
+const FAULTS: [&str; 5] = ["kill", "crash_in_call", "partition", "network", "pause"];
+pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(8);
+pub const RETENTION: Duration = Duration::from_secs(30);
+
+pub struct Scene {
+    pub world: Arc<World>,
+    pub cluster: Arc<Cluster>,
+    pub live: Live<Members>,
+}
+
+pub fn text(error: impl Display) -> String {
+    error.to_string()
+}
+
+/// The keys with the prefix `app/`.
+pub fn app() -> KeyRange {
+    KeyRange { key: "app/".into(), end: "app0".into() }
+}
+
+pub fn key(number: u64) -> Bytes {
+    format!("app/{number:02}").into()
+}
+
+impl Scene {
+    pub fn new(world: &Arc<World>) -> Self {
+        let settings = MemberConfig {
+            max_txn_ops: *world.dice("settings").pick(&[2, 5, 128]),
+            wal_segment_bytes: 64 << 10,
+            archive: Some(settings::archive(SNAPSHOT_INTERVAL, RETENTION, 1 << 20)),
+            ..settings::defaults()
+        };
+        let limits = Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings };
+        let cluster = Cluster::new(world, 3, 0, &limits);
+        // Only a store without troubles allows exact answers. The other runs have those troubles.
+        cluster.bucket.iter().for_each(|bucket| bucket.mend());
+        Self { world: Arc::clone(world), live: Live(Members::new(world, &cluster, 0)), cluster }
+    }
+
+    pub async fn start(&self) {
+        self.cluster.machines.iter().for_each(|machine| assert!(self.cluster.start(machine)));
+        while self.cluster.machines.iter().any(|machine| machine.server().is_none()) {
+            wait(100).await;
+        }
+    }
+
+    /// Commits a request before the faults begin.
+    pub async fn propose(&self, request: InternalRaftRequest) -> Verdict {
+        let member = self.cluster.machine(1).member().ok_or("m1 does not run")?;
+        Box::pin(member.propose(request)).await.map(drop).map_err(text)
+    }
+
+    /// Puts a value, or deletes the key.
+    pub async fn set(&self, key: impl Into<Bytes>, value: Option<&str>) -> Verdict {
+        let (key, mut request) = (key.into(), InternalRaftRequest::default());
+        match value {
+            Some(value) => request.put = Some(PutRequest { key, value: value.to_owned().into(), ..Default::default() }),
+            None => request.delete_range = Some(DeleteRangeRequest { key, ..Default::default() }),
+        }
+        self.propose(request).await
+    }
+
+    pub async fn present(&self, keys: &KeyRange) -> Verdict<BTreeMap<Bytes, KeyValue>> {
+        let everything = RangeRequest { key: keys.key.clone(), range_end: keys.end.clone(), ..Default::default() };
+        let pairs = self.live.range(everything).await.map_err(text)?.kvs.into_iter();
+        pairs.map(|pair| KeyValue::decode(pair).map(|pair| (pair.key.clone(), pair)).map_err(text)).collect()
+    }
+
+    /// Interrupts `attempt` and begins it again, under faults, until it succeeds.
+    pub async fn repeat<T>(&self, attempt: impl AsyncFn() -> Result<T, UndeleteError>) -> Verdict<T> {
+        let (stage, mut dice, mut interruptions) = (self.begin_faults(), self.world.dice("interruptions"), 0);
+        let outcome = loop {
+            let patience = Duration::from_millis(dice.between(500, 6000 + 3000 * interruptions));
+            match by(clock::now().plus(patience), Box::pin(attempt())).await {
+                Some(Err(UndeleteError::Call(status))) if status.code() == Code::Unavailable => {}
+                Some(outcome) => break outcome,
+                None => interruptions += 1,
+            }
+        };
+        stage.end();
+        self.world.tell(format!("undelete ends after {interruptions} interruptions, {} faults", stage.strikes().len()));
+        outcome.map_err(text)
+    }
+
+    fn begin_faults(&self) -> Arc<Stage> {
+        let Self { world, cluster, .. } = self;
+        let (clients, recorder) = (vec![client_machine(0), client_machine(1)], Recorder::new(world.trace.clone()));
+        let stage = Stage::new(Arc::clone(world), Arc::clone(cluster), clients, recorder, DeedLog::default());
+        let mut dice = world.dice("faults");
+        for (name, make) in faults::ALL.iter().filter(|(name, _)| FAULTS.contains(name)) {
+            let (fault, stage, dice) = (make(&mut dice), Arc::clone(&stage), world.dice(name));
+            world.new_node(name).spawn(async move { fault.run(&stage, dice).await });
+        }
+        stage
+    }
+}
+
+/// Tries the members in turn, and repeats every call that gets no answer.
+pub struct Members {
+    rt: Rt,
+    cluster: Arc<Cluster>,
+    connection: RefCell<Option<Connection>>,
+    turn: Cell<usize>,
+}
+
+impl Members {
+    pub fn new(world: &Arc<World>, cluster: &Arc<Cluster>, client: u64) -> Self {
+        let rt = client_runtime(world, client);
+        Self { rt, cluster: Arc::clone(cluster), connection: RefCell::default(), turn: Cell::new(0) }
+    }
+
+    pub async fn once<T>(
+        &self,
+        call: impl AsyncFnOnce(Connection) -> Result<Response<T>, Status>,
+    ) -> Result<T, Status> {
+        let calling = async {
+            let known = self.connection.borrow().clone();
+            let address = self.cluster.machines[self.turn.get() % self.cluster.machines.len()].client_address();
+            let connection = match known {
+                Some(connection) => connection,
+                None => Connection::connect(&self.rt, address)
+                    .await
+                    .map_err(|error| Status::unavailable(error.to_string()))?,
+            };
+            self.connection.replace(Some(connection.clone()));
+            call(connection).await.map(Response::into_inner)
+        };
+        let answer = by(clock::now().plus(Duration::from_secs(1)), Box::pin(calling)).await;
+        answer.unwrap_or_else(|| Err(Status::unavailable("no answer"))).inspect_err(|_| self.reconnect())
+    }
+}
+
+impl Server for Members {
+    fn rt(&self) -> &Rt {
+        &self.rt
+    }
+
+    async fn call<T>(&self, call: impl AsyncFn(Connection) -> Result<Response<T>, Status>) -> Result<T, Status> {
+        loop {
+            // Slow calls let faults and the other client come in between.
+            clock::sleep(Duration::from_millis(100)).await;
+            match self.once(&call).await {
+                Err(status) if status.code() == Code::Unavailable => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    fn reconnect(&self) {
+        self.connection.take();
+        self.turn.set(self.turn.get() + 1);
+    }
+}

@@ -1,0 +1,62 @@
+//! Notes what members remove from the archive, and what the retention has promised at that moment. It uses the true time and
+//! the store's objects, and none of the times that members write.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use quorate_archive::names::Stamp;
+
+use crate::checkers::Pruning;
+use crate::recovery::tools;
+use crate::world::bucket::SimBucket;
+use crate::world::clock::{self, SimTime};
+use crate::world::cluster::Cluster;
+
+/// Revisions and clocks are seen only at each look.
+const SLACK: Duration = Duration::from_secs(1);
+
+pub(super) struct Retention {
+    promised: Duration,
+    /// At each look: the highest revision so far.
+    reached: Vec<(SimTime, i64)>,
+    /// The largest error of a member's date so far. One member may stamp too early, and another one prune too early.
+    skew: Duration,
+    restorable: Vec<(String, RangeInclusive<i64>)>,
+}
+
+impl Retention {
+    pub fn new(promised: Duration) -> Self {
+        Self { promised, reached: Vec::new(), skew: Duration::ZERO, restorable: Vec::new() }
+    }
+
+    /// Compares `restorable` with that of the last look. Returns what has gone, unless the store itself has lost it.
+    pub fn look(
+        &mut self,
+        cluster: &Cluster,
+        bucket: &SimBucket,
+        restorable: Vec<(String, RangeInclusive<Stamp>)>,
+    ) -> Option<Pruning> {
+        let revisions =
+            |(series, range): (_, RangeInclusive<Stamp>)| (series, range.start().revision..=range.end().revision);
+        let mut gone = std::mem::replace(&mut self.restorable, restorable.into_iter().map(revisions).collect());
+        let applied = cluster.machines.iter().filter_map(|machine| Some(machine.member()?.view().revision().0));
+        let known = self.restorable.iter().map(|(_, range)| *range.end()).chain(self.reached.last().map(|last| last.1));
+        let at = clock::now();
+        self.reached.push((at, applied.chain(known).max().unwrap_or(0)));
+        let errors_ms = cluster.machines.iter().map(|of| of.clock.wall_now().unix_millis().abs_diff(tools::now_ms()));
+        self.skew = errors_ms.map(Duration::from_millis).fold(self.skew, Duration::max);
+
+        let remains = |(series, old): &(String, RangeInclusive<i64>)| {
+            self.restorable.iter().any(|(other, new)| other == series && new.start() == old.start())
+        };
+        gone.retain(|old| !remains(old) && !bucket.has_harmed(&old.0) && !bucket.has_harmed_name(&old.0));
+        // After a forced start, revisions do not identify states.
+        if gone.is_empty() || cluster.was_forced() {
+            return None;
+        }
+        let age = self.promised.saturating_sub(self.skew * 2 + SLACK);
+        let then = self.reached.iter().find(|(time, _)| at.since(*time) <= age)?;
+        let [gone, left] = [&gone, &self.restorable].map(|of| of.iter().map(|(_, range)| range.clone()).collect());
+        Some(Pruning { at, promised_after: then.1, gone, left })
+    }
+}
