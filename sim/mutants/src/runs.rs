@@ -16,7 +16,7 @@ const WITHIN_LIMITS: &str = r#"ulimit -c 0; ulimit -t "$0"; ulimit -v 8388608; e
 /// The failure of a run whose process did not end by itself.
 const CUT_OFF: &str = "a hang or a crash";
 
-/// How long a run may compute. A usual one takes two seconds.
+/// How long a run may compute. A usual one takes two seconds, and a service run three times as long.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
     /// Enough for nearly every run. That a run is cut off proves nothing.
@@ -34,10 +34,14 @@ pub struct Run {
     pub reached: BTreeSet<usize>,
 }
 
-/// The arguments of `quorate-sim` for each seed. As in `make soak`, half of the runs change members.
+/// The arguments of `quorate-sim` for each seed. As in `make soak`, half of the runs change members. Some seeds play only
+/// their service run or their recovery run, so that no process takes long.
 pub fn of_seeds(seeds: Range<u64>) -> Vec<String> {
-    let of_seed =
-        |seed| format!("run --seed {seed}{} --reduce-runs 0", if seed % 2 == 1 { " --membership" } else { "" });
+    let of_seed = |seed| match seed % 20 {
+        3 | 9 | 13 | 19 => format!("service --from {seed} --seeds 1"),
+        4 | 14 => format!("recovery --from {seed} --seeds 1"),
+        _ => format!("run --seed {seed}{} --reduce-runs 0", if seed % 2 == 1 { " --membership" } else { "" }),
+    };
     seeds.map(of_seed).collect()
 }
 
@@ -59,7 +63,8 @@ pub fn play(program: &Path, arguments: &str, mutants: &[usize], patience: Patien
     let file = program.with_file_name(format!("reached-{}-{:?}", std::process::id(), std::thread::current().id()));
     let numbers: Vec<_> = mutants.iter().map(usize::to_string).collect();
     let mut shell = Command::new("sh");
-    shell.args(["-c", WITHIN_LIMITS, &(patience as u8).to_string()]).arg(program).args(arguments.split(' '));
+    let limit_secs = patience as u8 * if arguments.starts_with("service") { 3 } else { 1 };
+    shell.args(["-c", WITHIN_LIMITS, &limit_secs.to_string()]).arg(program).args(arguments.split(' '));
     let output = shell.env(MUTANTS, numbers.join(" ")).env(REACHED_FILE, &file).output().context("cannot run sh")?;
     let reached = std::fs::read_to_string(&file).unwrap_or_default().lines().flat_map(str::parse).collect();
     let _ = std::fs::remove_file(&file);
