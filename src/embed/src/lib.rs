@@ -195,7 +195,26 @@ async fn serve(
     };
     tell.send_modify(|progress| progress.started = Some(urls.clone()));
     let member = server.member().clone();
-    match server.serve(asked, || tell.send_modify(|progress| progress.is_ready = true)).await {
+    let (has_joined, mut joined) = watch::channel(false);
+    let announcing = async {
+        drop(joined.wait_for(|joined| *joined).await);
+        // A free port is another one after each start, and the cluster still has that of the last.
+        let is_outdated =
+            || member.view().members().iter().any(|known| known.id == member.id() && known.peer_urls != urls.peers);
+        while settings::has_free_peer_port(config) && is_outdated() {
+            if member.update_member(member.id(), urls.peers.clone()).await.is_err() {
+                rt.sleep(config.server.member.election_timeout()).await;
+            }
+        }
+        tell.send_modify(|progress| progress.is_ready = true);
+        std::future::pending().await
+    };
+    let reason = select! {
+        biased;
+        reason = server.serve(asked, || { has_joined.send_replace(true); }) => reason,
+        never = announcing => never,
+    };
+    match reason {
         StopReason::Asked => Ok(None),
         _ if member.starts_again() => Ok(Some(urls)),
         StopReason::Removed => Err(Error::Removed),

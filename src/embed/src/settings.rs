@@ -39,7 +39,7 @@ impl Settings {
     /// A cluster of one member with its files in `data_dir`, which is created if it is missing.
     ///
     /// Unlike the program, the member is called `embedded`, listens on free ports of 127.0.0.1, and advertises the
-    /// addresses on which it listens.
+    /// addresses on which it listens. In a cluster that may restart as a whole, give each member `listen-peer-urls`.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         let settings = Self { data_dir: data_dir.into(), flags: Vec::new() }.flag("name", "embedded");
         URL_FLAGS.into_iter().fold(settings, |settings, name| settings.flag(name, ANY_PORT))
@@ -90,6 +90,12 @@ pub(crate) fn advertise(member: &mut MemberConfig, bound: &Urls) {
     for (urls, bound) in founders.chain(own).filter(|(urls, _)| **urls == [ANY_PORT]) {
         urls.clone_from(bound);
     }
+}
+
+/// True if no flag has named a URL for other members.
+pub(crate) fn has_free_peer_port(config: &Config) -> bool {
+    let is_free = |url: &quorate_types::Url| url.to_string() == ANY_PORT;
+    config.server.member.advertise_peer_urls == [ANY_PORT] && config.server.listen_peer.iter().all(is_free)
 }
 
 /// Has the next start listen at the ports that this one has got.

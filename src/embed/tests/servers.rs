@@ -39,6 +39,9 @@ async fn two_servers_keep_their_own_data_and_leave_signals_alone() {
     drop(one);
     let again = Server::start(Settings::new(dir.path().join("one"))).await.unwrap();
     assert!(post(&again, "kv/range", GET).contains("a2VwdA=="));
+    again.ready().await.unwrap();
+    let members = post(&again, "cluster/member/list", "{}");
+    assert!(members.contains(&again.client_urls()[0]) && members.contains(&again.peer_urls()[0]), "{members}");
     assert_eq!((again.stop().await, other.stop().await), (Ok(()), Ok(())));
 }
 
