@@ -16,6 +16,7 @@ use quorate_runtime::disk::OpenMode;
 use quorate_store::View;
 use quorate_types::Revision;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use crate::exams::verdict::{Verdict, demand, same};
 use crate::world::dice::Dice;
@@ -138,12 +139,12 @@ fn log(rt: &Rt, dir: &str, head: Value, entries: &[Entry], dice: &mut Dice) -> V
 }
 
 fn hashes(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
-    let (file, mut export) = (rt.open(Path::new(SNAPSHOT), OpenMode::CreateNew), view.snapshot().map_err(text)?);
-    let (file, mut len_bytes) = (file.map_err(text)?, 0);
+    let (mut export, mut content) = (view.snapshot().map_err(text)?, Vec::new());
     while let Some(chunk) = export.next_chunk().map_err(text)? {
-        file.write_all_at(&chunk, len_bytes).map_err(text)?;
-        len_bytes += chunk.len() as u64;
+        content.extend_from_slice(&chunk);
     }
+    content.extend(Sha256::digest(&content));
+    rt.open(Path::new(SNAPSHOT), OpenMode::CreateNew).and_then(|file| file.write_all_at(&content, 0)).map_err(text)?;
     let status = ask(rt, &["snapshot", "status", SNAPSHOT])?.pop().unwrap_or_default();
     same("the number of keys in `snapshot status`", status["totalKey"].as_u64(), Some(view.key_count()))?;
 
