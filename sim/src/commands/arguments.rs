@@ -61,7 +61,7 @@ pub fn with_choices(command: Command) -> Command {
                         .conflicts_with_all(["membership", "fault", "unsafe-no-fsync"])
                         .help("Damage, empty and roll back the volumes of members in each run. No operator acts"),
                 )
-                .arg(number("members", "Number of members [default: as the seed decides]"))
+                .arg(number("members", "Number of members [default: as the seed decides]").value_parser(value_parser!(u64).range(1..)))
                 .arg(number("clients", "Number of clients [default: as the seed decides]"))
                 .arg(number("rate", "Calls a second of all clients together [default: as the seed decides]"))
                 .arg(Arg::new("depth").long("depth").value_name("DEPTH").value_parser(["full", "core"]).help(

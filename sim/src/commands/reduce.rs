@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_report::Page;
 use quorate_sim::run::shrink::{ShrunkRun, shrink};
-use quorate_sim::run::{Options, Report, page};
+use quorate_sim::run::{Options, Report, page, run};
 use quorate_sim::scenario::Scenario;
 
 use super::arguments::{number, number_of};
@@ -33,6 +33,11 @@ pub fn reduce(options: &Options, report: &Report, matches: &ArgMatches) -> Resul
         return Ok(None);
     };
     let ShrunkRun { scenario, report: left, tried } = &shrunk;
+    // The replay line must not name a file that nobody has written.
+    let left = match path_of(matches, "save") {
+        Some(file) => run(&options_of(&shrunk, options, Some(file))),
+        None => Report { replay_command: report.replay_command.clone(), ..left.clone() },
+    };
     println!(
         "-- cut down in {tried} runs, from {} lines to {}\n{scenario}\n-- what happens then\n{left}",
         report.deeds.len(),
