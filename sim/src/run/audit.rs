@@ -1,6 +1,6 @@
 //! The audit at the end of a run. While the healed members run, their databases must obey the manual's rule for volumes, and
 //! a token must end at its time. Then `quorateutl check` reads every byte of each stopped member's files, and
-//! one member gets an [`inspection`].
+//! one member gets an `inspection`.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
