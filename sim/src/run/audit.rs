@@ -26,7 +26,7 @@ use crate::world::{World, clock};
 pub const AUDIT: &str = "audit";
 
 /// What the manual allows a database beside 1.7 times its `dbSize`. Where members give back space in small steps, the audit
-/// allows a sixty-fourth of it.
+/// allows a sixty-fourth of it, and some of the largest values.
 const BESIDE_BYTES: u64 = 128_000_000;
 /// The audit does not wait for the end of tokens that live longer.
 const TOKEN_TTL_MAX: Duration = Duration::from_secs(20);
@@ -47,7 +47,9 @@ impl Promises {
             TokenKind::Simple { ttl } if plan.has_users && ttl <= TOKEN_TTL_MAX => Some(ttl),
             _ => None,
         };
-        Self { beside_bytes: if is_small { BESIDE_BYTES / 64 } else { BESIDE_BYTES }, token_ttl }
+        // Values are not scaled down. redb rounds the page of a large one up to a power of two, and keeps its last copy.
+        let small_bytes = BESIDE_BYTES / 64 + 4 * plan.client_options.padding_bytes_max;
+        Self { beside_bytes: if is_small { small_bytes } else { BESIDE_BYTES }, token_ttl }
     }
 
     /// Checks the promises at a healed cluster.
