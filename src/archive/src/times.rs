@@ -5,7 +5,7 @@ use std::fmt;
 use jiff::civil::{Date, Time};
 use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Span, Timestamp};
+use jiff::{SignedDuration, Span, Timestamp, Unit};
 use quorate_types::Quoted;
 
 /// Milliseconds since 1970. Displayed in UTC, in a form that [`parse`] reads back exactly.
@@ -49,6 +49,8 @@ fn read(text: &str, now: Timestamp, zone: Option<&TimeZone>) -> Result<Timestamp
     }
     if let Some(secs) = text.strip_prefix('@') {
         let time = secs.parse().ok().and_then(|secs| SignedDuration::try_from_secs_f64(secs).ok());
+        // As a float, .688 is a little less, and would be cut to .687.
+        let time = time.and_then(|time| time.round(Unit::Microsecond).ok());
         return time.and_then(|time| Timestamp::from_duration(time).ok()).ok_or(SPELLINGS);
     }
     if let Ok(time) = text.parse() {
@@ -172,6 +174,8 @@ mod tests {
             ("03:30:10Z", "2026-11-02T03:30:10.000Z"),
             ("@86400", "1970-01-02T00:00:00.000Z"),
             ("@86400.25", "1970-01-02T00:00:00.250Z"),
+            ("@1772332200.688", "2026-03-01T02:30:00.688Z"),
+            ("@1772332200.001", "2026-03-01T02:30:00.001Z"),
             ("-10min", "2026-11-02T09:50:00.000Z"),
             ("yesterday 23:00", "2026-11-01T22:00:00.000Z"),
             ("2026-11-02T09:00", "2026-11-02T08:00:00.000Z"),
