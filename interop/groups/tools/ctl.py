@@ -13,6 +13,7 @@ Then quoratectl connects with certificates, copies a cluster with `make-mirror`,
 the leader dies.
 """
 
+import argparse
 import os
 import re
 import shlex
@@ -28,7 +29,7 @@ from groups.libraries import scenario
 from groups.security.tls import Authority, SecureServer, context_for
 from groups.tools.etcdctl import COMMANDS, USERS, Command, difference, read_commands
 from harness import install
-from harness.report import Problem
+from harness.report import Problem, Report
 from harness.server import Server, free_ports
 
 LINES = Path(__file__).resolve().parent / "ctl.txt"
@@ -182,6 +183,7 @@ def check(report, options, work):
     # The programs mainly wait, so everything is done at the same time.
     with ThreadPoolExecutor(6) as pool:
         others = [pool.submit(check_long_commands, report, options, work), pool.submit(check_certificates, report, options, work, newest)]
+        others.append(pool.submit(check_authority, report, options, work, newest))
         oldest = pool.submit(said, COMMANDS, "old", LINES_OLD)
         parts = [pool.submit(said, path) for path in (COMMANDS, LINES, USERS)]
         for other in others:
@@ -237,6 +239,18 @@ def check_certificates(report, options, work, newest):
         report.check("with certificates: `set` takes the flags of v3, and `get` finds its key", said == [(0, "1\n")] * 2, said)
         plain = subprocess.run([options.ctl, "--endpoints", f"127.0.0.1:{server.client_port}", "put", "a", "1"], capture_output=True, text=True)
         report.check("a client without TLS is told that the server expects it", "expect TLS" in plain.stderr, plain)
+
+
+def check_authority(report: Report, options: argparse.Namespace, work: Path, newest: str) -> None:
+    """A proxy routes a call by its `:authority`. The server logs it as Go's does."""
+    prefix = ["timeout", "60", "env", "GODEBUG=http2debug=2"]
+    with Server(options.server, work / "named", free_ports(2), options.server_flags, prefix).start() as server:
+        name = f"localhost:{server.client_port}"
+        for program in (Path(newest), options.ctl):
+            known = len(server.log_text())
+            subprocess.run([program, "--endpoints", f"http://{name}", "put", "a", "1"], capture_output=True, check=True)
+            sent = set(re.findall(r'":authority" = "(.*)"', server.log_text()[known:]))
+            report.check(f"{program.name} sends the endpoint's name as :authority", sent == {name}, sent)
 
 
 def check_long_commands(report, options, work):
