@@ -1,7 +1,7 @@
 """Hosts in namespaces of this machine: Debian systems with systemd, and containers. An operator's steps run in them.
 
 A new host takes a second or less. It shares the files of a folder, and keeps its own changes. Nothing that happens inside
-can reach this machine's files, processes or network.
+can reach this machine's other files, processes or network.
 """
 
 import contextlib
@@ -225,17 +225,21 @@ class Container(Host):
 
 
 class Machine(Host):
-    """A running Debian system. Its files are below `root`, and can be read and written from outside."""
+    """A running Debian system. Its files are below `root`, and can be read and written from outside.
 
-    def __init__(self, work: Path, name: str) -> None:
+    It gets the folder `volume` as /mnt, which several systems can share.
+    """
+
+    def __init__(self, work: Path, name: str, volume: Path | None = None) -> None:
         super().__init__(work, name)
+        self.volume = volume
         self.cgroup = cgroups() / f"quorate-{os.getpid()}-{next(_numbers)}"
         self.log = self.work / "console.log"
 
     def __enter__(self) -> Self:
         boot = Path(__file__).resolve().parent / "machine" / "boot.sh"
         with open(self.log, "wb") as log:
-            command = [str(boot), str(system()), str(self.work), str(self.cgroup), self.name]
+            command = [str(boot), str(system()), str(self.work), str(self.cgroup), self.name, str(self.volume or "")]
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
             self._await_boot()

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
 # Boots a Debian system in namespaces of its own, with systemd as its first process. machine.py calls this script.
 #
-#   boot.sh SYSTEM WORK CGROUP NAME
+#   boot.sh SYSTEM WORK CGROUP NAME [VOLUME]
 #
 # SYSTEM is a folder made by debootstrap; it is not changed. WORK gets the changed files, and the root of the new system.
-# CGROUP is a new folder in the hierarchy of version 2. All mounts disappear with the last process.
+# CGROUP is a new folder in the hierarchy of version 2. VOLUME is a folder that the system gets as /mnt.
+# All mounts disappear with the last process.
 set -euo pipefail
-system=$1 work=$2 cgroup=$3 name=$4
+system=$1 work=$2 cgroup=$3 name=$4 volume=${5:-}
 mkdir "$work"/{changed,overlay,root} "$cgroup"
 echo $$ >"$cgroup/cgroup.procs"
-export system work name
+export system work name volume
 
 inside() {
     mount --make-rprivate /
@@ -29,6 +30,7 @@ inside() {
     ln -s /proc/self/fd dev/fd
     mount -t tmpfs tmpfs run
     mount -t tmpfs tmpfs tmp
+    [ -z "$volume" ] || mount --bind "$volume" mnt
     ip link set lo up
     hostname "$name"
     echo "$name" >etc/hostname
