@@ -36,8 +36,8 @@ def examples(page: Path) -> Iterator[tuple[list[str], str]]:
 
 
 def shortened(command: str, is_full: bool) -> str:
-    """A hunt for a bug keeps its seeds, so that it does not depend on luck."""
-    return command if is_full and "--minutes" not in command or "--bug" in command else re.sub(r"--(seeds|minutes) \d+", "--seeds 2", command)
+    """Long soaks are left to `make soak`. A hunt for a bug keeps its seeds, so that it does not depend on luck."""
+    return command if "--bug" in command else re.sub(r"--(seeds|minutes) \d+", f"--seeds {10 if is_full else 2}", command)
 
 
 def pattern_of(output: str) -> str:
