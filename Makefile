@@ -176,7 +176,7 @@ sim-binary: ## build the simulator, in target/debug
 
 server-with-bugs: ## build a server whose seeded bugs can be switched on, for tests that must find them
 	$(CARGO) build $(WORKSPACE) --bin quorate --examples
-	cp $(TARGET)/debug/quorate $(TARGET)/debug/quorate-with-bugs
+	cd $(TARGET)/debug && { cmp -s quorate quorate-with-bugs || cp --remove-destination quorate quorate-with-bugs; }
 
 interop-tools: $(TOOLS)/installed ## install and build ahead what `make interop` needs beside the server
 	$(STEP) "tools for interop" python3 interop/prepare.py
