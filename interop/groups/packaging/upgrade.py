@@ -18,7 +18,7 @@ from harness.machine import Machine, Network
 from harness.report import Problem, Report
 
 ROOT_LOGIN, READER_LOGIN = "--user=root:secret", "--user=reader:public"
-V2_KEY = "http://127.0.0.1:2379/v2/keys/old"
+V2_KEY = "http://root:secret@127.0.0.1:2379/v2/keys/old"
 TRANSACTIONS, PUTS = 20, 100
 # Rows are stored in different ways, by their size.
 VALUE_SIZES = (10, 900, 1100, 5000, 100_000)
