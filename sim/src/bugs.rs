@@ -1421,6 +1421,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "archive-name-drawn-anew",
+        source: "folklore",
+        what: "after a failed call a member begins a series under another name, and leaves the first one empty",
+        checker: "archive",
+        membership: false,
+    },
+    Bug {
         name: "removed-files-unnoticed",
         source: "folklore",
         what: "a member goes on after its data directory was removed",

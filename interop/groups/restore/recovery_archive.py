@@ -52,7 +52,6 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
         for number in range(6):
             tools.do(cluster.endpoints, "put", f"large/{number}", text=str(number) * 1_000_000)
         tools.await_archived(archive, tools.revision(cluster.endpoints))
-        # If the store stalls at the first start, several members begin a series, and then all continue the last one.
         verify = ("archive", "verify", "--archive", archive, "-w", "json")
         until("the last series has a snapshot", lambda: bool(tools.utl(*verify).json()["series"][-1]["whole"]))
         with load([member.endpoint for member in cluster.members]) as acknowledged:

@@ -192,9 +192,11 @@ def seaweedfs(work: Path) -> Iterator[Bucket]:
             request = urllib.request.Request(f"http://127.0.0.1:{ports['filer.port']}/buckets/backups/probe", b"x" * 4096, method="PUT")
             LOOPBACK.open(request, timeout=10).close()
             LOOPBACK.open(f"{endpoint}/healthz", timeout=10).close()
+            # Until it has made its other volumes, 15 s after its start, it holds up calls of S3.
+            with LOOPBACK.open(f"http://127.0.0.1:{ports['master.port']}/dir/status", timeout=10) as status:
+                return any(len(layout["writables"] or []) > 1 for layout in json.load(status)["Topology"]["Layouts"] or [])
         except OSError:
             return False
-        return True
 
     with process(command, work / "seaweedfs.log") as server:
         until("seaweedfs serves", has_bucket)

@@ -1,7 +1,7 @@
 //! The checker `archive`: a restore to a revision has the keys and the hash that the cluster had then, and a restore to an
 //! entry also has its leases, users and alarms. `archive verify` finds no fault in a series of which the store has lost
 //! nothing. Members remove no revision that is younger than the retention. The healed cluster archives its last revision.
-//! `run::archive` collects the evidence.
+//! A failed call leaves no needless name of an empty series, over which tools would refuse. `run::archive` collects the evidence.
 
 use std::ops::RangeInclusive;
 
@@ -19,6 +19,8 @@ pub struct ArchiveEvidence {
     pub restores: Vec<Restore>,
     /// What members have removed.
     pub prunings: Vec<Pruning>,
+    /// The names of series that a member has put in vain, and then neither put again nor removed.
+    pub abandoned: Vec<String>,
     /// True if a member was forced into a new cluster, so that two logs may have written to one series.
     pub was_forced: bool,
     /// What members and tools have said of the archive.
@@ -75,7 +77,7 @@ impl Checker for ArchiveChecker {
     }
 
     fn check(&self, case: &Case) -> Result<(), String> {
-        let ArchiveEvidence { lacking, faults, restores, prunings, was_forced, .. } = &case.evidence.archive;
+        let ArchiveEvidence { lacking, faults, restores, prunings, abandoned, was_forced, .. } = &case.evidence.archive;
         for Pruning { at, promised_after, gone, left } in prunings {
             let is_lost =
                 |revision: &i64| revision > promised_after && !left.iter().any(|range| range.contains(revision));
@@ -103,6 +105,9 @@ impl Checker for ArchiveChecker {
         }
         if let Some(fault) = faults.iter().find(|fault| !is_excused(fault)) {
             return Err(format!("archive verify fails: {fault}"));
+        }
+        if let Some(name) = abandoned.first() {
+            return Err(format!("a member gave up {name} after a failed call, which may have stored it"));
         }
         lacking.map_or(Ok(()), |revision| Err(format!("the healed cluster has not archived revision {revision}")))
     }

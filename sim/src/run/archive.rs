@@ -222,6 +222,7 @@ impl ArchiveAuditor {
             faults,
             restores,
             prunings,
+            abandoned: self.bucket.abandoned(),
             was_forced: self.cluster.was_forced(),
             claims: Box::pin(self.claims(&rt, &catalog, &objects)).await,
         }

@@ -56,6 +56,10 @@ struct State {
     removed: BTreeMap<String, String>,
     /// The processes that have written pieces, each with the series.
     writers: BTreeSet<(ProcessId, String)>,
+    /// For each process, the name of a new series that it has put without success.
+    unanswered: BTreeMap<ProcessId, String>,
+    /// Such names that were given up for another one, although no later series had begun.
+    abandoned: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,6 +90,8 @@ impl SimBucket {
             until: SimTime::default(),
             removed: BTreeMap::new(),
             writers: BTreeSet::new(),
+            unanswered: BTreeMap::new(),
+            abandoned: Vec::new(),
         };
         Arc::new(Self { node: world.new_node("bucket"), state: Mutex::new(state) })
     }
@@ -153,6 +159,11 @@ impl SimBucket {
         lock(&self.state).objects.clone()
     }
 
+    /// The names of series that members have given up without need. The store may have them, with no object.
+    pub fn abandoned(&self) -> Vec<String> {
+        lock(&self.state).abandoned.clone()
+    }
+
     /// The series to which `process` has written pieces.
     pub fn series_of(&self, process: ProcessId) -> Vec<String> {
         lock(&self.state)
@@ -176,6 +187,19 @@ impl State {
         let old = self.objects.insert(path.clone(), object.clone());
         assert!(path.ends_with("/head") || old.is_none_or(|old| old == object), "{path} of the archive is changed");
         self.keys.insert(path);
+    }
+
+    /// Notes that `process` puts `path`. Returns true if that is the name of a series without pieces.
+    fn note_new_name(&mut self, process: ProcessId, path: &str) -> bool {
+        let name_of = |path: &str| SeriesName::parse(path.strip_prefix(names::SERIES)?.strip_prefix('/')?);
+        let is_new = |name: SeriesName| self.writers.iter().all(|(_, series)| *series != name.id.to_string());
+        if !name_of(path).is_some_and(is_new) {
+            return false;
+        }
+        let earlier = self.unanswered.insert(process, path.to_owned()).filter(|earlier| earlier != path);
+        let is_last = |earlier: &String| self.keys.iter().all(|key| name_of(key) <= name_of(earlier));
+        self.abandoned.extend(earlier.filter(is_last));
+        true
     }
 
     /// Perhaps breaks the store's word at a put. Returns after what time the object is stored; `None` for never.
@@ -268,7 +292,8 @@ fn split(path: &str) -> Option<[&str; 3]> {
 impl ObjectStore for BucketClient {
     fn put(&self, path: String, object: Bytes) -> BoxFuture<'_, io::Result<()>> {
         let (process, bucket) = (self.process, Arc::clone(&self.bucket));
-        self.call(move |state| {
+        let is_new_name = lock(&bucket.state).note_new_name(process, &path);
+        let answer = self.call(move |state| {
             if let Some([series, "changes", _]) = split(&path) {
                 state.writers.insert((process, series.to_owned()));
             }
@@ -279,6 +304,13 @@ impl ObjectStore for BucketClient {
                     lock(&bucket.state).store(path, object);
                 })),
                 None => {}
+            }
+            Ok(())
+        });
+        Box::pin(async move {
+            answer.await?;
+            if is_new_name {
+                lock(&self.bucket.state).unanswered.remove(&process);
             }
             Ok(())
         })
@@ -309,6 +341,7 @@ impl ObjectStore for BucketClient {
     }
 
     fn delete(&self, path: String) -> BoxFuture<'_, io::Result<()>> {
+        lock(&self.bucket.state).unanswered.retain(|process, name| (*process, &*name) != (self.process, &path));
         self.call(move |state| {
             if let Some([series, _, name]) = split(&path) {
                 let removed = state.removed.entry(series.to_owned()).or_default();

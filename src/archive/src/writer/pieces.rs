@@ -47,6 +47,9 @@ pub(super) struct PieceWriter<'a> {
     joins_none: bool,
     /// The series of all clusters, as they were last listed.
     all: Vec<SeriesName>,
+    /// A series that this member has tried to begin. The store may have taken its name although the call failed, and readers
+    /// take a name without objects for a loss.
+    attempted: Option<SeriesId>,
     tenants: Tenants,
     /// The end of the last piece that this member has written or seen.
     end: Option<(SeriesId, Stamp)>,
@@ -68,6 +71,7 @@ impl<'a> PieceWriter<'a> {
             floor: None,
             joins_none,
             all: Vec::new(),
+            attempted: None,
             tenants: Tenants::default(),
             end: None,
             is_calm: false,
@@ -252,6 +256,7 @@ impl<'a> PieceWriter<'a> {
         // One entry less, so that the look goes on with this piece, and sees who has written it.
         self.of.take(Some(series), tail - 1, true);
         self.floor = Some(series);
+        self.withdraw().await;
         Ok(true)
     }
 
@@ -322,9 +327,15 @@ impl<'a> PieceWriter<'a> {
     async fn begin_series(&mut self) -> Result<(), ArchiveError> {
         let of = self.of;
         // Above the own last series too: the archive may have been emptied, and other members join only later series.
-        let highest = self.all.last().map(|name| name.id).max(self.floor).map_or(0, |id| id.number);
-        let id = SeriesId { number: highest.saturating_add(1), salt: of.rt.random_u64() as u32 };
+        let highest = self.all.last().map(|name| name.id).max(self.floor);
+        if self.attempted < highest {
+            self.withdraw().await;
+        }
+        let number = highest.map_or(0, |id| id.number).saturating_add(1);
+        let again = self.attempted.filter(|_| !bug!("archive-name-drawn-anew"));
+        let id = *self.attempted.insert(again.unwrap_or_else(|| SeriesId { number, salt: of.rt.random_u64() as u32 }));
         of.announce(id).await?;
+        self.attempted = None;
         let tail = of.backlog.range().0 - 1;
         match of.position().filter(|old| old.tail < tail) {
             Some(old) => {
@@ -338,6 +349,15 @@ impl<'a> PieceWriter<'a> {
         of.take(Some(id), tail, false);
         (self.floor, self.joins_none) = (Some(id), false);
         Ok(())
+    }
+
+    /// Removes the name of the attempted series. Nobody has written to that: members join only a series with pieces.
+    async fn withdraw(&mut self) {
+        let Some(id) = self.attempted.take() else { return };
+        let name = SeriesName { id, cluster: self.of.cluster };
+        if let Err(error) = self.of.archive.delete(format!("{}/{name}", names::SERIES)).await {
+            tracing::info!(series = %id, %error, "the name of an unused series may stay in the archive");
+        }
     }
 
     /// Appends the entries that were applied so far.
