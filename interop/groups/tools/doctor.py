@@ -502,7 +502,9 @@ def check_played(kind: str, members: list[str], effects: list[str], lines: list[
     timeline = ["expect all serves within 60s", "move leader to m1", *lines]
     text = "".join(f"then {line}\n" for line in timeline)
     file = patient.work / "staged.scenario"
-    file.write_text(f"{real.HEADER}cluster: 3 members\nload: 1 register at 10 calls a second\n\n{text}after 600s wait\n")
+    # Without it the restarted m3 of etcd 3.4 can make m2 the leader, which it cannot reach, and then never serves.
+    option = "option: pre-vote true\n" if kind == "broken-link" else ""
+    file.write_text(f"{real.HEADER}cluster: 3 members\n{option}load: 1 register at 10 calls a second\n\n{text}after 600s wait\n")
     command = [patient.options.sim, "scenario", file, "--logs", patient.work, "--real", patient.binary]
     with open(patient.work / "player.log", "w") as log, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as player:
         try:
