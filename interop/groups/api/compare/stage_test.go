@@ -137,6 +137,10 @@ func (m moment) attempt(t *testing.T, tally *Tally) (missed string) {
 				missed = fmt.Sprintf("%s gives %s: %v; expected at least %d times %s", s.target.Name, group, outcomes, reachedMin, expected[0])
 			}
 		}
+		// An attempt in which a single caller comes late does not count either.
+		if late := stages[1].outcomes[group][answered]; late > 0 && stages[0].outcomes[group][answered] == 0 && !slices.Contains(expected, answered) {
+			missed = fmt.Sprintf("quorate answers %s %d times; expected %v", group, late, expected)
+		}
 	}
 	for group, expected := range m.expected {
 		for name, count := range stages[1].outcomes[group] {

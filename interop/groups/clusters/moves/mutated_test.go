@@ -162,10 +162,16 @@ func TestVeryDeepTransactionToTheEtcdMember(t *testing.T) {
 	for range 9990 {
 		txn = text(2, text(4, txn))
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
 	// etcd takes seconds to encode it, and may give up waiting. The revision below shows that it was applied.
 	err := c.Members[0].Client().ActiveConnection().Invoke(ctx, "/etcdserverpb.KV/Txn", txn, new([]byte), grpc.ForceCodec(asIs{}))
+	// On a busy machine etcd applies it for longer than the waits below last.
+	for ctx.Err() == nil {
+		if _, err := c.Members[0].Client().Get(ctx, "deep"); err == nil {
+			break
+		}
+	}
 	c.Must(c.Members[1].Kill())
 	c.start(c.Members[1])
 	if hash := c.EqualHashes(); hash.Revision < 2 {
