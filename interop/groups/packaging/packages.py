@@ -52,8 +52,7 @@ def run(*command: str | Path, cwd: Path | None = None) -> tuple[bool, str]:
 def check_tarball(report: Report, packages: Path, work: Path) -> None:
     report.check("packages: the checksums are right", *run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=packages))
     [tarball] = packages.glob("*.tar.gz")
-    with tarfile.open(tarball) as tar:
-        tar.extractall(work, filter="tar")
+    install.run(["tar", "--extract", "--file", str(tarball)], "unpacking the tarball", cwd=work)
     [folder] = work.iterdir()
     system = work / "system"
     environment = {**os.environ, "DESTDIR": str(system), "PREFIX": "/opt/quorate", "ETCD_NAMES": "yes"}
