@@ -99,7 +99,8 @@ GROUPS = {
 }
 # The parts of `make nightly`. The group `outages` belongs to `make bench`.
 PARTS = {
-    "api": ["watch", "lease", "maintenance", "concurrency", "compare", "http", "v2", "traces"],
+    "api": ["watch", "lease", "maintenance", "concurrency", "http", "v2", "traces"],
+    "compare": ["compare"],
     "clients": ["python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "patroni", "logins"],
     "tools": ["etcdctl", "ctl", "ctl2", "v2-guides", "top", "doctor", "tls", "flaws", "tokens"],
     "files": ["wal", "bolt", "syscalls", "durability", "utl", "recovery"],

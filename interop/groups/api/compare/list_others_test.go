@@ -61,9 +61,10 @@ func listCluster() []Request {
 		&etcdserverpb.MemberUpdateRequest{ID: 5, PeerURLs: peers(advertisedPeer)}, &etcdserverpb.MemberUpdateRequest{ID: ownID, PeerURLs: peers(advertisedPeer)},
 		&etcdserverpb.MemberPromoteRequest{}, &etcdserverpb.MemberPromoteRequest{ID: 5}, &etcdserverpb.MemberPromoteRequest{ID: ownID})
 	// Valid and invalid URLs. The members are added as learners, because a voter that never starts would stop the cluster.
+	// No two mean the same URL: within one second the second would get the id of the first, which is removed.
 	for _, url := range []string{
-		"", " ", "http://127.0.0.1", "ftp://127.0.0.1:1", "http://127.0.0.1:1/path", "http://127.0.0.1:1/", "http://:1", "http://host:port", "http://h:1 ", " http://h:1",
-		"127.0.0.1:1", "unix://socket:1", "unixs://a", "https://h:1", "HTTP://h:1", "http://h:99999", "http://h:1?q", "http://h:1#f", "http://[::1]:1", "http://u:p@h:1", "http://%zz:1",
+		"", " ", "http://127.0.0.1", "ftp://127.0.0.1:1", "http://127.0.0.1:1/path", "http://127.0.0.1:1/", "http://:1", "http://host:port", "http://h:2 ", " http://h:3",
+		"127.0.0.1:1", "unix://socket:1", "unixs://a", "https://h:1", "HTTP://h:4", "http://h:99999", "http://h:5?q", "http://h:6#f", "http://[::1]:1", "http://u:p@h:7", "http://%zz:1",
 	} {
 		list = append(list, learner(url), ask(&etcdserverpb.MemberRemoveRequest{ID: addedAlias}))
 	}
