@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from groups.packaging.installed import CONF, NEW, OLD, build, exists, journal, main_process, state, until
-from groups.packaging.load import PREFIX, Load
 from groups.packaging.operating import INITIAL, SETTINGS, serve
 from harness import install
+from harness.load import PREFIX, Load
 from harness.machine import Machine, Network
 from harness.report import Problem, Report
 
@@ -156,7 +156,7 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
             hashes = {ask(host, "endpoint", "hashkv", f"--rev={newest}")[0]["HashKV"]["hash"] for host in hosts}
             report.check(f"upgrade: {when}, all members have the same hash", len(hashes) == 1, hashes)
 
-        with Load(first, [f"10.0.0.{number}:2379" for number in (1, 2, 3)], "root", "secret") as load:
+        with Load([f"http://10.0.0.{number}:2379" for number in (1, 2, 3)], writers=6, host=first, login=("root", "secret")) as load:
             def await_puts() -> None:
                 wanted = len(load.acks) + PUTS_BETWEEN
                 until(f"{PUTS_BETWEEN} puts are acknowledged", lambda: len(load.acks) >= wanted, first)

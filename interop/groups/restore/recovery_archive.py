@@ -5,44 +5,18 @@ import json
 import os
 import shutil
 import signal
-import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 
 from groups.restore.recovery_tools import Bucket, Ended, Three, Tools, metric, put, until
+from harness.load import PREFIX, Load
 from harness.report import Report
 from harness.server import Server, free_ports
 
 LOST_SECS_MAX = 1.0
 WRITERS = 3
-
-
-@contextmanager
-def load(endpoints: list[str]) -> Iterator[dict[str, float]]:
-    """Puts new keys, and notes when each was acknowledged."""
-    acknowledged: dict[str, float] = {}
-    has_ended = threading.Event()
-
-    def write(writer: int) -> None:
-        for number in itertools.takewhile(lambda _: not has_ended.wait(0.01), itertools.count()):
-            try:
-                put(endpoints[number % len(endpoints)], f"load/{writer}/{number}", "x" * 256)
-                acknowledged[f"load/{writer}/{number}"] = time.monotonic()
-            except OSError:
-                pass
-
-    threads = [threading.Thread(target=write, args=[writer]) for writer in range(WRITERS)]
-    for thread in threads:
-        thread.start()
-    try:
-        yield acknowledged
-    finally:
-        has_ended.set()
-        for thread in threads:
-            thread.join()
 
 
 def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
@@ -54,16 +28,16 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
         tools.await_archived(archive, tools.revision(cluster.endpoints))
         verify = ("archive", "verify", "--archive", archive, "-w", "json")
         until("the last series has a snapshot", lambda: bool(tools.utl(*verify).json()["series"][-1]["whole"]))
-        with load([member.endpoint for member in cluster.members]) as acknowledged:
-            until("the load runs", lambda: len(acknowledged) > 100)
+        with Load([member.endpoint for member in cluster.members], WRITERS) as load:
+            until("the load runs", lambda: len(load.acks) > 100)
             old_leader, before_kill = cluster.leader(), tools.revision(cluster.endpoints)
             old_leader.kill()
             old_leader.start()
             lease = tools.do(cluster.endpoints, "lease", "grant", 600).split()[1]
             tools.do(cluster.endpoints, "put", "leased", "x", "--lease", lease)
             tools.do(cluster.endpoints, "user", "add", "ann:secret")
-            enough = len(acknowledged) + 500
-            until("the load runs again", lambda: len(acknowledged) > enough)
+            enough = len(load.acks) + 500
+            until("the load runs again", lambda: len(load.acks) > enough)
             lost_at = time.monotonic()
             for pid in [member.server_pid() for member in cluster.members]:
                 os.kill(pid, signal.SIGKILL)
@@ -80,10 +54,10 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
         )
         report.check(f"{name}: {member_name} is restored", restored.status == 0, restored)
     with cluster.running():
-        kept = tools.pairs(cluster.endpoints, "load/")
-        lost = [at for key, at in acknowledged.items() if key not in kept]
+        kept = tools.pairs(cluster.endpoints, PREFIX)
+        lost = [ack.at for ack in load.acks if ack.key not in kept]
         lost_secs = lost_at - min(lost, default=lost_at)
-        title = f"{name}: all machines lost under load: {len(lost)} of {len(acknowledged)} puts are lost, those of the last {lost_secs:.2f} s"
+        title = f"{name}: all machines lost under load: {len(lost)} of {len(load.acks)} puts are lost, those of the last {lost_secs:.2f} s"
         report.check(title, len(kept) > 100 and lost_secs <= LOST_SECS_MAX)
         has_rest = "[leased]" in tools.do(cluster.endpoints, "lease", "timetolive", lease, "--keys") and "ann" in tools.do(cluster.endpoints, "user", "list")
         report.check(f"{name}: leases, users and large values are back", has_rest and tools.pairs(cluster.endpoints, "large/5") == {"large/5": "5" * 1_000_000})
@@ -138,7 +112,7 @@ def check_own_directories(report: Report, tools: Tools) -> None:
     cluster = Three(tools, "own", ["--archive-snapshot-interval=1s", "--archive-retention=2s"])
     for member in cluster.members:
         member.flags += ["--archive", f"{member.data_dir}.archive"]
-    with cluster.running(), load([cluster.members[0].endpoint]):
+    with cluster.running(), Load([cluster.members[0].endpoint], WRITERS):
         def is_pruned(member_dir: Path) -> bool:
             return any(series["from"] and series["from"]["revision"] > wanted for series in tools.series(f"{member_dir}.archive"))
 

@@ -1,4 +1,4 @@
-"""Clients that write to a cluster of `Machine`s without a pause, and remember what was acknowledged."""
+"""Clients that write to a cluster without a pause, and remember what was acknowledged."""
 
 import base64
 import ctypes
@@ -17,9 +17,8 @@ from typing import Any, Self
 from harness.machine import Host
 
 PREFIX = "load/"
-WRITERS = 6
 CALL_SECS_MAX = 2
-# This limits all writers together to about 500 puts a second.
+# This limits each writer to about 80 puts a second.
 PAUSE_SECS = 0.01
 
 
@@ -57,17 +56,21 @@ def call(connection: http.client.HTTPConnection, path: str, body: dict[str, str]
 
 
 class Load:
-    """Each put has a new key. After an error a writer logs in at the next member, and does not repeat the put."""
+    """Each put has a new key. After an error a writer goes to the next member, and does not repeat the put.
 
-    def __init__(self, host: Host, addresses: list[str], user: str, password: str) -> None:
-        self.host, self.addresses, self.login = host, addresses, {"name": user, "password": password}
+    The writers call from the network of `host`, and log in with the name and password of `login`.
+    """
+
+    def __init__(self, endpoints: list[str], writers: int, host: Host | None = None, login: tuple[str, str] | None = None) -> None:
+        self.addresses = [endpoint.removeprefix("http://") for endpoint in endpoints]
+        self.count, self.host, self.login = writers, host, login
         self.acks: list[Ack] = []
         self.is_over = threading.Event()
 
     def __enter__(self) -> Self:
         self.began = time.monotonic()
-        self.pool = ThreadPoolExecutor(WRITERS)
-        self.writers = [self.pool.submit(self._write, number) for number in range(WRITERS)]
+        self.pool = ThreadPoolExecutor(self.count)
+        self.writers = [self.pool.submit(self._write, number) for number in range(self.count)]
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
@@ -78,12 +81,13 @@ class Load:
             writer.result()
 
     def _write(self, writer: int) -> None:
-        enter_network(self.host)
+        if self.host:
+            enter_network(self.host)
         keys = (f"{PREFIX}{writer}/{number}" for number in itertools.count())
         for turn in itertools.count(writer):
             connection = http.client.HTTPConnection(self.addresses[turn % len(self.addresses)], timeout=CALL_SECS_MAX)
             try:
-                token = call(connection, "auth/authenticate", self.login)["token"]
+                token = self.login and call(connection, "auth/authenticate", {"name": self.login[0], "password": self.login[1]})["token"]
                 while not self.is_over.wait(PAUSE_SECS):
                     key = next(keys)
                     header = call(connection, "kv/put", {"key": encoded(key), "value": encoded(value_of(key))}, token)["header"]
