@@ -144,7 +144,6 @@ func TestKeys(t *testing.T) {
 		PUT    /v2/keys/ttldir/x value=1
 		GET    /v2/keys/ttldir?recursive=true
 		PUT    /v2/keys/ttl value=bar&ttl=99999999999
-		PUT    /v2/keys/ttl value=bar&ttl=18446744073709551615
 		PUT    /v2/keys/ttl value=bar&ttl=18446744073709551616
 		# history
 		GET    /v2/keys/ttl?wait=true&waitIndex=1
@@ -153,6 +152,8 @@ func TestKeys(t *testing.T) {
 		GET    /v2/keys/?wait=true&waitIndex=4&recursive=true
 		GET    /v2/keys/dir/a/b/c?wait=true&waitIndex=1
 		GET    /v2/keys/ttl?wait=true&quorum=true
+		# This time has passed already, and each server removes the key at another moment. So nothing may follow.
+		PUT    /v2/keys/ttl value=bar&ttl=18446744073709551615
 	`)
 	both(t).compare(t, requests)
 	t.Logf("%d answers compared", len(requests))
