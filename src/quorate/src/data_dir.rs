@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use quorate_member::{AutoRepair, MemberConfig};
@@ -17,6 +17,9 @@ const BBOLT_PAGE_HEADER_BYTES: u64 = 16;
 /// The possible page sizes of a bbolt file, which uses the page size of the machine that created it. They locate the
 /// second page, which is a copy of the first.
 const BBOLT_PAGE_SIZES: [u64; 5] = [4096, 8192, 16384, 32768, 65536];
+/// A database consists of whole sectors. A saved snapshot has its SHA-256 after them.
+const SECTOR_BYTES: u64 = 512;
+const SHA_256_BYTES: u64 = 32;
 
 /// Files that a member of Quorate creates, and etcd does not.
 const LOCK_FILE: &str = "quorate.lock";
@@ -84,12 +87,14 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent
     if has_proxy {
         return Ok(DataDirContent::Proxy);
     }
+    is_ours |= data_dir.join("member").join(LOCK_FILE).exists();
     let snap = data_dir.join("member/snap");
     if snap.join(DATABASE_FILE).exists() {
+        check_no_half_restore(data_dir, wal_dir, is_ours)?;
         return Ok(DataDirContent::Member);
     }
     let copy = snap.join("db");
-    let has_log = list(wal_dir.unwrap_or(&data_dir.join("member/wal")))?.iter().any(|name| name.ends_with(".wal"));
+    let has_log = has_log(wal_dir.unwrap_or(&data_dir.join("member/wal")))?;
     if is_quorates(&copy) {
         if has_log {
             // The member repairs its database, if it has peers.
@@ -107,7 +112,6 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent
         );
         return Err(UnusableDataDir { why });
     }
-    is_ours |= data_dir.join("member").join(LOCK_FILE).exists();
     if let Some(sign) = sign_of_etcd(&snap, wal_dir.unwrap_or(&data_dir.join("member/wal")), is_ours)? {
         let log = wal_dir.map(|dir| format!(" --wal-dir {}", dir.display())).unwrap_or_default();
         return Err(UnusableDataDir {
@@ -154,6 +158,38 @@ pub fn check_no_failed_restore(data_dir: &Path) -> Result<(), UnusableDataDir> {
             ),
         }),
     }
+}
+
+/// Refuses a member's directory in which somebody has meant to restore, but whose start would bring the old state back.
+/// `has_run` tells that the directory has a lock file, which a restore does not write.
+fn check_no_half_restore(data_dir: &Path, wal_dir: Option<&Path>, has_run: bool) -> Result<(), UnusableDataDir> {
+    let copy = data_dir.join("member/snap/db");
+    let has_checksum = copy.metadata().is_ok_and(|file| file.len() % SECTOR_BYTES == SHA_256_BYTES);
+    if has_checksum && is_bbolt(&copy).map_err(|error| cannot_read(&copy, &error))? {
+        let why = format!(
+            "{} is a snapshot, but this member's data are in {DATABASE_FILE} and its log. Move the snapshot out of the \
+             directory. To restore it, also move `member` away, and run `quorateutl snapshot restore`",
+            copy.display()
+        );
+        return Err(UnusableDataDir { why });
+    }
+    let Some(wal_dir) = wal_dir.filter(|_| !has_run) else { return Ok(()) };
+    let usual = data_dir.join("member/wal");
+    let identity = |dir: &Path| dir.metadata().ok().map(|dir| (dir.dev(), dir.ino()));
+    if has_log(&usual)? && has_log(wal_dir)? && identity(&usual) != identity(wal_dir) {
+        let why = format!(
+            "{} was restored with its log in member/wal, but --wal-dir {} has another log, which would undo the restore. \
+             Move that one away",
+            data_dir.display(),
+            wal_dir.display()
+        );
+        return Err(UnusableDataDir { why });
+    }
+    Ok(())
+}
+
+fn has_log(dir: &Path) -> Result<bool, UnusableDataDir> {
+    Ok(list(dir)?.iter().any(|name| name.ends_with(".wal")))
 }
 
 /// Returns the file that proves that the directory belongs to etcd, if there is one.

@@ -119,6 +119,36 @@ fn a_restore_without_wal_dir_is_started_with_it() {
 }
 
 #[test]
+fn an_old_log_in_wal_dir_does_not_undo_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    write_a_database_of_etcd(dir.path());
+    let restore = || utl(quorate(dir.path()), "snapshot restore bolt.db --skip-hash-check --data-dir data").status;
+    let start = || Daemon::start(quorate(dir.path()).args(FREE_PORTS).arg("--wal-dir=log"));
+    assert!(restore().success());
+    let deleted = send(&serving(&mut start()), "POST", "/v3/kv/deleterange", r#"{"key":"YQ=="}"#).1;
+    assert!(deleted.contains(r#""deleted":"1""#), "{deleted}");
+    sh(dir.path(), "mv data old");
+    assert!(restore().success());
+    assert!(refusal(dir.path(), &["--wal-dir=log"]).contains("would undo the restore"));
+    sh(dir.path(), "mv log old");
+    assert_has_the_key(start());
+    // A member that has run may have an outdated copy of its log.
+    sh(dir.path(), "cp old/log/*.wal data/member/wal");
+    assert_has_the_key(start());
+}
+
+#[test]
+fn a_snapshot_in_the_directory_of_a_member_is_not_taken_for_a_leftover() {
+    let dir = tempfile::tempdir().unwrap();
+    write_a_database_of_etcd(dir.path());
+    write_a_key(dir.path());
+    sh(dir.path(), "head -c 32 /dev/zero >>bolt.db; mv bolt.db data/member/snap/db");
+    assert!(refusal(dir.path(), &[]).contains("member/snap/db is a snapshot"));
+    sh(dir.path(), "mv data/member/snap/db snapshot.db");
+    assert_has_the_key(start(dir.path()));
+}
+
+#[test]
 fn a_member_whose_directory_is_removed_or_replaced_stops() {
     for is_replaced in [false, true] {
         let dir = tempfile::tempdir().unwrap();
