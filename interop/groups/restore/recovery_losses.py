@@ -288,6 +288,8 @@ def check_requests(report: Report, tools: Tools) -> None:
         cluster = Three(tools, "billed", ["--archive", archive])
         with cluster.running():
             tools.await_archived(archive, 1)
+            # Each member checks the archive once a minute, from when it has found the series. The count must have one check of each.
+            until("all know the series", lambda: write(tools, cluster.members[0], 10) and all("series of" in each.log_text() for each in cluster.members))
             write(tools, cluster.members[0], 100)
             bucket.requests.clear()
             began = time.monotonic()
