@@ -88,7 +88,8 @@ def check(report: Report, options: Namespace, work: Path) -> None:
     runs += [(f"python-{kind}", MISTAKES[kind], quorate, fixed(*python, kind), [kind], ()) for kind in IN_PYTHON]
     for scenario in scenarios:
         # kube-apiserver does keep lost objects in its caches. That is why it needs a restore with --bump-revision.
-        known = ("future-revision",) if scenario == "restore" else ()
+        # Without a leader it sometimes does repeat its watches without a pause: its own log then has thousands of these errors.
+        known = {"restore": ("future-revision",), "no-leader": ("no-pause",)}.get(scenario, ())
         runs += [
             (f"mended-go-{scenario}", scenario, quorate, fixed(*go), [], ()),
             (f"mended-python-{scenario}", scenario, etcd, fixed(*python), [], ()),
