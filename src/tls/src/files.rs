@@ -3,7 +3,8 @@
 //! As in etcd, a new connection uses the files as they are now, so certificates are renewed without a restart. The
 //! files are small and read each time, but parsed only if their content has changed. The content is compared because
 //! modification times could miss a change. A worker reads the files, because a file system that hangs must not stop a
-//! reactor.
+//! reactor. Connections that wait for the worker share one read. Otherwise peers that give up on a slow handshake and dial
+//! again would make its queue grow for ever.
 //!
 //! This process's certificate (`identity`), the trusted certificates (`authorities`) and the list of revoked
 //! certificates (`revocation`) are read in this way.
@@ -11,9 +12,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_runtime::Rt;
 use quorate_runtime::disk::read_file;
-use quorate_runtime::spawn::{Worker, run_on};
-use quorate_runtime::{Rt, spawn};
+use quorate_runtime::spawn::Worker;
+use quorate_runtime::sync::watch;
 use quorate_types::io_error_text;
 
 /// Reads a file. The error has Go's text, with the path.
@@ -22,6 +24,9 @@ pub fn read(rt: &Rt, path: &Path) -> Result<Vec<u8>, String> {
 }
 
 type Parse<T> = Box<dyn Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync>;
+
+/// Where the result of a read will be.
+type QueuedRead<T> = watch::Receiver<Option<Result<Arc<T>, String>>>;
 
 /// The parsed content of some files. Clones share it.
 pub struct FileCache<T>(Arc<FileCacheState<T>>);
@@ -36,6 +41,8 @@ struct FileCacheState<T> {
     paths: Vec<PathBuf>,
     parse: Parse<T>,
     last: Mutex<CachedContent<T>>,
+    /// A read that has not begun, and so sees each change that was made before a caller joins it.
+    queued: Mutex<Option<QueuedRead<T>>>,
 }
 
 /// The contents of the files when they were last parsed with success, and the result.
@@ -56,6 +63,7 @@ impl<T: Send + Sync + 'static> FileCache<T> {
             paths,
             parse,
             last: Mutex::new(CachedContent { contents, parsed, error: None }),
+            queued: Mutex::new(None),
         })))
     }
 
@@ -67,11 +75,26 @@ impl<T: Send + Sync + 'static> FileCache<T> {
 
     /// Reads the files again, on `worker`.
     pub async fn now(&self, rt: &Rt, worker: &dyn Worker) -> Result<Arc<T>, String> {
-        let (shared, rt) = (self.0.clone(), rt.clone());
-        match run_on(worker, move || shared.read_again(&rt)).await {
-            Ok(read) => read,
-            Err(spawn::WorkerGone) => Err("the process is stopping".into()),
+        let mut read = self.queue_read(rt, worker);
+        let result = read.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
+        result.unwrap_or_else(|| Err("the process is stopping".into()))
+    }
+
+    fn queue_read(&self, rt: &Rt, worker: &dyn Worker) -> QueuedRead<T> {
+        let mut queued = self.0.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(read) = &*queued {
+            return read.clone();
         }
+        let (sender, read) = watch::channel(None);
+        *queued = Some(read.clone());
+        drop(queued);
+        let (shared, rt) = (self.0.clone(), rt.clone());
+        worker.submit(Box::new(move || {
+            *shared.queued.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            let result = shared.read_again(&rt);
+            Box::new(move || drop(sender.send_replace(Some(result))))
+        }));
+        read
     }
 
     /// Reads the files again, on `worker`. If that fails, the content that was read last stays valid. So a renewal that
@@ -107,4 +130,58 @@ impl<T> FileCacheState<T> {
 
 fn read_all(rt: &Rt, paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, String> {
     paths.iter().map(|path| read(rt, path)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Poll, Waker};
+
+    use quorate_runtime::spawn::Report;
+    use quorate_runtime_tokio::TokioRuntime;
+
+    use super::*;
+    use crate::testing::write_file;
+
+    /// A worker whose jobs the test runs.
+    #[derive(Default)]
+    struct Held(Mutex<Vec<Box<dyn FnOnce() -> Report + Send>>>);
+
+    impl Worker for Held {
+        fn submit(&self, job: Box<dyn FnOnce() -> Report + Send>) {
+            self.0.lock().unwrap().push(job);
+        }
+    }
+
+    impl Held {
+        fn begin_the_only_job(&self) -> Report {
+            let mut jobs = std::mem::take(&mut *self.0.lock().unwrap());
+            assert_eq!(jobs.len(), 1);
+            jobs.remove(0)()
+        }
+    }
+
+    #[test]
+    fn callers_share_a_read_until_it_begins() {
+        TokioRuntime::run(1, |rt| async move {
+            let dir = tempfile::tempdir().unwrap();
+            let path = format!("{}/file", dir.path().display());
+            write_file(&path, b"a");
+            let cache = FileCache::new(&rt, &[&path], Box::new(|contents| Ok(contents[0][0]))).unwrap();
+            let (worker, mut context) = (Held::default(), Context::from_waker(Waker::noop()));
+            let mut early = Vec::from_iter((0..100).map(|_| Box::pin(cache.now(&rt, &worker))));
+            assert!(early.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
+            // The caller that has queued the read gives up.
+            early.remove(0);
+            write_file(&path, b"b");
+            let report = worker.begin_the_only_job();
+
+            write_file(&path, b"c");
+            let mut late = Box::pin(cache.now(&rt, &worker));
+            assert!(late.as_mut().poll(&mut context).is_pending());
+            report();
+            assert!(early.iter_mut().all(|call| call.as_mut().poll(&mut context) == Poll::Ready(Ok(Arc::new(b'b')))));
+            worker.begin_the_only_job()();
+            assert_eq!(late.as_mut().poll(&mut context), Poll::Ready(Ok(Arc::new(b'c'))));
+        });
+    }
 }
