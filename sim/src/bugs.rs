@@ -1225,6 +1225,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "certificates-read-for-each-handshake",
+        source: "found here: seed 457 with membership changes",
+        what: "each handshake queues its own read of the certificate files, which runs also after it has timed out",
+        checker: EXPECT,
+        membership: false,
+    },
+    Bug {
         name: "v2-time-by-the-wall-clock",
         source: "F-55",
         what: "the time by which v2 keys expire is that of the wall clock",

@@ -12,10 +12,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_runtime::Rt;
 use quorate_runtime::disk::read_file;
 use quorate_runtime::spawn::Worker;
 use quorate_runtime::sync::watch;
+use quorate_runtime::{Rt, bug};
 use quorate_types::io_error_text;
 
 /// Reads a file. The error has Go's text, with the path.
@@ -82,7 +82,7 @@ impl<T: Send + Sync + 'static> FileCache<T> {
 
     fn queue_read(&self, rt: &Rt, worker: &dyn Worker) -> QueuedRead<T> {
         let mut queued = self.0.queued.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(read) = &*queued {
+        if let Some(read) = queued.as_ref().filter(|_| !bug!("certificates-read-for-each-handshake")) {
             return read.clone();
         }
         let (sender, read) = watch::channel(None);
