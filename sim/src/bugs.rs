@@ -12,6 +12,7 @@ mod hunt;
 pub use hunt::{Hunt, hunt, hunt_in, hunt_in_world};
 
 use crate::exams::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};
+use crate::run::audit::AUDIT;
 use crate::run::{EXAM, EXPECT, NO_PANIC};
 use crate::service;
 
@@ -1232,6 +1233,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "pages-of-an-old-read-stay",
+        source: "found here: seed 743 with membership changes",
+        what: "pages that a long read has kept are not given back unless a compaction frees others",
+        checker: AUDIT,
+        membership: false,
+    },
+    Bug {
         name: "v2-time-by-the-wall-clock",
         source: "F-55",
         what: "the time by which v2 keys expire is that of the wall clock",
@@ -1500,7 +1508,7 @@ mod tests {
             assert!(
                 checkers.contains(&bug.checker)
                     || service::CHECKS.contains(&bug.checker)
-                    || [EXAM, EXPECT, NO_PANIC, OUTAGE, ELECTIONS, APPLIED_ONCE].contains(&bug.checker),
+                    || [AUDIT, EXAM, EXPECT, NO_PANIC, OUTAGE, ELECTIONS, APPLIED_ONCE].contains(&bug.checker),
                 "{}: there is no checker {}",
                 bug.name,
                 bug.checker

@@ -240,7 +240,10 @@ async fn play(
     if let Some(auditor) = &archive_auditor {
         auditor.await_last_revision().await;
     }
-    let is_audited = options.scenario.is_none() && told.is_some() && cluster.complaints().is_empty();
+    // A scenario may leave its cluster in any state, so it must ask for the audit.
+    let wants_audit =
+        options.scenario.as_ref().is_none_or(|scenario| scenario.bugs.iter().any(|bug| bug.caught_by == audit::AUDIT));
+    let is_audited = wants_audit && told.is_some() && cluster.complaints().is_empty();
     let broken_promise = if is_audited { Box::pin(promises.check(&cluster)).await } else { None };
     let numbered = workloads.iter().zip(0..).filter(|(workload, _)| workload.is_some());
     let client_numbers = numbered.map(|(_, number)| number).chain([auditor_number]).collect();
@@ -325,7 +328,7 @@ async fn play(
     };
     let mut violations = checkers::judge(&evidence);
     // A scenario may damage files on purpose.
-    if options.scenario.is_none() && violations.is_empty() {
+    if wants_audit && violations.is_empty() {
         violations.extend(broken_promise.into_iter().chain(audit::files(&world, &cluster)));
     }
     if let Some(what) = unmet_line {

@@ -21,6 +21,7 @@ use super::{
     When, options,
 };
 use crate::actions::Action;
+use crate::run::audit::AUDIT;
 use crate::thresholds::{self, ThresholdOverride};
 use crate::world::cluster::Depth;
 use crate::{bugs, checkers, workloads};
@@ -209,7 +210,7 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
 fn seeded_bug(scenario: &mut Scenario, mut words: LineWords) -> Result<Option<(String, ScenarioError)>, ScenarioError> {
     let name = words.one_of("a seeded bug", bugs::ALL.iter().map(|bug| bug.name))?;
     words.need("caught by")?;
-    let checkers: Vec<_> = checkers::all().iter().map(|checker| checker.name()).collect();
+    let checkers: Vec<_> = checkers::all().iter().map(|checker| checker.name()).chain([AUDIT]).collect();
     let error = words.expected("a checker, or what a line of the timeline does, in quotes", checkers.iter().copied());
     let caught_by = words.text("a checker, or what a line of the timeline does, in quotes")?;
     words.finish()?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::tunable;
+use quorate_runtime::{bug, tunable};
 
 use crate::carry_over::Carried;
 use crate::format::StateRecord;
@@ -13,6 +13,12 @@ use crate::trim::Trim;
 /// A trim is due when this much was freed, and also a sixteenth of `dbSize`. Its cost grows with the file.
 const TRIM_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 4 << 20 };
 const TRIM_PART: u64 = 16;
+
+/// A trim is also due when the file has grown by this many `TRIM_BYTES`, beyond one and a half `dbSize`. Pages that a long
+/// read has kept become free, although no other size changes.
+const SWOLLEN_TRIMS: u64 = 16;
+/// Flushes alone take this much again after a trim.
+const SWOLLEN_BYTES_MIN: u64 = 1 << 20;
 
 /// A trim waits this long. Space that new rows take meanwhile need not be given back.
 const TRIM_DELAY: Duration = Duration::from_secs(5);
@@ -30,6 +36,8 @@ pub(crate) struct Upkeep {
     trim: Option<Box<Trim>>,
     /// The most bytes that were in use since the last trim.
     in_use_high_bytes: u64,
+    /// The fewest bytes that the file took since the last trim began.
+    file_low_bytes: u64,
     /// When the next trim begins, if enough was freed.
     trim_at: Option<MonoTime>,
     began_at: MonoTime,
@@ -49,6 +57,7 @@ impl Upkeep {
             carried,
             trim: None,
             in_use_high_bytes: file_bytes / 5 * 4,
+            file_low_bytes: file_bytes,
             trim_at: None,
             began_at: start,
             next_at: start,
@@ -58,10 +67,15 @@ impl Upkeep {
     }
 
     /// Notes the sizes after a job of any kind.
-    pub(crate) fn look(&mut self, in_use_bytes: u64, db_size_bytes: u64, now: MonoTime) {
+    pub(crate) fn look(&mut self, in_use_bytes: u64, db_size_bytes: u64, file_bytes: u64, now: MonoTime) {
         self.in_use_high_bytes = self.in_use_high_bytes.max(in_use_bytes);
-        let enough_bytes = tunable!("trim-bytes", TRIM_BYTES).max(db_size_bytes / TRIM_PART);
-        let is_worth = self.in_use_high_bytes - in_use_bytes >= enough_bytes;
+        self.file_low_bytes = self.file_low_bytes.min(file_bytes);
+        let trim_bytes = tunable!("trim-bytes", TRIM_BYTES);
+        let enough_bytes = trim_bytes.max(db_size_bytes / TRIM_PART);
+        let grown_bytes = file_bytes.saturating_sub(self.file_low_bytes.max(db_size_bytes / 2 * 3));
+        let is_swollen = grown_bytes >= enough_bytes.max(trim_bytes * SWOLLEN_TRIMS).max(SWOLLEN_BYTES_MIN);
+        let is_worth =
+            self.in_use_high_bytes - in_use_bytes >= enough_bytes || is_swollen && !bug!("pages-of-an-old-read-stay");
         self.trim_at = is_worth.then(|| self.trim_at.unwrap_or(now + tunable!("trim-delay", TRIM_DELAY)));
     }
 
@@ -101,7 +115,7 @@ impl Upkeep {
         } else if self.carried.is_due(&record) && !self.trims(false) {
             JobWork::CarryOver { from: self.carried, before: record }
         } else {
-            (self.trim_at, self.in_use_high_bytes) = (None, 0);
+            (self.trim_at, self.in_use_high_bytes, self.file_low_bytes) = (None, 0, u64::MAX);
             JobWork::BeginTrim { record }
         }
     }

@@ -174,6 +174,20 @@ fn an_old_view_keeps_its_rows_and_delays_the_trim() {
     assert!(bench.store.file_bytes() < 100_000, "{}", bench.store.file_bytes());
 }
 
+#[test]
+fn pages_that_an_old_view_has_kept_come_back_without_a_compaction() {
+    let (mut bench, dice) = (uncached(), &mut Dice(1));
+    let old = bench.store.reader().view();
+    for _ in 0..300 {
+        put(&mut bench, "key", random(dice, 10));
+        bench.run_jobs().unwrap();
+    }
+    assert!(bench.store.file_bytes() > 2_000_000, "{}", bench.store.file_bytes());
+    drop(old);
+    bench.run_jobs().unwrap();
+    assert!(bench.store.file_bytes() < 300_000, "{}", bench.store.file_bytes());
+}
+
 /// Writes come between the jobs of compactions and trims, and the power fails in between.
 #[test]
 fn no_power_failure_and_no_trim_loses_a_flushed_row() {
