@@ -1226,6 +1226,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "v2-write-timed-by-an-old-entry",
+        source: "found here: seed 35 of a scenario of F-54",
+        what: "a member computes when a v2 key expires before the new leader has told the time",
+        checker: "v2",
+        membership: false,
+    },
+    Bug {
         name: "certificates-read-for-each-handshake",
         source: "found here: seed 457 with membership changes",
         what: "each handshake queues its own read of the certificate files, which runs also after it has timed out",

@@ -436,6 +436,9 @@ impl ApplyLoop {
         {
             witness::makes(self.context.own.0, self.store.revision().0, &request);
         }
+        if is_v2 {
+            self.context.v2_clock.note_entry(term, tells_time);
+        }
         // After each entry: a member that catches up must see that the time has stood still in between.
         if is_v2 && !bug!("v2-clock-misses-a-standstill") {
             self.follow_v2_time();

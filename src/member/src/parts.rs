@@ -153,6 +153,7 @@ impl MemberParts {
             v2: V2Handler {
                 rt: rt.clone(),
                 reader: reader.clone(),
+                status: Arc::clone(status),
                 proposer: Arc::clone(&proposer),
                 linearizer: Arc::clone(&linearizer),
                 clock: Arc::new(V2Clock::new(reader.v2_time(), rt.mono_now())),

@@ -124,7 +124,7 @@ impl PublishedStatus {
         self.own
     }
 
-    /// Wakes the task that decides on the cluster's version (`cluster_version`).
+    /// Wakes the tasks that decide on the cluster's version (`cluster_version`), and tell the time of v2 keys.
     pub fn tell_version_news(&self) {
         self.version_news.send_modify(|count| *count += 1);
     }

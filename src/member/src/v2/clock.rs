@@ -7,6 +7,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug};
 use quorate_store::v2::V2Time;
+use quorate_types::Term;
 
 /// If a member's clock is ahead of the leader's, the member's clock runs slower by one part in this number until the
 /// two agree.
@@ -16,8 +17,15 @@ const SLOWER_BY: i64 = 100;
 #[derive(Debug)]
 pub struct V2Clock {
     count: Mutex<TimeCount>,
+    state: watch::Sender<ClockState>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ClockState {
     /// True if there are keys that expire.
-    is_running: watch::Sender<bool>,
+    is_running: bool,
+    /// The term of the last entry that has told the time, or made it run.
+    told_in: Term,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,8 +50,8 @@ impl TimeCount {
 impl V2Clock {
     /// Makes a clock that continues from `told`, the time in the log.
     pub fn new(told: V2Time, now: MonoTime) -> Self {
-        let is_running = watch::Sender::new(told.is_running);
-        Self { count: Mutex::new(TimeCount { time: told.last, since: now, told }), is_running }
+        let state = watch::Sender::new(ClockState { is_running: told.is_running, told_in: Term(0) });
+        Self { count: Mutex::new(TimeCount { time: told.last, since: now, told }), state }
     }
 
     /// The cluster's time now, in nanoseconds.
@@ -57,14 +65,26 @@ impl V2Clock {
     /// Waits until there are keys that expire.
     pub async fn running(&self) {
         // The sender lives in `self`.
-        let _ = self.is_running.subscribe().wait_for(|is_running| *is_running).await;
+        let _ = self.state.subscribe().wait_for(|state| state.is_running).await;
+    }
+
+    /// Waits until the leader of `term` has told the time, or the time stands still.
+    pub async fn told_in(&self, term: Term) {
+        let _ = self.state.subscribe().wait_for(|state| !state.is_running || state.told_in >= term).await;
+    }
+
+    /// Notes an applied entry about v2 keys, before the clock follows it. `tells_time` is true for a `SYNC` entry.
+    pub fn note_entry(&self, term: Term, tells_time: bool) {
+        self.state.send_if_modified(|state| {
+            (tells_time || !state.is_running) && std::mem::replace(&mut state.told_in, term) != term
+        });
     }
 
     /// Adjusts the clock to `told`, the time in the newest applied entry. The leader's running clock is the reference,
     /// so it is not adjusted.
     pub fn follow(&self, told: V2Time, now: MonoTime, leads: bool) {
-        self.is_running
-            .send_if_modified(|is_running| std::mem::replace(is_running, told.is_running) != told.is_running);
+        self.state
+            .send_if_modified(|state| std::mem::replace(&mut state.is_running, told.is_running) != told.is_running);
         let mut count = self.lock();
         if !told.is_running || !count.told.is_running {
             *count = TimeCount { time: told.last, since: now, told };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::Request;
-use quorate_runtime::{Rt, select};
+use quorate_runtime::{Rt, clock, select};
 use quorate_types::Error;
 
 use super::{V2Clock, V2Readers};
@@ -16,7 +16,7 @@ use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
 /// The time between two entries (etcd `server/etcdserver/server.go`, `v2 syncer`).
-const INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The task that writes the time into the log.
 pub struct ExpiryProposer {
@@ -32,9 +32,11 @@ impl ExpiryProposer {
     /// Runs until the member stops.
     pub async fn run(self) {
         let looking = async {
+            let mut news = self.status.version_news.subscribe();
             loop {
                 self.clock.running().await;
-                self.rt.sleep(INTERVAL).await;
+                // An election is such news. Writes with a time to live wait for the new leader's first entry.
+                let _ = clock::timeout(&*self.rt, INTERVAL, news.changed()).await;
                 self.look().await;
             }
         };

@@ -20,6 +20,7 @@ use quorate_types::Error;
 
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
+use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
 pub use clock::V2Clock;
@@ -42,6 +43,7 @@ pub enum V2Error {
 pub struct V2Handler {
     pub rt: Rt,
     pub reader: StoreReader,
+    pub status: Arc<PublishedStatus>,
     pub proposer: Arc<Proposer>,
     pub linearizer: Arc<Linearizer>,
     pub clock: Arc<V2Clock>,
@@ -78,6 +80,9 @@ impl V2Handler {
         }
         self.readers.check().await?;
         let answer = loop {
+            if request.expiration != 0 && !bug!("v2-write-timed-by-an-old-entry") {
+                self.learn_time().await?;
+            }
             match self.proposer.propose_v2(None, self.timed(request.clone())).await {
                 // The cluster's time may have begun to run while this member did not hear of it.
                 Err(Error::LeaderChanged) => self.linearize().await?,
@@ -92,6 +97,19 @@ impl V2Handler {
             V2Answer::Refused(error) => Err(error.into()),
             V2Answer::Done => unreachable!("a write has an event"),
         }
+    }
+
+    /// Waits until the present leader has told the time. The last entry of a former one is as old as the outage after it,
+    /// and a key that was timed by it would expire as much too early.
+    async fn learn_time(&self) -> Result<(), Error> {
+        let raft = self.status.raft();
+        if raft.leader.is_none() || self.reader.view().applied().1 < raft.term {
+            self.linearize().await?;
+        }
+        // A leader tells no time while it doubts that all members can read it. No key expires meanwhile.
+        let told = self.clock.told_in(self.status.raft().term);
+        let _ = quorate_runtime::clock::timeout(&*self.rt, 2 * expiry::INTERVAL, told).await;
+        Ok(())
     }
 
     /// Gives a write the cluster's time.

@@ -13,8 +13,8 @@
 //!   with the method `SYNC`. That entry removes the keys that have expired, so all members remove them at the same
 //!   index.
 //! - The other members take the time of the last such entry, and add the time that has passed since. From this sum, the
-//!   member that gets a request computes when the key expires. The result may be a little late, because an entry takes
-//!   some time to arrive, but never early.
+//!   member that gets a request computes when the key expires. If the member is behind the log, the expiration is moved
+//!   by as much. After an outage the log itself is behind, so such a request waits until the new leader tells the time.
 //! - While no member runs, the time stands still.
 //!
 //! Clients see dates. So the entries also have the date of the member that wrote them, and the store keeps the
