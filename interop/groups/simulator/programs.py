@@ -74,6 +74,9 @@ def check(report: Report, options: Namespace, work: Path) -> None:
         results = ["--junit", str(home / "junit.xml"), "--report", str(home / "report.html")]
         done = real.play(options, READY / f"{scenario}.scenario", home, "--real", server, *results, "--", *command(home))
         named = re.findall(r"^     ([a-z-]+): ", done.stdout, re.MULTILINE)
+        # Without a leader kube-apiserver sometimes does repeat its watches without a pause. Its own log must then show that.
+        if name == "apiserver-no-leader" and sum(log.read_bytes().count(b"no leader") for log in home.glob("*/program.txt")) > 100:
+            allowed += ("no-pause",)
         is_right = [kind for kind in named if kind not in allowed] == wanted and done.returncode == int(bool(named))
         was_judged = bool(named) or "no mistake was seen" in done.stdout
         if report.check(f"{name}: {', '.join(named) or 'no mistake'}", is_right and was_judged, done.stdout) and named:
@@ -88,8 +91,7 @@ def check(report: Report, options: Namespace, work: Path) -> None:
     runs += [(f"python-{kind}", MISTAKES[kind], quorate, fixed(*python, kind), [kind], ()) for kind in IN_PYTHON]
     for scenario in scenarios:
         # kube-apiserver does keep lost objects in its caches. That is why it needs a restore with --bump-revision.
-        # Without a leader it sometimes does repeat its watches without a pause: its own log then has thousands of these errors.
-        known = {"restore": ("future-revision",), "no-leader": ("no-pause",)}.get(scenario, ())
+        known = ("future-revision",) if scenario == "restore" else ()
         runs += [
             (f"mended-go-{scenario}", scenario, quorate, fixed(*go), [], ()),
             (f"mended-python-{scenario}", scenario, etcd, fixed(*python), [], ()),
