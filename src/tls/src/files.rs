@@ -171,7 +171,7 @@ mod tests {
             let mut early = Vec::from_iter((0..100).map(|_| Box::pin(cache.now(&rt, &worker))));
             assert!(early.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
             // The caller that has queued the read gives up.
-            early.remove(0);
+            drop(early.remove(0));
             write_file(&path, b"b");
             let report = worker.begin_the_only_job();
 
