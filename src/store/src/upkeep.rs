@@ -36,8 +36,10 @@ pub(crate) struct Upkeep {
     trim: Option<Box<Trim>>,
     /// The most bytes that were in use since the last trim.
     in_use_high_bytes: u64,
-    /// The fewest bytes that the file took since the last trim began.
+    /// The fewest bytes that the file took since trims last failed to shrink it.
     file_low_bytes: u64,
+    /// True if a trim has begun, and the file is still swollen.
+    stays_swollen: bool,
     /// When the next trim begins, if enough was freed.
     trim_at: Option<MonoTime>,
     began_at: MonoTime,
@@ -58,6 +60,7 @@ impl Upkeep {
             trim: None,
             in_use_high_bytes: file_bytes / 5 * 4,
             file_low_bytes: file_bytes,
+            stays_swollen: false,
             trim_at: None,
             began_at: start,
             next_at: start,
@@ -74,6 +77,7 @@ impl Upkeep {
         let enough_bytes = trim_bytes.max(db_size_bytes / TRIM_PART);
         let grown_bytes = file_bytes.saturating_sub(self.file_low_bytes.max(db_size_bytes / 2 * 3));
         let is_swollen = grown_bytes >= enough_bytes.max(trim_bytes * SWOLLEN_TRIMS).max(SWOLLEN_BYTES_MIN);
+        self.stays_swollen &= is_swollen;
         let is_worth =
             self.in_use_high_bytes - in_use_bytes >= enough_bytes || is_swollen && !bug!("pages-of-an-old-read-stay");
         self.trim_at = is_worth.then(|| self.trim_at.unwrap_or(now + tunable!("trim-delay", TRIM_DELAY)));
@@ -115,7 +119,11 @@ impl Upkeep {
         } else if self.carried.is_due(&record) && !self.trims(false) {
             JobWork::CarryOver { from: self.carried, before: record }
         } else {
-            (self.trim_at, self.in_use_high_bytes, self.file_low_bytes) = (None, 0, u64::MAX);
+            (self.trim_at, self.in_use_high_bytes) = (None, 0);
+            // Only a second trim finds redb's lists of the kept pages free. What stays after it is in use.
+            if std::mem::replace(&mut self.stays_swollen, true) {
+                self.file_low_bytes = u64::MAX;
+            }
             JobWork::BeginTrim { record }
         }
     }
