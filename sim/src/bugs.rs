@@ -1227,7 +1227,7 @@ pub const ALL: &[Bug] = &[
     },
     Bug {
         name: "v2-write-timed-by-an-old-entry",
-        source: "found here: seed 35 of a scenario of F-54",
+        source: "found here: seed 35 of a scenario",
         what: "a member computes when a v2 key expires before the new leader has told the time",
         checker: "v2",
         membership: false,
