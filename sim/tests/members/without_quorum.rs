@@ -88,6 +88,9 @@ fn a_member_that_restarts_alone_tells_its_status_and_holds_other_calls() {
             let mut held = Box::pin(kv.range(local));
             assert!(timeout(&*rt, SOON, &mut held).await.is_err() && !one.member.is_ready());
             let two = Box::pin(Running::start(&machines[1])).await;
+            let led = async { while maintenance.status(StatusRequest {}).await.unwrap().into_inner().leader == 0 {} };
+            timeout(&*rt, SOON, led).await.expect("an election");
+            assert!(one.member.is_ready(), "its status has named a leader before it had caught up");
             assert_eq!(timeout(&*rt, SOON, held).await.expect("the quorum is back").unwrap().into_inner().count, 1);
             join(one.stop(), two.stop()).await;
             world.shut_down().await;

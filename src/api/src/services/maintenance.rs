@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, InternalRaftRequest,
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
+use quorate_runtime::select;
 use quorate_types::{Error, MemberId, Revision};
 use tonic::Status;
 
@@ -23,10 +24,28 @@ use crate::pages::version::storage_version;
 use crate::services::grpc_health::NotServing;
 use crate::state::Api;
 
+/// How often a status that waits looks at the member again.
+const CATCH_UP_POLL: Duration = Duration::from_millis(20);
+
 impl Api {
+    /// True if the member has found a leader since its start, and nothing keeps it from becoming ready. After a power
+    /// failure it may lack entries that it had applied before, so its status would look well and yet go back.
+    fn is_catching_up(&self) -> bool {
+        let member = &self.member;
+        let is_ill = || member.stepped_aside().is_some() || member.unwritable().is_some() || member.damage().is_some();
+        !member.is_ready() && member.raft_status().leader.is_some() && !is_ill()
+    }
+
     /// Maintenance.Status. Every member answers for itself, even a learner and even without a leader.
     pub async fn status(self: Arc<Self>, _: StatusRequest) -> Result<StatusResponse, Status> {
         self.require_login().await?;
+        while self.is_catching_up() {
+            select! {
+                biased;
+                () = self.stopped() => return Err(status(Error::Stopped)),
+                () = self.rt.sleep(CATCH_UP_POLL) => {}
+            }
+        }
         let raft = self.member.raft_status();
         let view = self.member.view();
         let mut header = Some(ResponseHeader { revision: view.revision().0, ..Default::default() });
