@@ -1240,6 +1240,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "snapshot-overtakes-a-membership-change",
+        source: "found here: seed 1760 with membership changes",
+        what: "Raft takes a snapshot's configuration while an older membership change still waits to be applied",
+        checker: "equal_states",
+        membership: false,
+    },
+    Bug {
         name: "pages-of-an-old-read-stay",
         source: "found here: seed 743 with membership changes",
         what: "pages that a long read has kept are not given back unless a compaction frees others",

@@ -13,7 +13,8 @@
 //! commit index is durable on this member.
 //!
 //! *Snapshots.* A received snapshot that Raft accepts is part of a write. It counts as durable once its record is in
-//! the log and the apply loop has switched to its database (`incoming`).
+//! the log and the apply loop has switched to its database (`incoming`). Raft gets it only when the apply loop has applied
+//! all membership changes that it was given.
 //!
 //! *Proposals that must wait.* A proposal that Raft cannot take now is held, not refused (`held`). Membership changes
 //! are made one at a time: the leader holds the next change, its own or a forwarded one, until the previous change is
@@ -139,6 +140,8 @@ pub struct RaftLoop {
     durable: Option<Box<(LogIndex, raftpb::ConfState)>>,
     applied: (LogIndex, Term),
     held: HeldProposals,
+    /// A received snapshot that waits for an older membership change; see [`Node::awaits_change`].
+    held_snapshot: Option<Box<raftpb::Message>>,
     reads: ReadQueue<ReadWaiter>,
     read_contexts: Contexts,
     /// This member's own removal, which is committed and waits to be applied.
@@ -185,6 +188,7 @@ impl RaftLoop {
             snapshot_index,
             applied,
             held: HeldProposals::default(),
+            held_snapshot: None,
             reads: ReadQueue::default(),
             read_contexts: Contexts::new(first_context),
             own_removal: None,
@@ -396,6 +400,10 @@ impl RaftLoop {
 
     /// Hands a snapshot to Raft, once its database is built. Raft may refuse it because the log has reached beyond it.
     fn on_snapshot(&mut self, message: raftpb::Message) {
+        if self.node.awaits_change() && !bug!("snapshot-overtakes-a-membership-change") {
+            self.held_snapshot = Some(Box::new(message));
+            return;
+        }
         let index = incoming::index_of(&message);
         let stepped = self.node.step(message);
         while let Some(work) = self.node.take_work() {
@@ -422,6 +430,9 @@ impl RaftLoop {
                 ApplyToRaft::Durable { index, conf_state } => self.on_durable(index, conf_state),
                 ApplyToRaft::DiskIsFull => self.shorten_log(),
             }
+        }
+        if let Some(message) = self.held_snapshot.take() {
+            self.on_snapshot(*message);
         }
         if self.context.status.joins_by_snapshot.load(Ordering::Acquire) {
             // Only a member with an empty log needs the first entry.

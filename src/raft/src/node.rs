@@ -104,6 +104,8 @@ pub struct Node {
     told: (Term, LogIndex),
     /// The indexes of all configuration changes in the log that are not known to be committed.
     changes: BTreeSet<u64>,
+    /// The index of the last configuration change that the caller was given to apply; 0 if there was none.
+    change_given_at: u64,
     /// The request to take over that this member repeats after its removal.
     takeover_request: Option<TakeoverRequest>,
     /// A copy of raft-rs's configuration that is quick to query.
@@ -197,6 +199,7 @@ impl Node {
             leaving_at: None,
             told: (Term(0), LogIndex(0)),
             changes,
+            change_given_at: 0,
             takeover_request: None,
             configuration: Configuration::default(),
             failover: None,
@@ -475,6 +478,9 @@ impl Node {
         self.note_changes(&new_entries);
         let passes_change = hard_state.as_ref().is_some_and(|new| self.pass_changes(new.commit));
         let commits_change = passes_change && !bug!("change-told-before-commit-is-durable");
+        if let Some(change) = ready.committed_entries().iter().rfind(|entry| is_change(entry)) {
+            self.change_given_at = change.index;
+        }
         let work = ReadyWork {
             number: ready.number(),
             messages: from_raft(ready.take_messages()),
@@ -514,6 +520,12 @@ impl Node {
         let left = self.changes.split_off(&(commit + 1));
         let passed = std::mem::replace(&mut self.changes, left);
         !passed.is_empty()
+    }
+
+    /// True while the caller has a configuration change that it has not reported as applied. It must not pass a snapshot to
+    /// [`Node::step`] meanwhile: the snapshot's configuration counts at once, and the older change would alter it.
+    pub fn awaits_change(&self) -> bool {
+        self.change_given_at > self.raw.raft.raft_log.applied
     }
 
     /// Reports that every `ReadyWork` up to and including `number` is durable.
