@@ -222,6 +222,16 @@ impl Peer {
         }
     }
 
+    /// Notes that a post has failed. A peer that reads a stream stays active, because no later post may come to tell that
+    /// it is well. The streams notice by themselves if it is not.
+    pub(super) fn on_post_failed(&self, channel: &str, action: &str, reason: impl std::fmt::Display) {
+        if self.message.is_attached() {
+            tracing::debug!(peer = %self.id, channel, action, %reason, "a post has failed, but the peer reads its stream");
+        } else {
+            self.deactivate(channel, action, reason);
+        }
+    }
+
     /// Since when the peer has been reachable without a known failure. `None` while it is inactive.
     pub(super) fn active_since(&self) -> Option<MonoTime> {
         let difference_ns = self.status(true).clock_difference_ns.unwrap_or(0);

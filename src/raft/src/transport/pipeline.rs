@@ -59,7 +59,7 @@ pub async fn work(peer: Arc<Peer>) {
             }
             Err(error) => {
                 kept = None;
-                peer.deactivate("post", "write", error);
+                peer.on_post_failed("post", "write", error);
                 peer.count_send_failure();
                 peer.report_unreachable();
             }

@@ -76,7 +76,7 @@ pub async fn send(report: SendReport, message: raftpb::Message, body: Box<dyn Sn
         }
         Err(error) => {
             tracing::warn!(snapshot_index, %remote_peer_id, bytes, %size, %error, "failed to send database snapshot");
-            peer.deactivate("snapshot", "post", error);
+            peer.on_post_failed("snapshot", "post", error);
             peer.count_send_failure();
             peer.report_unreachable();
             peer.rt().sleep_until(report.begun_at + RETRY_AFTER).await;

@@ -124,6 +124,7 @@ fn a_sender_waits_while_another_snapshot_is_installed() {
         assert_eq!(one.until("that it was refused", |told| told.sent.pop()).await, (two.id, false));
         assert_eq!(files(&rt, &two), Vec::<String>::new());
         assert_eq!(two.told(|told| told.transfers_begun.clone()), []);
+        assert!(one.transport.active_since(two.id).is_some(), "a peer that refuses a snapshot is still there");
     });
 }
 
