@@ -205,13 +205,15 @@ instructions: debug-server ## check that the main calls take as many instruction
 	@command -v valgrind >/dev/null || { apt-get update && apt-get install -y valgrind; }
 	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/bench/instructions.json $(OPTIONS)
 
-bench: release ## compare with etcd 3.7: disk and processor, throughput, a member that catches up, and outages
+# With its defaults, `compare` alone takes longer than a part of `make nightly` may.
+COMPARE = $(BENCH) compare --etcd "$(call interop-path,etcd37)" --rounds 3 --duration 2s --warmup 500ms --memory-rounds 1 --memory-key-count 300000
+
+bench: release ## compare with etcd 3.7: disk and processor, throughput, and a member that catches up
 	@command -v etcd >/dev/null || { apt-get update && apt-get install -y etcd-server; }
 	$(BENCH) costs --etcd "$(call interop-path,etcd37)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver"
-	$(BENCH) compare --etcd "$(call interop-path,etcd37)" --etcd-v2 "$$(command -v etcd)"
-	$(BENCH) compare --etcd "$(call interop-path,etcd37)" --members 3
+	$(COMPARE) --etcd-v2 "$$(command -v etcd)"
+	$(COMPARE) --members 3 --servers quorate,etcd --without-v2
 	$(BENCH) catch-up
-	python3 interop/interop.py --full --server $(TARGET)/release/quorate --only outages
 
 profiled: ## build the simulator with profile-guided optimisation: it runs a third faster
 	scripts/profiled.sh $(TARGET) $(WORKSPACE)

@@ -97,7 +97,7 @@ GROUPS = {
     "chart": ("the Helm chart on a kube-apiserver: install, grow, shrink, lose a claim, upgrade", chart.check),
     "chaos": ("clusters under faults", chaos.check),
 }
-# The parts of `make nightly`. The group `outages` belongs to `make bench`.
+# The parts of `make nightly`.
 PARTS = {
     "api": ["watch", "lease", "maintenance", "concurrency", "http", "v2", "traces"],
     "compare": ["compare"],
@@ -108,11 +108,12 @@ PARTS = {
     "mixed": ["mixed", "migration"],
     "moves": ["moves"],
     "chaos": ["chaos"],
+    "outages": ["outages"],
     "simulator": ["browser", "sim-manual", "soak-job", "player", "real"],
     "incidents": ["incidents", "cures", "programs"],
     "packages": ["packages", "upgrade", "take-over", "chart"],
 }
-assert sorted(chain(["outages"], *PARTS.values())) == sorted(GROUPS), "each group is in one part"
+assert sorted(chain(*PARTS.values())) == sorted(GROUPS), "each group is in one part"
 # Each of these is one story, whose checks need those before them. So --test cannot divide it.
 UNDIVIDED = {
     "ctl", "ctl2", "python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "v2-guides", "browser", "sim-manual", "soak-job",
