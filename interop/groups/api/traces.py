@@ -48,7 +48,8 @@ class Collector:
         requests = [json.loads(line) for line in self.log.read_text().splitlines(keepends=True) if line.startswith("{") and line.endswith("\n")]
         return [
             span | {"scope": scope["scope"]["name"], "resource": attributes(resource["resource"])}
-            for request in requests for resource in request.get("resourceSpans", []) for scope in resource["scopeSpans"] for span in scope["spans"]
+            for request in requests for resource in request.get("resourceSpans", [])
+            for scope in resource.get("scopeSpans", []) for span in scope["spans"]
         ]
 
 
