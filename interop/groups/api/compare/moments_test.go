@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,7 +22,7 @@ var moments = []moment{
 		map[string][]string{"a holder of a lease": {"lease.ErrNotPrimary", "ErrGRPCNoLeader"}},
 	},
 	{
-		"backlog", led("--max-txn-ops=1000000"), pileUp,
+		"backlog", led("--max-txn-ops=1000000", "--max-request-bytes=10000000"), pileUp,
 		map[string][]string{
 			"a writer":        {"ErrGRPCRequestTooManyRequests"},
 			"a lease lookup":  {"ErrGRPCTimeoutWaitAppliedIndex", answered},
@@ -201,12 +202,12 @@ func isolate(s *stage) {
 	s.calls.Wait()
 }
 
-// pileUp keeps the members busy for some seconds with a transaction that reads every key repeatedly. Meanwhile more
-// entries are committed than may wait to be applied. Requests for unknown leases have to wait at the leader.
-func pileUp(s *stage) {
+// longTxn fills the store, and returns a transaction that takes at least about `wanted` to apply on this machine. It
+// compares every key repeatedly. Ranges would not do: once their rows are in its file, quorate reads them after the entry.
+func longTxn(s *stage, wanted time.Duration) *etcdserverpb.TxnRequest {
 	ctx, cancel := within(patience)
 	defer cancel()
-	const keys, waitingMax = 1000, 5000
+	const keys, samples, sampleTime = 10_000, 4, 200 * time.Millisecond
 	kv := s.Members[0].KV()
 	fill := &etcdserverpb.TxnRequest{}
 	for number := range keys {
@@ -214,41 +215,40 @@ func pileUp(s *stage) {
 	}
 	_, err := kv.Txn(ctx, fill)
 	s.Must(err)
-	busy := func(ranges int) *etcdserverpb.TxnRequest {
-		// The sort order differs from the order of the keys, so all keys must be read to find the first one.
-		first := &etcdserverpb.RangeRequest{
-			Key: b("key"), RangeEnd: b("kez"), Limit: 1, SortTarget: etcdserverpb.RangeRequest_VERSION,
-			SortOrder: etcdserverpb.RangeRequest_DESCEND,
-		}
-		r := &etcdserverpb.TxnRequest{Success: ops(put("busy", ""))}
-		for range ranges {
-			r.Success = append(r.Success, op(first))
-		}
-		return r
+	all := when(equal, "key", version(1))
+	all.RangeEnd = b("kez")
+	// The time of one comparison in the fastest sample, because a stall would make the transaction too short.
+	each := sampleTime
+	lasting := func(duration time.Duration) *etcdserverpb.TxnRequest {
+		compares := slices.Repeat([]*etcdserverpb.Compare{all}, int(duration/each))
+		return &etcdserverpb.TxnRequest{Compare: compares, Success: ops(put("busy", ""))}
 	}
-	// Measures how many ranges take this long on the machine. That is twice the necessary time, because the machine may be
-	// less busy later.
-	const sample, wanted = 200, 6 * time.Second
-	begun := time.Now()
-	sampled, err := kv.Txn(ctx, busy(sample))
-	s.Must(err)
-	ranges := int(sample * wanted / time.Since(begun))
+	for range samples {
+		sample, begun := lasting(sampleTime), time.Now()
+		_, err = kv.Txn(ctx, sample)
+		s.Must(err)
+		each = min(each, time.Since(begun)/time.Duration(len(sample.Compare)))
+	}
+	return lasting(wanted)
+}
 
-	// The number of entries that the leader has committed but not applied.
-	waiting := func(ctx context.Context) (uint64, error) {
-		status, err := s.Members[0].Status(ctx)
-		if err != nil {
-			return 0, err
-		}
-		return status.RaftIndex - status.RaftAppliedIndex, nil
-	}
-	s.ask("the backlog", 1, func(int) Request { return ask(busy(ranges)) })
+// pileUp keeps the members busy for some seconds with one transaction. Meanwhile more entries are committed than may
+// wait to be applied. Requests for unknown leases have to wait at the leader.
+func pileUp(s *stage) {
+	const waitingMax = 5000
+	// That is twice the necessary time, because the machine may be less busy later.
+	long := longTxn(s, 6*time.Second)
+	ctx, cancel := within(patience)
+	defer cancel()
+	leader := s.Members[0]
+	before, err := leader.Status(ctx)
+	s.Must(err)
+	s.ask("the backlog", 1, func(int) Request { return ask(long) })
 	// A busy machine may take long to read this large request. Requests that overtake it would not have to wait.
-	s.Eventually("the transaction is under way", func(ctx context.Context) error {
-		status, err := s.Members[0].Status(ctx)
-		// After a stall in the sample the transaction is too short. The moment is then missed, and tried again.
-		if err == nil && status.RaftIndex == status.RaftAppliedIndex && status.Header.Revision == sampled.Header.Revision {
-			err = errors.New("no entry waits")
+	s.Eventually("the transaction is committed", func(ctx context.Context) error {
+		status, err := leader.Status(ctx)
+		if err == nil && status.RaftIndex == before.RaftIndex {
+			err = errors.New("the log has no new entry")
 		}
 		return err
 	})
@@ -259,11 +259,14 @@ func pileUp(s *stage) {
 	time.Sleep(beat)
 	s.ask("the backlog", waitingMax+momentCalls, write(0))
 	s.Eventually("too many entries wait to be applied, or none any more", func(ctx context.Context) error {
-		count, err := waiting(ctx)
-		if err == nil && count != 0 && count <= waitingMax {
-			err = fmt.Errorf("only %d entries wait", count)
+		status, err := leader.Status(ctx)
+		if err != nil {
+			return err
 		}
-		return err
+		if count := status.RaftIndex - status.RaftAppliedIndex; count != 0 && count <= waitingMax {
+			return fmt.Errorf("only %d entries wait", count)
+		}
+		return nil
 	})
 	s.ask("a writer", momentCalls, write(0))
 }
