@@ -39,11 +39,13 @@ pub struct MemberHistory {
     /// The number of entries at the end of the log that the database does not contain.
     pub behind: u64,
     pub cluster_version: &'static str,
+    /// A voter in Raft's stored configuration that is no member.
+    pub stray_voter: Option<u64>,
 }
 
 impl Default for MemberHistory {
     fn default() -> Self {
-        Self { token: "etcd-cluster", term: 2, entries: 300, behind: 10, cluster_version: "3.7.0" }
+        Self { token: "etcd-cluster", term: 2, entries: 300, behind: 10, cluster_version: "3.7.0", stray_voter: None }
     }
 }
 
@@ -68,8 +70,9 @@ pub async fn write_member(rt: &Rt, data_dir: &Path, history: MemberHistory) {
     }
     write_log(rt, &config, &founding, &entries, history);
     let mut store = Store::create(rt, &config.database_path(), StoreOptions::default()).unwrap();
+    let voters: Vec<u64> = [founding.own.0].into_iter().chain(history.stray_voter).collect();
     for entry in &entries[..entries.len() - history.behind as usize] {
-        apply(&mut store, entry, &founding);
+        apply(&mut store, entry, &voters);
     }
     while let Some(job) = store.take_job(ALL_DUE) {
         let outcome = job.run(&**rt);
@@ -89,13 +92,13 @@ fn write_log(rt: &Rt, config: &MemberConfig, founding: &FoundingPlan, entries: &
     }
 }
 
-fn apply(store: &mut Store, entry: &Entry, founding: &FoundingPlan) {
+fn apply(store: &mut Store, entry: &Entry, voters: &[u64]) {
     let data = entry.data.clone().unwrap();
     let command = match entry.r#type() as i32 {
         0 => Command::Request(Box::new(InternalRaftRequest::decode(data).unwrap())),
         _ => Command::ConfChange {
             change: ConfChange::decode(data).unwrap(),
-            conf_state: ConfState { voters: vec![founding.own.0], ..ConfState::default() },
+            conf_state: ConfState { voters: voters.to_vec(), ..ConfState::default() },
         },
     };
     let mut progress = store.start(LogIndex(entry.index()), Term(entry.term()), command).unwrap();

@@ -220,6 +220,10 @@ fn damage_to_the_directory() -> Vec<DamageCase> {
         case("a database that is newer than the log", "the database holds entries up to", move |dir| {
             fs::copy(database(&other_member(dir, newer)), database(dir)).unwrap();
         }),
+        case("a voter that is no member", "its members and Raft's configuration differ", |dir| {
+            let miscounted = MemberHistory { stray_voter: Some(7), ..MemberHistory::default() };
+            fs::copy(database(&other_member(dir, miscounted)), database(dir)).unwrap();
+        }),
         case("an unfinished directory", "is not complete", |dir| {
             fs::write(dir.join("quorate.unfinished"), "").unwrap();
         }),
