@@ -78,7 +78,9 @@ func TestGeneratedRequests(t *testing.T) {
 			tally := newTally()
 			tallies[len(phases)+number] = tally
 			t.Run(moment.name, func(t *testing.T) {
-				t.Parallel()
+				if moment.name != backlog {
+					t.Parallel()
+				}
 				moment.run(t, tally)
 			})
 		}

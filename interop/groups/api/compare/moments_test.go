@@ -16,13 +16,16 @@ import (
 	"quorate/interop/harness/cluster"
 )
 
+// backlog is the moment that keeps six members computing for seconds. It runs alone, or the others would miss their times.
+const backlog = "backlog"
+
 var moments = []moment{
 	{
 		"isolation", led("--heartbeat-interval=1", "--unsafe-no-fsync=false", fmt.Sprint("--max-request-bytes=", 2*stallBytes)), isolate,
 		map[string][]string{"a holder of a lease": {"lease.ErrNotPrimary", "ErrGRPCNoLeader"}},
 	},
 	{
-		"backlog", led("--max-txn-ops=1000000", "--max-request-bytes=10000000"), pileUp,
+		backlog, led("--max-txn-ops=1000000", "--max-request-bytes=10000000"), pileUp,
 		map[string][]string{
 			"a writer":        {"ErrGRPCRequestTooManyRequests"},
 			"a lease lookup":  {"ErrGRPCTimeoutWaitAppliedIndex", answered},
@@ -202,12 +205,12 @@ func isolate(s *stage) {
 	s.calls.Wait()
 }
 
-// longTxn fills the store, and returns a transaction that takes at least about `wanted` to apply on this machine. It
-// compares every key repeatedly. Ranges would not do: once their rows are in its file, quorate reads them after the entry.
+// longTxn fills the store, and returns a transaction that takes about `wanted` to apply on this machine. It reads every
+// key repeatedly.
 func longTxn(s *stage, wanted time.Duration) *etcdserverpb.TxnRequest {
 	ctx, cancel := within(patience)
 	defer cancel()
-	const keys, samples, sampleTime = 10_000, 4, 200 * time.Millisecond
+	const keys, sample = 1000, 200
 	kv := s.Members[0].KV()
 	fill := &etcdserverpb.TxnRequest{}
 	for number := range keys {
@@ -215,21 +218,24 @@ func longTxn(s *stage, wanted time.Duration) *etcdserverpb.TxnRequest {
 	}
 	_, err := kv.Txn(ctx, fill)
 	s.Must(err)
-	all := when(equal, "key", version(1))
-	all.RangeEnd = b("kez")
-	// The time of one comparison in the fastest sample, because a stall would make the transaction too short.
-	each := sampleTime
-	lasting := func(duration time.Duration) *etcdserverpb.TxnRequest {
-		compares := slices.Repeat([]*etcdserverpb.Compare{all}, int(duration/each))
-		return &etcdserverpb.TxnRequest{Compare: compares, Success: ops(put("busy", ""))}
+	// The sort order differs from the order of the keys, so all keys must be read to find the first one. Values are left
+	// out: once they are in its file, quorate reads them after the entry, and nothing waits.
+	first := op(&etcdserverpb.RangeRequest{
+		Key: b("key"), RangeEnd: b("kez"), Limit: 1, KeysOnly: true, SortTarget: etcdserverpb.RangeRequest_VERSION,
+		SortOrder: etcdserverpb.RangeRequest_DESCEND,
+	})
+	busy := func(ranges int) *etcdserverpb.TxnRequest {
+		return &etcdserverpb.TxnRequest{Success: append(ops(put("busy", "")), slices.Repeat([]*etcdserverpb.RequestOp{first}, ranges)...)}
 	}
-	for range samples {
-		sample, begun := lasting(sampleTime), time.Now()
-		_, err = kv.Txn(ctx, sample)
+	// The fastest sample counts, because a stall would make the transaction too short.
+	fastest := patience
+	for range 3 {
+		begun := time.Now()
+		_, err = kv.Txn(ctx, busy(sample))
 		s.Must(err)
-		each = min(each, time.Since(begun)/time.Duration(len(sample.Compare)))
+		fastest = min(fastest, time.Since(begun))
 	}
-	return lasting(wanted)
+	return busy(int(sample * wanted / fastest))
 }
 
 // pileUp keeps the members busy for some seconds with one transaction. Meanwhile more entries are committed than may
