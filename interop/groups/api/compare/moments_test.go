@@ -33,7 +33,7 @@ var moments = []moment{
 		},
 	},
 	{
-		"death", led(), killLeader,
+		"death", led(fmt.Sprint("--election-timeout=", slowElection.Milliseconds())), killLeader,
 		map[string][]string{
 			// A request that began long before the new leader's election times out without that reason. One that comes after the
 			// election succeeds.
@@ -92,13 +92,17 @@ func (s *stage) handOver(from, to *cluster.Member) {
 	s.Must(err)
 }
 
+// slowElection leaves a busy machine a second to deliver requests before an election.
+const slowElection = 2 * cluster.ElectionTimeout
+
 // killLeader sends writes to both followers while they still take the dead member for their leader. The writes that
 // they forward are lost. They time out long after the election. Only the new leader knows when it was elected. It gives
 // the leader's failure as the reason if the request is not much older than that.
 func killLeader(s *stage) {
+	// Half of the time after which the followers notice the failure. It includes the wait for the end of the process.
+	half := time.After(slowElection / 2)
 	s.Must(s.Members[0].Kill())
-	// Half of the time after which the followers notice the failure.
-	time.Sleep(cluster.ElectionTimeout / 2)
+	<-half
 	for member := 1; member <= 2; member++ {
 		s.ask(s.Members[member].Name, momentCalls, write(member))
 	}
