@@ -36,6 +36,8 @@ const (
 	chainsEach = 500
 	// acceptedMin and refusedMin are the fewest chains in a hundred with this verdict. Otherwise the generator is of no use.
 	acceptedMin, refusedMin = 15, 30
+	// refusalGap keeps the refusals below a hundred in a second. Beyond that, etcd leaves most of them out of its log.
+	refusalGap = 12 * time.Millisecond
 )
 
 // chain is what a client sends, and the certificates that the servers trust besides.
@@ -346,11 +348,13 @@ func TestRandomChains(t *testing.T) {
 			target, refused := pair[number], 0
 			server := strings.TrimPrefix(target.gateways[0].url, "https://")
 			for place, chain := range chains {
+				next := time.Now().Add(refusalGap)
 				what, address, err := a.connect(server, place, chain.own)
 				a.must(err)
 				seen[number], addresses[number] = append(seen[number], what), append(addresses[number], address)
 				if what != "accepted" {
 					refused++
+					time.Sleep(time.Until(next))
 				}
 			}
 			logs[number] = refusals(t, a.file(log), refused)
