@@ -22,6 +22,7 @@ mod encryption;
 mod error;
 mod flaws;
 pub mod format;
+#[cfg(feature = "s3")]
 mod keys;
 mod location;
 pub mod names;
@@ -36,12 +37,17 @@ pub use archive::Archive;
 pub use backlog::Backlog;
 pub use catalog::{Catalog, Moment, Series};
 pub use choice::Point;
-pub use encryption::{Encrypting, Identities, Recipients, is_encrypted};
+#[cfg(feature = "encryption")]
+pub use encryption::Encrypting;
+pub use encryption::{Identities, Recipients, is_encrypted};
 pub use error::ArchiveError;
 pub use flaws::Flaw;
 pub use format::{Fingerprint, Record, RecordKind};
+#[cfg(feature = "s3")]
 pub use keys::Keys;
-pub use location::{Location, S3Location};
+pub use location::Location;
+#[cfg(feature = "s3")]
+pub use location::S3Location;
 pub use records::Records;
 pub use stores::{ObjectStore, Page};
 pub use writer::{ArchiveSettings, Archiver, Progress, SnapshotReading, Source};

@@ -28,7 +28,6 @@ mod output;
 mod password;
 mod queue;
 mod screen;
-pub mod secrets;
 mod signals;
 mod text;
 mod v2;
@@ -41,6 +40,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use bytes::Bytes;
+pub use quorate_types::secrets;
 
 use cli::completion::{COMPLETE, COMPLETE_NAMES, complete};
 use commands::ROOT;

@@ -1,4 +1,5 @@
 //! Quorate, a consensus store that is compatible with etcd, inside your own program or test: etcd's `embed` for Rust.
+//! **Linux only.**
 //!
 //! [`Server::start`] runs the same server as the program `quorate`, and any client of etcd can talk to it. One member on
 //! free ports is `Server::start(Settings::new(data_dir))`. This test starts three, and goes on without one:
@@ -12,6 +13,16 @@
 //! ```
 //!
 #![doc = concat!("```ignore\n", include_str!("../example.rs"), "```")]
+//!
+//! # Features
+//!
+//! All are on by default. `default-features = false` saves a hundred dependencies, and [`Server::start`] then refuses these flags:
+//!
+//! | feature | flag |
+//! |---|---|
+//! | `encryption` | `archive-recipients` |
+//! | `s3` | `archive` with `s3://…` |
+//! | `traces` | `enable-distributed-tracing` |
 //!
 //! # What stays yours
 //!

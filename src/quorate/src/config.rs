@@ -5,6 +5,7 @@
 //! warning.
 
 mod discovery;
+mod features;
 pub mod proxy;
 mod tls;
 
@@ -149,6 +150,7 @@ fn archive(settings: &Settings) -> Result<Option<ArchiveSettings>, String> {
 pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, String>) -> Result<Config, String> {
     settings.warn_of_old_names();
     let tls = check(settings)?;
+    features::check(settings)?;
     warn_no_effect(settings);
 
     let name = settings.text("name").to_owned();

@@ -1,5 +1,5 @@
 //! From settings to a started server: the part of the program `quorate` that the fuzzer and the crate `quorate-embed`
-//! call, too. **To run Quorate inside your own program, see the crate [`quorate`](../quorate/index.html).**
+//! call, too. **To run Quorate inside your own program, see the crate [`quorate`](../quorate/index.html).** Linux only.
 
 #[doc(hidden)]
 pub mod config;

@@ -24,6 +24,7 @@ mod log;
 mod memory;
 #[cfg(feature = "profile")]
 mod profile;
+#[cfg(feature = "tools")]
 mod proxies;
 mod run;
 mod signals;
@@ -72,6 +73,11 @@ fn daemon() -> ExitReason {
         version::warn_if_no_release();
         return discovery_server::run(&words[2..]);
     }
+    #[cfg(not(feature = "tools"))]
+    if let Some(proxy @ ("gateway" | "grpc-proxy")) = words.get(1).map(String::as_str) {
+        return wrong_usage(&quorate_types::missing_feature(proxy, "tools"));
+    }
+    #[cfg(feature = "tools")]
     if let Some(ending) = proxies::run(&words) {
         return ending;
     }
@@ -217,10 +223,18 @@ fn start(config: config::Config) -> ExitReason {
         }
     };
     let options = launch::runtime_options(&config);
-    let ending = if config.proxy.is_wanted(found) {
-        TokioRuntime::try_run(options, |rt| proxies::v2::run(rt, config))
-    } else {
-        TokioRuntime::try_run(options, |rt| run::run(rt, config, found))
+    let ending = match config.proxy.is_wanted(found) {
+        #[cfg(feature = "tools")]
+        true => TokioRuntime::try_run(options, |rt| proxies::v2::run(rt, config)),
+        #[cfg(not(feature = "tools"))]
+        true => {
+            fatal!(
+                error = quorate_types::missing_feature("a proxy's data directory", "tools"),
+                "cannot start the proxy"
+            );
+            return ExitReason::Status(1);
+        }
+        false => TokioRuntime::try_run(options, |rt| run::run(rt, config, found)),
     };
     match ending {
         Ok(ending) => ending,

@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use quorate_discovery::JoinError;
 use quorate_member::{StartError, StopReason};
 use quorate_runtime::{Rt, select};
 use quorate_server::{StartFailure, discovery};
@@ -17,7 +16,7 @@ use crate::config::Config;
 use crate::data_dir::DataDirContent;
 use crate::lifecycle::{ExitReason, notify_ready};
 use crate::log::fatal;
-use crate::{abort, memory, proxies, signals};
+use crate::{abort, memory, signals};
 
 /// If a signal comes during startup, the process ends at most this much later, whatever the member is doing. That is
 /// safe: the member has acknowledged nothing yet, and it recovers from a crash at any point.
@@ -49,9 +48,10 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
     let server = match started {
         Ok(server) => server,
         Err(StartFailure::Member(StartError::Removed { .. })) => return removed(),
-        Err(StartFailure::NotAFounder(error @ JoinError::Full)) if config.proxy.is_fallback => {
+        #[cfg(feature = "tools")]
+        Err(StartFailure::NotAFounder(error @ quorate_discovery::JoinError::Full)) if config.proxy.is_fallback => {
             tracing::warn!(fallback_type = "proxy", %error, "discovery cluster is full, falling back to proxy");
-            return proxies::v2::run_until(signal, rt, config).await;
+            return crate::proxies::v2::run_until(signal, rt, config).await;
         }
         Err(StartFailure::NotAFounder(error)) => {
             discovery::log_failure(&error, config.server.discovery.as_ref(), &config.server.member);

@@ -33,8 +33,15 @@ pub fn run(mut words: Vec<OsString>) -> Option<ExitCode> {
         words.remove(0);
     }
     Some(match Tool::named(words.first()?)? {
+        #[cfg(feature = "tools")]
         Tool::Ctl => quorate_ctl::run(words),
+        #[cfg(feature = "tools")]
         Tool::Utl => quorate_utl::run(words),
+        #[cfg(not(feature = "tools"))]
+        Tool::Ctl | Tool::Utl => {
+            eprintln!("Error: {}", quorate_types::missing_feature(&words[0].to_string_lossy(), "tools"));
+            ExitCode::FAILURE
+        }
     })
 }
 

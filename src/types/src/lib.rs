@@ -7,8 +7,12 @@ mod error;
 mod human_bytes;
 mod ids;
 mod io_error;
+mod missing_feature;
 pub mod number;
 mod quoted;
+#[doc(hidden)]
+pub mod secrets;
+mod time_limits;
 mod url;
 
 pub use duration::GoDuration;
@@ -16,5 +20,9 @@ pub use error::{Error, GrpcCode};
 pub use human_bytes::HumanBytes;
 pub use ids::{ClusterId, LeaseId, LogIndex, MemberId, Revision, Term};
 pub use io_error::io_error_text;
+#[doc(hidden)]
+pub use missing_feature::missing_feature;
 pub use quoted::Quoted;
+#[doc(hidden)]
+pub use time_limits::TimeLimits;
 pub use url::{Scheme, Url};

@@ -30,6 +30,7 @@ mod cli;
 mod convert;
 mod defrag;
 mod dump;
+#[cfg(feature = "explain")]
 mod explain;
 mod failure;
 mod files;
@@ -256,7 +257,10 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
             let (from, to) = (values.required_path("data-dir")?, values.required_path("to")?);
             backup::run(rt, &from, wal_dir, &to, values.patience()?).await
         }
+        #[cfg(feature = "explain")]
         ["explain"] => explain::run(values),
+        #[cfg(not(feature = "explain"))]
+        ["explain"] => Err(Failure::new(quorate_types::missing_feature("this command", "explain"))),
         ["version"] => about::version(program),
         ["completion"] => about::completion(program, values),
         _ => unreachable!("{program} has no command {names:?}"),

@@ -1,7 +1,9 @@
 //! The places that keep an archive's objects: a directory, and a bucket of S3.
 
 pub(crate) mod dir;
+#[cfg(feature = "s3")]
 mod http;
+#[cfg(feature = "s3")]
 pub(crate) mod s3;
 
 use std::fmt::Debug;

@@ -13,7 +13,6 @@ mod snapshots;
 mod tenants;
 
 use std::fmt::Display;
-use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -79,7 +78,7 @@ impl ArchiveSettings {
     }
 
     fn is_billed(&self) -> bool {
-        matches!(self.location, Location::S3(_))
+        !matches!(self.location, Location::Dir(_) | Location::Given(_))
     }
 }
 
@@ -361,11 +360,7 @@ impl Archiver {
     /// The version and the body of a piece or a part with this content.
     async fn encrypted(&self, content: Vec<Bytes>) -> (Version, Vec<Bytes>) {
         let Some(recipients) = self.recipients.clone() else { return (Version::One, content) };
-        let encrypt = move || {
-            let mut file = recipients.encrypt(Vec::new())?;
-            content.iter().try_for_each(|part| file.write_all(part))?;
-            file.finish()
-        };
+        let encrypt = move || recipients.encrypt_all(&content);
         let file =
             self.on_worker(encrypt).await.expect("the keys were tried when they were read, and memory takes all");
         (Version::Two, vec![file.into()])

@@ -18,6 +18,7 @@ use quorate_runtime::clock::timeout;
 use quorate_runtime::net::{Address, BoxStream, TlsClient as _};
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_tls::TlsDialer;
+pub use quorate_types::TimeLimits;
 use quorate_types::{Url, io_error_text};
 use tonic::Status;
 use tonic::body::Body;
@@ -27,18 +28,6 @@ type Sender = hyper::client::conn::http1::SendRequest<Full<Bytes>>;
 
 /// The most unused connections to one server, as in etcd's proxy.
 const IDLE_MAX: usize = 128;
-
-/// How long the parts of a request may take.
-#[derive(Clone, Copy, Debug)]
-pub struct TimeLimits {
-    /// The time to connect (`--proxy-dial-timeout`).
-    pub dial: Duration,
-    /// The longest wait for the server to accept written data (`--proxy-write-timeout`). `None` means no limit.
-    pub write: Option<Duration>,
-    /// The longest wait for more data from the server (`--proxy-read-timeout`). `None` means no limit, so that clients
-    /// can watch.
-    pub read: Option<Duration>,
-}
 
 /// An HTTP/1 client with a pool of idle connections for each server.
 pub struct Transport {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_proxy::v2::transport::TimeLimits;
+use quorate_types::TimeLimits;
 
 use crate::data_dir::DataDirContent;
 use crate::flags::Settings;

@@ -24,7 +24,7 @@ use std::fmt::Write as _;
 use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command};
-pub use quorate_ctl::secrets;
+pub use quorate_types::secrets;
 use quorate_types::{GoDuration, Quoted};
 
 use crate::urls::Url;

@@ -1,6 +1,4 @@
-//! Encryption to public keys, in the format of the program `age`. A writer needs no private key.
-//!
-//! `age` takes its random numbers from the operating system, so simulated members never encrypt.
+//! Keys and streams of the crate `age`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,11 +9,6 @@ pub use age::stream::StreamWriter as Encrypting;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
 use quorate_runtime::{Rt, disk};
 use quorate_types::{Quoted, io_error_text};
-
-/// True if a file that begins with these bytes is one of `age`.
-pub fn is_encrypted(first_bytes: &[u8]) -> bool {
-    first_bytes.starts_with(b"age-encryption.org/")
-}
 
 /// One or more public keys. Each of their private keys opens what is encrypted to them.
 #[derive(Clone)]
@@ -75,6 +68,12 @@ impl Recipients {
         let keys = self.0.values().map(|key| &**key as &dyn age::Recipient);
         let mixed = |_| io::Error::other("post-quantum keys (age1pq1…) cannot be combined with other keys");
         Encryptor::with_recipients(keys).map_err(mixed)?.wrap_output(output)
+    }
+
+    pub(crate) fn encrypt_all(&self, content: &[bytes::Bytes]) -> io::Result<Vec<u8>> {
+        let mut file = self.encrypt(Vec::new())?;
+        content.iter().try_for_each(|part| file.write_all(part))?;
+        file.finish()
     }
 }
 

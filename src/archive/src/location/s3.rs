@@ -1,32 +1,15 @@
-//! Where an archive is, as an operator writes it: a directory, or `s3://BUCKET/PREFIX?OPTION=VALUE&…`.
+//! The options of `s3://BUCKET/PREFIX?OPTION=VALUE&…`.
 //!
 //! An option that is not given is taken from AWS's variables. Keys are never searched for: no file is read unless an option or
 //! a variable asks for it, and no metadata service.
 
 use std::fmt;
-use std::path::PathBuf;
-use std::sync::Arc;
 
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use quorate_runtime::Rt;
 use quorate_types::Quoted;
 use rusty_s3::{Bucket, UrlStyle};
 
 use crate::keys::Keys;
-use crate::stores::ObjectStore;
-use crate::stores::dir::DirStore;
-use crate::stores::s3::S3Store;
-
-/// The place of an archive.
-#[derive(Clone, Debug)]
-pub enum Location {
-    /// A directory.
-    Dir(PathBuf),
-    /// A prefix in a bucket.
-    S3(Box<S3Location>),
-    /// A store of the caller, such as a simulated one.
-    Given(Arc<dyn ObjectStore>),
-}
 
 /// A prefix in a bucket, and how to reach it.
 #[derive(Clone, Debug)]
@@ -48,40 +31,8 @@ pub struct S3Location {
     pub(crate) proxy: Option<Intercept>,
 }
 
-impl Location {
-    /// Reads a location. `variable` returns the value of an environment variable.
-    ///
-    /// # Errors
-    /// The text says what is wrong. It does not repeat the location, into which a secret may have been written.
-    pub fn parse(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
-        // A URL with a slash too few would become a local folder, and look like a backup that has left the machine.
-        let is_scheme =
-            |start: &str| start.starts_with(char::is_alphabetic) && start.chars().all(char::is_alphanumeric);
-        let is_url = |(start, rest): (&str, &str)| {
-            start.eq_ignore_ascii_case("s3") || (is_scheme(start) && rest.starts_with('/'))
-        };
-        let has_option = ["?endpoint=", "?region=", "?keys="].iter().any(|option| text.contains(option));
-        let is_folder = !has_option && !text.starts_with("s3//") && !text.split_once(':').is_some_and(is_url);
-        match text.split_once("://") {
-            None if text.is_empty() => Err("the archive's location is empty".to_owned()),
-            None if is_folder => Ok(Self::Dir(text.into())),
-            Some(("s3", rest)) => Ok(Self::S3(Box::new(S3Location::parse(rest, variable)?))),
-            _ => Err("an archive is a directory, or s3://BUCKET/PREFIX?endpoint=URL".to_owned()),
-        }
-    }
-
-    /// Prepares the store. Reads the files of keys and certificates, and nothing else.
-    pub(crate) fn open(&self, rt: &Rt) -> Result<Arc<dyn ObjectStore>, String> {
-        Ok(match self {
-            Self::Dir(root) => Arc::new(DirStore::new(rt, root)),
-            Self::S3(location) => Arc::new(S3Store::new(rt, location)?),
-            Self::Given(store) => Arc::clone(store),
-        })
-    }
-}
-
 impl S3Location {
-    fn parse(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let (path, options) = text.split_once('?').unwrap_or((text, ""));
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         if bucket.is_empty() || !bucket.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-_".contains(letter)) {
@@ -167,6 +118,7 @@ impl S3Location {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Location;
 
     fn parsed(text: &str) -> Result<String, String> {
         let Location::S3(location) =

@@ -1,0 +1,7 @@
+//! `quorateutl`, where it cannot be a link to `quorate`.
+
+mod link;
+
+fn main() -> std::process::ExitCode {
+    link::follow()
+}
