@@ -26,11 +26,11 @@ SIMULATOR := $(TARGET)/debug/quorate-sim
 # The program for the scenarios that need real processes.
 REAL_SERVER := --server $(TARGET)/debug/quorate-with-bugs --logs $(TARGET)/logs
 
-# What `make install` and the packages contain. BINARY=path replaces the release build by another program.
-PROGRAM := $(or $(BINARY),$(TARGET)/release/quorate)
+# What the packages contain. BINARY=path replaces it by another program.
+PROGRAM := $(or $(BINARY),$(TARGET)/dist/quorate)
 # The simulator in the packages. SIM_BINARY=path replaces its release build. With an empty SIM_BINARY, or with BINARY alone,
 # the packages have no simulator.
-SIM_RELEASE := $(TARGET)/release/quorate-sim
+SIM_RELEASE := $(TARGET)/dist/quorate-sim
 SIM_BINARY ?= $(if $(BINARY),,$(SIM_RELEASE))
 PACKAGES := $(TARGET)/packages
 VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
@@ -40,7 +40,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tonic tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
 CLUSTERS := browser sim-manual soak-job chart top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
+.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -50,28 +50,29 @@ demo: ## let the simulator find a seeded bug, cut it down to a few lines, and wr
 	$(CARGO) build $(WORKSPACE) --bin quorate-sim --examples --config profile.dev.package.quorate-sim.opt-level=0
 	@$(SIMULATOR:$(CURDIR)/%=%) demo --report $(TARGET:$(CURDIR)/%=%)/demo.html
 
-# A build for trying things out: quick to make, without profiles of the process, and a little slower.
-run: ## build and run one member on 127.0.0.1:2379, data in default.etcd
-	$(CARGO) build --profile quick --locked -p quorate --no-default-features
+# A build for trying things out: not optimised, and without profiles of the process.
+quick:
+	$(CARGO) build --profile quick --locked -p quorate --no-default-features --features tools,traces
+
+run: quick ## build and run one member on 127.0.0.1:2379, data in default.etcd
 	exec $(TARGET)/quick/quorate
 
-cluster: ## build and run three members, clients on 127.0.0.1:2379, :22379 and :32379, data in cluster.etcd
-	$(CARGO) build --profile quick --locked -p quorate --no-default-features
+cluster: quick ## build and run three members, clients on 127.0.0.1:2379, :22379 and :32379, data in cluster.etcd
 	@exec scripts/cluster.sh $(TARGET)/quick/quorate
 
 doc: ## open the documentation of Quorate as a crate
 	$(CARGO) doc --locked --no-deps -p quorate-embed --open
 
 program:
-	@[ -n "$(BINARY)" ] || $(CARGO) build --release --locked -p quorate
+	@[ -n "$(BINARY)" ] || $(CARGO) build --profile dist --locked -p quorate
 
 # A build of its own. Cargo would give the server the simulator's hooks if one command built both.
 sim-program:
-	@[ "$(SIM_BINARY)" != "$(SIM_RELEASE)" ] || $(CARGO) build --release --locked -p quorate-sim --features sim
+	@[ "$(SIM_BINARY)" != "$(SIM_RELEASE)" ] || $(CARGO) build --profile dist --locked -p quorate-sim --features sim
 
 install: ## install the release build with its service and man pages (PREFIX=/usr/local, DESTDIR=, ETCD_NAMES=yes for the names of etcd)
-	@[ -x $(PROGRAM) ] || $(MAKE) program
-	@packaging/install.sh $(PROGRAM)
+	@[ -n "$(BINARY)" ] || [ -x $(TARGET)/release/quorate ] || $(MAKE) release
+	@packaging/install.sh $(or $(BINARY),$(TARGET)/release/quorate)
 
 packages: dist deb rpm image $(if $(SIM_BINARY),sim-image) ## all of the following packages, in target/packages with their checksums
 
@@ -107,16 +108,24 @@ sim-image: sim-program ## a container image of the simulator, for a soak on Kube
 	@packaging/image.py --simulator $(SIM_BINARY) $(PACKAGES)
 	$(CHECKSUMS)
 
-reference: program ## write docs/flags.md from the help text of the program
-	scripts/flags.py $(PROGRAM)
+reference: $(if $(BINARY),,quick) ## write docs/flags.md from the help text of the program
+	scripts/flags.py $(or $(BINARY),$(TARGET)/quick/quorate)
 
-test: check unit fuzz-smoke ## all checks that need only a Rust toolchain
+test: clippy unit fuzz-smoke ## lints and tests that need only a Rust toolchain
 
-check: ## check formatting, lints and documentation
+# With CLIPPY_IN_BUILD, as in the gate, scripts/rustc.sh lints each crate as it is built. No dependency is then compiled twice.
+clippy: $(if $(CLIPPY_IN_BUILD),debug-server)
 	$(STEP) "rustfmt" $(CARGO) fmt --all --check
+ifndef CLIPPY_IN_BUILD
 	$(STEP) "clippy" $(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
+endif
+
+check: clippy ## check formatting, lints and documentation
 	$(STEP) "clippy, as released" $(CARGO) clippy --workspace --locked --features libraries --lib --bins --examples -- -D warnings
 	$(STEP) "documentation" env RUSTDOCFLAGS="-D warnings --cfg madsim" $(CARGO) doc $(WORKSPACE) --no-deps --quiet
+
+features: ## check the builds without default features, and `cargo install`
+	$(STEP) "features" scripts/features.sh $(TARGET)
 
 unit: ## run unit, golden and property tests, and the simulator's chaos seeds
 	$(STEP) "build" $(BUILD_ALL)
@@ -146,6 +155,7 @@ $(TOOLS)/installed: scripts/tools.txt
 
 lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a search for import cycles in the crates
 	$(STEP) "ruff" $(TOOLS)/bin/ruff check --no-cache interop packaging scripts
+	$(STEP) "ty" scripts/types.sh $(TOOLS)/bin
 	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run scripts/*.sh packaging/*.sh packaging/quorate.init packaging/service/*.sh packaging/service/prepare packaging/service/quorate-take-over packaging/deb/*inst packaging/deb/*rm interop/harness/machine/*.sh
 	$(STEP) "gofmt and go vet" scripts/vet.sh
 	$(STEP) "tsc and oxlint" env PYTHONPATH=interop python3 -m groups.simulator.browser
@@ -196,11 +206,19 @@ interop-full-%: server sim-binary server-with-bugs
 
 # The path of a program that interop installs or builds.
 interop-path = $$(cd interop && python3 -c 'from harness import install; print(install.$(1)())' | tail -1)
-BENCH := $(TARGET)/release/quorate-bench
+# Published figures are from the build of the packages. PROFILE=release is quicker to build.
+PROFILE := dist
+BENCH := $(TARGET)/$(PROFILE)/quorate-bench
 
-growth: release ## measure at tenfold steps of pods, keys and watchers (OPTIONS of `quorate-bench growth`)
+measured:
+	$(CARGO) build --profile $(PROFILE) --locked --bin quorate --bin quorate-bench
+
+growth: measured ## measure at tenfold steps of pods, keys and watchers (OPTIONS of `quorate-bench growth`)
 	$(BENCH) growth $(OPTIONS)
 
+# The counts are those of the gate's build.
+instructions: export CARGO_INCREMENTAL = 0
+instructions: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
 instructions: debug-server ## check that the main calls take as many instructions as expected (OPTIONS=--update)
 	@command -v valgrind >/dev/null || { apt-get update && apt-get install -y valgrind; }
 	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/bench/instructions.json $(OPTIONS)
@@ -208,7 +226,7 @@ instructions: debug-server ## check that the main calls take as many instruction
 # With its defaults, `compare` alone takes longer than a part of `make nightly` may.
 COMPARE = $(BENCH) compare --etcd "$(call interop-path,etcd37)" --rounds 3 --duration 2s --warmup 500ms --memory-rounds 1 --memory-key-count 300000
 
-bench: release ## compare with etcd 3.7: disk and processor, throughput, and a member that catches up
+bench: measured ## compare with etcd 3.7: disk and processor, throughput, and a member that catches up
 	@command -v etcd >/dev/null || { apt-get update && apt-get install -y etcd-server; }
 	$(BENCH) costs --etcd "$(call interop-path,etcd37)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver"
 	$(COMPARE) --etcd-v2 "$$(command -v etcd)"
@@ -227,7 +245,7 @@ profiled-scenarios profiled-bugs: profiled
 	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
 
 # The builds are parts of their own, so that they do not count for the first test.
-PARTS = sim-binary server release profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) bench fuzz \
+PARTS = check features unit sim-binary server release measured profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) bench fuzz \
     soak-plain soak-membership same-trace profiled-scenarios profiled-bugs
 
 nightly: ## everything that takes too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz bench")

@@ -7,7 +7,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked -p quorate && packaging/image.py --root target/release/quorate /image
+RUN cargo build --profile dist --locked -p quorate && packaging/image.py --root target/dist/quorate /image
 
 FROM scratch AS etcd
 COPY --from=build /image /

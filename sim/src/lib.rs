@@ -22,8 +22,8 @@
 
 #[cfg(not(madsim))]
 compile_error!(
-    "the simulator needs `--cfg madsim`, which .cargo/config.toml sets; an exported RUSTFLAGS hides that file: unset it, \
-     or add `--cfg madsim` to it"
+    "the simulator needs `--cfg madsim`, which .cargo/config.toml sets; `cargo install --git` and an exported \
+     RUSTFLAGS ignore that file: add `--cfg madsim` to RUSTFLAGS"
 );
 
 pub mod actions;

@@ -89,7 +89,7 @@ def check_hooks(report: Report) -> None:
     """Asks cargo for the features of each build that `make packages` starts."""
     commands = install.run(["make", "--directory", str(ROOT), "--dry-run", "packages"], "make --dry-run", env={"PATH": os.environ["PATH"]})
     has_hooks = {}
-    for selection in re.findall(r"cargo build --release (.*)", commands):
+    for selection in re.findall(r"cargo build --profile dist (.*)", commands):
         features = install.run([install.cargo(), "tree", *selection.split(), "--edges=normal", "--format={p} {f}"], "cargo tree", cwd=ROOT)
         has_hooks[re.findall(r"-p (\S+)", selection)[0]] = bool(re.search(r"quorate-runtime .*simulation", features))
     report.check("only the simulator is built with its hooks", has_hooks == {"quorate": False, "quorate-sim": True}, has_hooks)
