@@ -70,9 +70,11 @@ program:
 sim-program:
 	@[ "$(SIM_BINARY)" != "$(SIM_RELEASE)" ] || $(CARGO) build --profile dist --locked -p quorate-sim --features sim
 
+# The newer one of the builds of `make release` and `make packages`.
+BUILT = $(or $(BINARY),$(shell ls -t $(TARGET)/release/quorate $(PROGRAM) 2>/dev/null | head -1))
 install: ## install the release build with its service and man pages (PREFIX=/usr/local, DESTDIR=, ETCD_NAMES=yes for the names of etcd)
-	@[ -n "$(BINARY)" ] || [ -x $(TARGET)/release/quorate ] || $(MAKE) release
-	@packaging/install.sh $(or $(BINARY),$(TARGET)/release/quorate)
+	@[ -n "$(BUILT)" ] || $(MAKE) program
+	@packaging/install.sh $(or $(BUILT),$(PROGRAM))
 
 packages: dist deb rpm image $(if $(SIM_BINARY),sim-image) ## all of the following packages, in target/packages with their checksums
 
@@ -116,6 +118,7 @@ test: clippy unit fuzz-smoke ## lints and tests that need only a Rust toolchain
 # With CLIPPY_IN_BUILD, as in the gate, scripts/rustc.sh lints each crate as it is built. No dependency is then compiled twice.
 clippy: $(if $(CLIPPY_IN_BUILD),debug-server)
 	$(STEP) "rustfmt" $(CARGO) fmt --all --check
+	$(STEP) "clippy, the hooks as released" $(CARGO) clippy --locked -p quorate-runtime -- -D warnings
 ifndef CLIPPY_IN_BUILD
 	$(STEP) "clippy" $(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
 endif

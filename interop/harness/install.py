@@ -269,7 +269,7 @@ def previous_quorate() -> Path:
         print(f"-- building quorate {PREVIOUS_RELEASE[:7]}", flush=True)
         source = ["--git", ROOT.as_uri(), "--rev", PREVIOUS_RELEASE, "quorate"]
         quickly = [f"--config=profile.release.{setting}" for setting in ("opt-level=0", "lto=false", "debug=false", "codegen-units=16")]
-        command = [cargo(), "install", "--locked", *source, "--no-default-features", *quickly, "--root", str(root)]
+        command = [cargo(), "install", "--locked", *source, *quickly, "--root", str(root)]
         run(command, "installing the previous release", env={**os.environ, "CARGO_TARGET_DIR": str(cache_dir() / "cargo")})
     return program
 
