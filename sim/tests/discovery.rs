@@ -74,7 +74,7 @@ async fn found_together(world: Arc<World>) {
 
 #[test]
 fn three_members_find_each_other_while_the_discovery_server_dies() {
-    for seed in 1..=SEEDS {
+    for seed in 1..=crate::share_of(SEEDS) {
         in_world(seed, found_together);
     }
 }

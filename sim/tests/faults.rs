@@ -49,7 +49,9 @@ fn each_fault_alone_strikes_and_stays_within_its_budget() {
 fn a_survivor_that_cannot_go_on_alone_is_reported() {
     let lost = Options { fault: Some("quorum_lost"), members: Some(3), ..Options::new(0) };
     let seeds = (0..SEEDS_MAX).map(|seed| Options { seed, ..lost.clone() });
-    let struck: Vec<_> = seeds.filter(|options| run(options).strikes.contains_key("quorum_lost")).collect();
+    let struck = seeds.filter(|options| run(options).strikes.contains_key("quorum_lost"));
+    // It strikes in about a quarter of the seeds.
+    let struck: Vec<_> = struck.take(crate::share_of(SEEDS_MAX / 4) as usize).collect();
     assert!(!struck.is_empty(), "it did not strike within {SEEDS_MAX} seeds");
     let with_bug = |options: &Options| run(&Options { bug: Some("forced-in-memory-only"), ..options.clone() });
     let reports: Vec<_> = struck.iter().map(with_bug).collect();

@@ -20,3 +20,10 @@ mod scenarios;
 mod shrinking;
 mod stalled_disk;
 mod tools;
+
+/// How many of its `seeds` a test plays: the share that `SIM_SEEDS` is of the 200 seeds of `chaos.rs`.
+#[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
+fn share_of(seeds: u64) -> u64 {
+    let wanted = std::env::var("SIM_SEEDS").map_or(200, |seeds| seeds.parse().expect("SIM_SEEDS is a number"));
+    (seeds * wanted).div_ceil(200)
+}

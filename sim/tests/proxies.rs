@@ -211,7 +211,7 @@ async fn play(world: Arc<World>) {
 
 #[test]
 fn answers_of_proxies_that_own_keys_are_linearizable() {
-    for seed in 1..=SEEDS {
+    for seed in 1..=crate::share_of(SEEDS) {
         in_world(seed, play);
     }
 }

@@ -10,11 +10,7 @@ use quorate_sim::run::{EXPECT, Options};
 use quorate_sim::scenario::catalogue::Coverage;
 use quorate_sim::scenario::{Scenario, parse};
 
-/// Five, or a fortieth of `SIM_SEEDS`.
-#[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
-fn seeds() -> u64 {
-    std::env::var("SIM_SEEDS").map_or(5, |seeds| seeds.parse::<u64>().expect("SIM_SEEDS is a number").div_ceil(40))
-}
+const SEEDS: u64 = 5;
 
 #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
 fn scenarios() -> Vec<(String, Scenario)> {
@@ -37,7 +33,7 @@ fn every_scenario_holds() {
     // The group `player` of interop plays those that need real processes.
     for (_, scenario) in scenarios.into_iter().filter(|(_, scenario)| !scenario.needs_real_processes()) {
         let options = Options::of_scenario(Arc::new(scenario), 0);
-        let tally = soak(0..seeds(), 2, &options, |_| ControlFlow::Continue(()));
+        let tally = soak(0..crate::share_of(SEEDS), 2, &options, |_| ControlFlow::Continue(()));
         let failed: String = tally.failed.iter().map(|report| report.to_string()).collect();
         assert!(failed.is_empty(), "{failed}");
     }
