@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use quorate_runtime::Rt;
+use quorate_runtime::dial::{DialError, dial};
 use quorate_runtime::net::{Address, BoxStream, TlsClient};
 
 /// Where a server listens.
@@ -15,25 +16,6 @@ pub enum Place {
     Unix(PathBuf),
 }
 
-/// Why no stream could be opened.
-#[derive(Debug)]
-pub enum DialError {
-    /// The host has no address.
-    Lookup(String, io::Error),
-    /// No address accepts connections. Holds the last address that was tried, and its error.
-    Connect(Address, io::Error),
-    /// The TLS handshake failed.
-    Handshake(io::Error),
-}
-
-impl DialError {
-    fn into_source(self) -> io::Error {
-        match self {
-            DialError::Lookup(_, source) | DialError::Connect(_, source) | DialError::Handshake(source) => source,
-        }
-    }
-}
-
 impl Place {
     /// Opens a stream to the first address of the host that accepts a connection. `tls` is a TLS client and a server
     /// name. If it is given, the stream uses TLS, and the server's certificate must be valid for that name.
@@ -42,28 +24,18 @@ impl Place {
         rt: &Rt,
         tls: Option<(&dyn TlsClient, String)>,
     ) -> Result<(BoxStream, Address), DialError> {
-        let (host, addresses) = match self {
-            Place::Unix(path) => (String::new(), vec![Address::Unix(path.clone())]),
-            Place::Tcp(host, port) => {
-                let found = rt.lookup_host(host.clone(), *port).await;
-                let found = found.map_err(|source| DialError::Lookup(host.clone(), source))?;
-                (host.clone(), found.into_iter().map(Address::Tcp).collect())
+        let (stream, address) = match self {
+            Place::Tcp(host, port) => dial(rt, host, *port).await?,
+            Place::Unix(path) => {
+                let address = Address::Unix(path.clone());
+                let connected = rt.connect(address.clone()).await;
+                (connected.map_err(|source| DialError::Connect(address.clone(), source))?, address)
             }
         };
-        let mut failed = DialError::Lookup(host, io::Error::new(io::ErrorKind::NotFound, "the host has no address"));
-        for address in addresses {
-            match rt.connect(address.clone()).await {
-                Err(source) => failed = DialError::Connect(address, source),
-                Ok(stream) => {
-                    let stream = match tls {
-                        Some((tls, name)) => tls.secure(stream, name).await.map_err(DialError::Handshake)?,
-                        None => stream,
-                    };
-                    return Ok((stream, address));
-                }
-            }
+        match tls {
+            Some((tls, name)) => Ok((tls.secure(stream, name).await.map_err(DialError::Handshake)?, address)),
+            None => Ok((stream, address)),
         }
-        Err(failed)
     }
 }
 
@@ -129,7 +101,7 @@ impl Endpoint {
 
     /// Opens a stream to the endpoint, as [`Place::open`] does.
     pub async fn open(&self, rt: &Rt, tls: Option<(&dyn TlsClient, String)>) -> io::Result<(BoxStream, Address)> {
-        self.place.open(rt, tls).await.map_err(DialError::into_source)
+        self.place.open(rt, tls).await.map_err(io::Error::from)
     }
 
     /// The name for which the server's certificate must be valid.

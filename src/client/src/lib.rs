@@ -27,8 +27,9 @@ pub mod reclaim;
 mod watch;
 
 pub use connection::{ConnectError, Connection, Pings, ResponseBody};
-pub use endpoint::{DialError, Endpoint, Place, Secure};
+pub use endpoint::{Endpoint, Place, Secure};
 pub use keep_alive::KeepAliveStream;
+pub use quorate_runtime::dial::DialError;
 pub use watch::WatchStream;
 
 /// The former name of [`ResponseBody`].

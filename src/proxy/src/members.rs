@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_client::{Connection, Pings};
-use quorate_client::{Endpoint, Place, Secure};
+use quorate_client::{Endpoint, Secure};
 use quorate_runtime::clock::timeout;
-use quorate_runtime::net::{Address, BoxStream, TlsClient as _};
+use quorate_runtime::net::{Address, BoxStream};
 use quorate_runtime::sync::{Notify, watch};
 use quorate_runtime::{BoxFuture, Rt, pin, select};
 use quorate_tls::TlsDialer;
@@ -55,24 +55,11 @@ impl Dialer {
     }
 
     async fn stream(&self, rt: &Rt, endpoint: &Endpoint, tls: Option<&TlsDialer>) -> io::Result<(BoxStream, Address)> {
-        let addresses = match &endpoint.place {
-            Place::Unix(path) => vec![Address::Unix(path.clone())],
-            Place::Tcp(host, port) => {
-                rt.lookup_host(host.clone(), *port).await?.into_iter().map(Address::Tcp).collect()
-            }
-        };
-        let mut failed = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-        for address in addresses {
-            match rt.connect(address.clone()).await {
-                Err(error) => failed = error,
-                Ok(stream) if !self.uses_tls(endpoint) => return Ok((stream, address)),
-                Ok(stream) => {
-                    let tls = tls.ok_or_else(|| io::Error::other("there are no settings for TLS"))?;
-                    return Ok((tls.secure(stream, endpoint.host()).await?, address));
-                }
-            }
+        if !self.uses_tls(endpoint) {
+            return endpoint.open(rt, None).await;
         }
-        Err(failed)
+        let tls = tls.ok_or_else(|| io::Error::other("there are no settings for TLS"))?;
+        endpoint.open(rt, Some((tls, endpoint.host()))).await
     }
 
     async fn connect(&self, rt: &Rt, endpoint: &Endpoint) -> Result<Connection, String> {

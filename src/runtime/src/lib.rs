@@ -9,6 +9,7 @@
 //! - [`spawn`]: tasks, and threads for blocking calls.
 //! - [`disk`]: files, directories, syncs and locks. Calls are synchronous and run on a [`spawn::Worker`].
 //! - [`net`]: listeners, byte streams and name resolution.
+//! - [`dial`]: connects to a host by its name.
 //! - [`random`]: random bytes.
 //! - [`mod@mark`], [`mod@bug`], [`mod@tunable`], [`witness`], [`work`]: hooks for the simulator. They name rare
 //!   branches, seeded bugs and thresholds, and report a member's internal state and its work. Outside the simulator they
@@ -21,6 +22,7 @@
 pub mod assertion;
 pub mod bug;
 pub mod clock;
+pub mod dial;
 pub mod disk;
 pub mod mark;
 pub mod net;

@@ -12,8 +12,9 @@ use hyper::client::conn::http1::SendRequest;
 use hyper_util::client::proxy::matcher::Intercept;
 use quorate_http::http1;
 use quorate_runtime::Rt;
+use quorate_runtime::dial::dial;
 use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use quorate_runtime::net::{Address, BoxStream, TlsClient as _};
+use quorate_runtime::net::{BoxStream, TlsClient as _};
 use quorate_tls::{TlsDialer, TlsSettings};
 use quorate_types::io_error_text;
 
@@ -97,14 +98,7 @@ impl HttpClient {
     }
 
     async fn dial(&self, url: &Uri) -> io::Result<BoxStream> {
-        let mut stream = Err(io::Error::other("the host has no address"));
-        for address in self.rt.lookup_host(host(url), port(url)).await? {
-            stream = self.rt.connect(Address::Tcp(address)).await;
-            if stream.is_ok() {
-                break;
-            }
-        }
-        stream
+        Ok(dial(&self.rt, &host(url), port(url)).await?.0)
     }
 
     async fn secure(&self, stream: BoxStream, url: &Uri) -> io::Result<BoxStream> {

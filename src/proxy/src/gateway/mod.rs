@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_runtime::clock::timeout;
-use quorate_runtime::net::{Address, BoxStream, Listener, SrvRecord};
+use quorate_runtime::dial::dial;
+use quorate_runtime::net::{BoxStream, Listener, SrvRecord};
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_types::{GoDuration, io_error_text};
 
@@ -110,16 +111,7 @@ impl Gateway {
     }
 
     async fn dial(&self, endpoint: &SrvRecord) -> io::Result<BoxStream> {
-        let connecting = async {
-            let mut failed = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-            for address in self.rt.lookup_host(endpoint.target.clone(), endpoint.port).await? {
-                match self.rt.connect(Address::Tcp(address)).await {
-                    Ok(stream) => return Ok(stream),
-                    Err(error) => failed = error,
-                }
-            }
-            Err(failed)
-        };
+        let connecting = async { Ok(dial(&self.rt, &endpoint.target, endpoint.port).await?.0) };
         timeout(&*self.rt, CONNECT_LIMIT, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 

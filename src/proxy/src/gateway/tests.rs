@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use quorate_runtime::net::ListenOptions;
+use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime_tokio::TokioRuntime;
 
 use super::*;

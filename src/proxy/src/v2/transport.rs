@@ -15,6 +15,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Incoming;
 use quorate_http::{WriteLimit, http1};
 use quorate_runtime::clock::timeout;
+use quorate_runtime::dial::dial;
 use quorate_runtime::net::{Address, BoxStream, TlsClient as _};
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_tls::TlsDialer;
@@ -70,14 +71,7 @@ impl Transport {
             let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidInput, text);
             let (host, port) = url.host_port().map_err(invalid)?;
             let port = port.parse().map_err(|_| invalid(format!("invalid port {port}")))?;
-            let mut connected = Err(io::Error::new(io::ErrorKind::NotFound, "the host has no address"));
-            for address in self.rt.lookup_host(host.to_owned(), port).await? {
-                connected = self.rt.connect(Address::Tcp(address)).await;
-                if connected.is_ok() {
-                    break;
-                }
-            }
-            let stream = connected?;
+            let (stream, _) = dial(&self.rt, host, port).await?;
             match &self.tls {
                 Some(tls) if url.scheme().is_secure() => tls.secure(stream, host.to_owned()).await?,
                 None if url.scheme().is_secure() => return Err(invalid("there are no settings for TLS".into())),

@@ -7,7 +7,6 @@
 //! for its other requests to peers (`peer_http`).
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use quorate_http::http1;
+use quorate_runtime::dial::dial_with;
 use quorate_runtime::net::{Address, BoxStream};
 use quorate_runtime::{Rt, clock, pin, select};
 use quorate_types::GoDuration;
@@ -150,20 +150,8 @@ async fn connect(rt: &Rt, url: &PeerUrl) -> io::Result<BoxStream> {
         Some(host) => rt.connect_secure(address, host.clone()),
         None => rt.connect(address),
     };
-    let (host, port) = match url.place() {
-        PeerAddress::Port { host, port } => (host, *port),
-        PeerAddress::Socket(path) => return connect(Address::Unix(path.clone())).await,
-    };
-    let addresses = match host.parse::<IpAddr>() {
-        Ok(ip) => vec![SocketAddr::new(ip, port)],
-        Err(_) => rt.lookup_host(host.clone(), port).await?,
-    };
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for address in addresses {
-        match connect(Address::Tcp(address)).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
-        }
+    match url.place() {
+        PeerAddress::Port { host, port } => Ok(dial_with(rt, host, *port, connect).await?.0),
+        PeerAddress::Socket(path) => connect(Address::Unix(path.clone())).await,
     }
-    Err(last)
 }
