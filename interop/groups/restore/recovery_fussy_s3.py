@@ -86,7 +86,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_CONNECT(self) -> None:
         self.server.requests["CONNECT"] += 1
         self.close_connection = True
-        if self.path != f"127.0.0.1:{self.server.tunnel_port}":
+        if self.path != f"s3.test:{self.server.tunnel_port}":
             self.answer(403)
             return
         with socket.create_connection(("127.0.0.1", self.server.tunnel_port)) as far:

@@ -304,7 +304,9 @@ def check_requests(report: Report, tools: Tools) -> None:
 
 
 def check_proxy(report: Report, tools: Tools, bucket: Bucket, archive: str) -> None:
-    secure = f"{archive.replace(bucket.endpoint, bucket.secure_endpoint)}&cacert={bucket.certificate}"
+    # A loopback address is never reached through a proxy. Only the proxy knows this name.
+    named = bucket.secure_endpoint.replace("127.0.0.1", "s3.test")
+    secure = f"{archive.replace(bucket.endpoint, named)}&cacert={bucket.certificate}"
     with fussy_s3() as proxy:
         refused = tools.utl("archive", "list", secure, HTTPS_PROXY=proxy.endpoint)
         proxy.tunnel_port = int(bucket.secure_endpoint.rsplit(":", 1)[1])

@@ -174,7 +174,7 @@ def seaweedfs(work: Path) -> Iterator[Bucket]:
     users.write_text(json.dumps({"identities": [{"name": "archive", "credentials": credentials, "actions": ["Read", "Write", "List"]}]}))
     install.run([
         install.debian_tool("openssl", "openssl"), "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=s3", "-days", "2",
-        "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", str(key), "-out", str(certificate),
+        "-addext", "subjectAltName=IP:127.0.0.1,DNS:s3.test", "-keyout", str(key), "-out", str(certificate),
     ], "making a certificate")
     names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")] + ["s3.port.https"]
     ports = dict(zip(names, free_ports(len(names)), strict=True))

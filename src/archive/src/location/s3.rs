@@ -4,6 +4,7 @@
 //! a variable asks for it, and no metadata service.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use quorate_types::Quoted;
@@ -75,13 +76,13 @@ impl S3Location {
             }
         }
         let server = location.bucket()?.base_url().as_str().parse::<http::Uri>().map_err(|why| why.to_string())?;
-        if let Some(proxy) = first_of(&["HTTPS_PROXY", "https_proxy"]).filter(|_| server.scheme_str() == Some("https"))
+        if let Some(proxy) = first_of(&["HTTPS_PROXY", "https_proxy"])
+            && server.scheme_str() == Some("https")
+            && !is_direct(&server, &first_of(&["NO_PROXY", "no_proxy"]).unwrap_or_default())
         {
-            let through = |except: String| Matcher::builder().https(&proxy).no(except).build().intercept(&server);
-            if !through(String::new()).is_some_and(|proxy| matches!(proxy.uri().scheme_str(), Some("http" | "https"))) {
-                return Err("HTTPS_PROXY must be like http://HOST:PORT".to_owned());
-            }
-            location.proxy = through(first_of(&["NO_PROXY", "no_proxy"]).unwrap_or_default());
+            let proxy = Matcher::builder().https(proxy).build().intercept(&server);
+            let proxy = proxy.filter(|proxy| matches!(proxy.uri().scheme_str(), Some("http" | "https")));
+            location.proxy = Some(proxy.ok_or("HTTPS_PROXY must be like http://HOST:PORT")?);
         }
         // As in AWS's tools, keys in variables come before AWS_PROFILE.
         if location.keys_file.is_empty() && location.profile.is_empty() {
@@ -113,6 +114,33 @@ impl S3Location {
         let endpoint = endpoint.parse().map_err(|why| invalid(&why))?;
         Bucket::new(endpoint, style, self.bucket.clone(), self.region.clone()).map_err(|why| invalid(&why))
     }
+}
+
+/// True if the HTTPS `server` is reached without a proxy, by the rules of Go's `golang.org/x/net/http/httpproxy`.
+fn is_direct(server: &http::Uri, no_proxy: &str) -> bool {
+    let ip_of = |text: &str| text.trim_matches(['[', ']']).parse().ok().map(|ip: IpAddr| ip.to_canonical());
+    let host = server.host().unwrap_or_default().to_ascii_lowercase();
+    let (ip, port) = (ip_of(&host), server.port_u16().unwrap_or(443).to_string());
+    let matches = |entry: &str| {
+        if let Some((network, bits)) = entry.split_once('/') {
+            let common_bits = match (ip, ip_of(network)) {
+                (Some(IpAddr::V4(ip)), Some(IpAddr::V4(network))) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
+                (Some(IpAddr::V6(ip)), Some(IpAddr::V6(network))) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
+                _ => return false,
+            };
+            return bits.parse().is_ok_and(|bits: u32| bits <= common_bits);
+        }
+        let (name, only_port) = entry.rsplit_once(':').filter(|_| ip_of(entry).is_none()).unwrap_or((entry, ""));
+        let is_named = match name.strip_prefix("*.").or(name.strip_prefix('.')) {
+            _ if ip.is_some() => ip == ip_of(name),
+            Some(domain) => host.ends_with(&format!(".{domain}")),
+            None => !name.is_empty() && (host == name || host.ends_with(&format!(".{name}"))),
+        };
+        entry == "*" || (is_named && (only_port.is_empty() || only_port == port))
+    };
+    host == "localhost"
+        || ip.is_some_and(|ip| ip.is_loopback())
+        || no_proxy.to_ascii_lowercase().split(',').map(str::trim).any(matches)
 }
 
 #[cfg(test)]
@@ -169,5 +197,26 @@ mod tests {
         assert!(with("b", &[("HOME", "/h")]).is_err());
         let named = with("b", &[("HOME", "/h"), ("AWS_PROFILE", "backup")]).unwrap();
         assert_eq!((&*named.keys_file, &*named.profile), ("/h/.aws/credentials", "backup"));
+    }
+
+    #[test]
+    fn no_proxy_follows_the_rules_of_go() {
+        let is_proxied = |server: &str, no_proxy: &str| {
+            let variable = |name: &str| match name {
+                "HTTPS_PROXY" => Some("p.test:1".to_owned()),
+                "NO_PROXY" => Some(no_proxy.to_owned()),
+                _ => None,
+            };
+            S3Location::parse(&format!("b?keys=k&endpoint=https://{server}"), &variable).unwrap().proxy.is_some()
+        };
+        for (server, matching, others) in [
+            ("s3.a.test", "*|a.test|.a.test|*.a.test|x, S3.A.test |a.test:443", "|3.a.test|.s3.a.test|a.test:1|:443"),
+            ("192.0.2.7:9000", "*|192.0.2.7|192.0.2.7:9000|192.0.2.0/24", "2.7|192.0.2.7:1|192.0.2.0/30|::/0"),
+            ("[2001:db8::1]", "2001:db8::1|[2001:db8::1]:443|2001:db8::/32", "[2001:db8::1]:1|2001:db8::1/129"),
+        ] {
+            matching.split('|').for_each(|entry| assert!(!is_proxied(server, entry), "{server} {entry}"));
+            others.split('|').for_each(|entry| assert!(is_proxied(server, entry), "{server} {entry}"));
+        }
+        assert_eq!(["localhost", "127.0.0.2", "[::1]"].map(|server| is_proxied(server, "")), [false; 3]);
     }
 }
