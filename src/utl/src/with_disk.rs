@@ -24,6 +24,11 @@ impl<D: Disk> Disk for WithDisk<D> {
         self.disk.open(path, mode)
     }
 
+    // A pipe is on no disk.
+    fn read_pipe(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+        self.inner.read_pipe(path)
+    }
+
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         self.disk.metadata(path)
     }

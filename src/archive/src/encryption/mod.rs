@@ -12,7 +12,7 @@ pub use absent::{Identities, Recipients};
 #[cfg(feature = "encryption")]
 pub use present::{Encrypting, Identities, Recipients};
 
-/// True if a file that begins with these bytes is one of `age`.
+/// True if a file that begins with these bytes is one of `age`, binary or armored. 32 bytes are enough.
 pub fn is_encrypted(first_bytes: &[u8]) -> bool {
-    first_bytes.starts_with(b"age-encryption.org/")
+    first_bytes.starts_with(b"age-encryption.org/") || first_bytes.starts_with(b"-----BEGIN AGE ENCRYPTED FILE")
 }

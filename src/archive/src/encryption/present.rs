@@ -5,6 +5,7 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use age::armor::ArmoredReader;
 pub use age::stream::StreamWriter as Encrypting;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
 use quorate_runtime::{Rt, disk};
@@ -23,13 +24,16 @@ impl Recipients {
         const WANTED: &str = "`age-keygen -y FILE` prints the public key of an identity";
         let mut recipients = Self(BTreeMap::new());
         for item in list.split(',').map(str::trim) {
+            if item.is_empty() {
+                return Err(format!("a public key is empty: {WANTED}"));
+            }
             if has_private_key(item) {
                 return Err(format!("this is a private key: {WANTED}"));
             }
             if recipients.add(item) {
                 continue;
             }
-            let content = disk::read_file(&**rt, item.as_ref()).map_err(|error| {
+            let content = read_keys(rt, item).map_err(|error| {
                 let why = io_error_text(&error);
                 format!("{} is no public key of age (age1…), and no file can be read there: {why}", Quoted(item))
             })?;
@@ -90,6 +94,11 @@ impl fmt::Debug for Recipients {
     }
 }
 
+/// Reads a file or a pipe. As in `age`, `-` is the standard input.
+fn read_keys(rt: &Rt, file: &str) -> io::Result<Vec<u8>> {
+    disk::read_file(&**rt, if file == "-" { "/dev/stdin" } else { file }.as_ref())
+}
+
 fn has_private_key(text: &str) -> bool {
     text.to_ascii_uppercase().contains("AGE-SECRET-KEY-")
 }
@@ -110,7 +119,7 @@ impl Identities {
         let mut all = Vec::new();
         for file in files.split(',').filter(|file| !file.is_empty()) {
             let failed = |why: &str| format!("cannot read the identity {}: {why}", Quoted(file));
-            let content = disk::read_file(&**rt, file.as_ref()).map_err(|error| failed(&io_error_text(&error)))?;
+            let content = read_keys(rt, file).map_err(|error| failed(&io_error_text(&error)))?;
             let keys = IdentityFile::from_buffer(&content[..]).ok().and_then(|keys| keys.into_identities().ok());
             let wanted =
                 "it must have private keys (AGE-SECRET-KEY-…) as `age-keygen` writes them, without a passphrase";
@@ -119,13 +128,13 @@ impl Identities {
         Ok(Self(all))
     }
 
-    /// Decrypts `input`. A read of the result fails where the input is cut off or changed.
+    /// Decrypts `input`, binary or armored. A read of the result fails where the input is cut off or changed.
     ///
     /// # Errors
     /// The rest of a sentence that begins with the input's name.
     pub fn decrypt<R: Read>(&self, input: R) -> Result<impl Read + use<R>, String> {
         let keys = self.0.iter().map(|key| &**key as &dyn age::Identity);
-        Decryptor::new(input).and_then(|file| file.decrypt(keys)).map_err(|error| {
+        Decryptor::new_buffered(ArmoredReader::new(input)).and_then(|file| file.decrypt(keys)).map_err(|error| {
             match error {
                 DecryptError::NoMatchingKeys if self.0.is_empty() => {
                     "is encrypted: give the file with its private key as --identity"
