@@ -24,6 +24,9 @@ There are three ways to set a flag, here `--listen-client-urls`:
 | variable, also in `/etc/quorate/quorate.conf` | `ETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:2379` |
 | configuration file (`--config-file`) | `listen-client-urls: http://10.0.0.1:2379`. All other flags and variables are then ignored |
 
+In the file, etcd's durations are numbers of nanoseconds, as in etcd. `scrub-interval` and the durations of the archive take a unit:
+`archive-retention: 72h`. For these keys, a number of nanoseconds below one second is refused, except 0 (`archive-interval`: below 10 ms).
+
 If a flag and its variable have different values, the member refuses to start, as etcd does.
 [compat.md](compat.md#flags-and-configuration) lists the flags that differ from etcd.
 """

@@ -135,6 +135,12 @@ fn archive(settings: &Settings) -> Result<Option<ArchiveSettings>, String> {
     if backlog_bytes < BACKLOG_BYTES_MIN {
         return Err(format!("--archive-backlog-bytes must be at least {BACKLOG_BYTES_MIN} (set to {backlog_bytes})"));
     }
+    // A script's variable may be unset, or its `age-keygen` may have failed.
+    if settings.is_given("archive-recipients") && settings.text("archive-recipients").is_empty() {
+        return Err(
+            "--archive-recipients is empty: give a public key, or leave it out for an archive in plain text".to_owned()
+        );
+    }
     Ok(Some(ArchiveSettings {
         location,
         interval: time("archive-interval")?,

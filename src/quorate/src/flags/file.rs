@@ -3,8 +3,8 @@
 //!
 //! If there is a file, flags and variables are ignored (etcd `server/etcdmain/config.go`). Most keys are the names of
 //! flags; `FILE_KEYS` has the others. Values have the types of etcd's structures (`server/embed/config.go`), which
-//! differ from those of the flags: durations are numbers of nanoseconds, and some lists are YAML lists. [`yaml`] parses
-//! the text.
+//! differ from those of the flags: durations are numbers of nanoseconds, and some lists are YAML lists. Durations that
+//! etcd lacks can have a unit. [`yaml`] parses the text.
 //!
 //! etcd ignores unknown keys, and reads some texts as other values: the name `007` becomes `7`. Here a text is used as
 //! written. The log has a [`FileWarning`] for everything that the author of the file probably did not intend.
@@ -79,6 +79,17 @@ const LISTS: &[&str] = &[
     "peer-cert-allowed-hostname",
 ];
 
+const MILLISECOND_NANOS: i64 = 1_000_000;
+
+/// The durations that etcd lacks, each with the least number that is taken for nanoseconds. A smaller number was meant
+/// in another unit, and is refused.
+const OWN_DURATIONS: &[(&str, i64)] = &[
+    ("scrub-interval", 1000 * MILLISECOND_NANOS),
+    ("archive-interval", 10 * MILLISECOND_NANOS),
+    ("archive-snapshot-interval", 1000 * MILLISECOND_NANOS),
+    ("archive-retention", 1000 * MILLISECOND_NANOS),
+];
+
 /// A longer unknown key gets one warning, however many keys are below it.
 const KEY_BYTES_MAX: usize = 256;
 
@@ -129,6 +140,13 @@ pub enum FileWarning {
         /// The number that is used.
         read: i128,
     },
+    /// A number for one of etcd's durations that gives less than a millisecond.
+    Nanoseconds {
+        /// The key.
+        key: &'static str,
+        /// The duration that is used.
+        read: GoDuration,
+    },
     /// A mistake in the YAML itself: a duplicate key or a second document.
     Yaml(YamlWarning),
 }
@@ -165,6 +183,12 @@ impl FileWarning {
                     "the configuration file has a number that begins with 0; it is read as octal"
                 );
             }
+            FileWarning::Nanoseconds { key, read } => tracing::warn!(
+                path,
+                key,
+                %read,
+                "the configuration file has a very short duration; its number is read as nanoseconds, as in etcd"
+            ),
             FileWarning::Yaml(YamlWarning::Twice { key, line }) => {
                 tracing::warn!(path, key, line, "the configuration file has a key twice; the last value is used");
             }
@@ -247,9 +271,19 @@ impl SettingsBuilder {
         let known = file_key(flag);
         self.note_case(key, known);
         if is_null(value) {
+            // A template with an unset variable must not switch the encryption off.
+            if flag.name == "archive-recipients" {
+                self.settings.set(flag, flag.kind.parse("")?, Origin::File);
+            }
             return Ok(());
         }
         let parsed = parse(flag, value)?;
+        if let FlagValue::Duration(read) = parsed
+            && (1..MILLISECOND_NANOS).contains(&read.nanos)
+            && parts(value).all(|scalar| whole(scalar).is_some())
+        {
+            self.warnings.push(FileWarning::Nanoseconds { key: known, read });
+        }
         for scalar in parts(value) {
             if !matches!(parsed, FlagValue::Text(_) | FlagValue::Words(_) | FlagValue::Urls(_) | FlagValue::Gates(_)) {
                 if let ScalarValue::Int(read) = scalar.resolved
@@ -374,9 +408,15 @@ fn parse(flag: &Flag, value: &YamlNode) -> Result<FlagValue, String> {
     let text = match (flag.kind, scalar.resolved) {
         (FlagType::Duration, _) => {
             let nanos = whole(scalar).and_then(|nanos| i64::try_from(nanos).ok());
-            return Ok(FlagValue::Duration(GoDuration {
-                nanos: nanos.ok_or_else(|| wrong("a number of nanoseconds"))?,
-            }));
+            let duration = match (nanos, OWN_DURATIONS.iter().find(|(name, _)| *name == flag.name)) {
+                (Some(nanos), Some((_, least))) if (1..*least).contains(&nanos) => {
+                    Err(format!("{nanos} would mean {}: add a unit, as in {nanos}s or {nanos}h", GoDuration { nanos }))
+                }
+                (Some(nanos), _) => Ok(GoDuration { nanos }),
+                (None, Some(_)) => GoDuration::parse(&scalar.text).map_err(|_| wrong("a duration such as 90s or 72h")),
+                (None, None) => Err(wrong("a number of nanoseconds")),
+            };
+            return duration.map(FlagValue::Duration);
         }
         (FlagType::Bool, ScalarValue::Bool(on)) => on.to_string(),
         (FlagType::Bool, _) => return Err(wrong("a boolean")),
@@ -603,8 +643,27 @@ mod tests {
         for (name, _) in FILE_KEYS {
             assert!(table::find(name).is_some(), "{name}");
         }
-        for name in LISTS.iter().chain(NOT_IN_FILES) {
+        for name in LISTS.iter().chain(NOT_IN_FILES).chain(OWN_DURATIONS.iter().map(|(name, _)| name)) {
             assert!(table::find(name).is_some(), "{name}");
         }
+    }
+
+    #[test]
+    fn a_duration_is_never_silently_read_in_another_unit() {
+        for (key, value, meant) in [
+            ("archive-retention", "72h", "72h0m0s"),
+            ("archive-interval", "500000000", "500ms"),
+            ("scrub-interval", "3600000000000", "1h0m0s"),
+            ("scrub-interval", "0", "0s"),
+        ] {
+            assert_eq!(settings(&format!("{key}: {value}")).duration(key).to_string(), meant);
+        }
+        for text in
+            ["scrub-interval: 3600", "scrub-interval: '3600'", "scrub-interval: ''", "archive-retention: 31536000"]
+        {
+            assert!(read(text.as_bytes()).is_err(), "{text}");
+        }
+        let warning = FileWarning::Nanoseconds { key: "corrupt-check-time", read: GoDuration { nanos: 3600 } };
+        assert_eq!(read(b"corrupt-check-time: 3600").unwrap().warnings, [warning]);
     }
 }
