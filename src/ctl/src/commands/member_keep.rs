@@ -26,8 +26,8 @@ pub static KEEP: Command = Command {
     name: "keep",
     usage: "<memberName>... [flags]",
     short: "Removes all members but the named ones",
-    long: "Removes all members but the named ones, one at a time. A name need not be a member yet, but one of them must be a voter.
-No member is removed while a named member is not healthy.
+    long: "Removes all members but the named ones, one at a time. Spaces or commas separate the names. One must be a voter.
+No member is removed while a name is not that of a healthy member.
 ",
     flags: &[&WAIT.definition],
     body: Body::Run(keep),
@@ -50,7 +50,8 @@ impl<T: Into<Failure>> From<T> for Obstacle {
 }
 
 fn keep(invocation: &Invocation) -> Result<(), Failure> {
-    let names: Vec<String> = (0..invocation.arguments.len()).map(|at| invocation.text(at)).collect();
+    let lists: Vec<String> = (0..invocation.arguments.len()).map(|at| invocation.text(at)).collect();
+    let names: Vec<String> = lists.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect();
     if names.is_empty() || names.iter().any(String::is_empty) {
         return Err(Failure::arguments("member keep command requires the names of the members that stay"));
     }
@@ -113,8 +114,8 @@ async fn members_of(client: &GrpcClient) -> Result<Vec<Member>, Failure> {
 /// Returns the members that stay, and the others.
 fn divide<'a>(members: &'a [Member], names: &[String]) -> Result<(Vec<&'a Member>, Vec<&'a Member>), Obstacle> {
     let (kept, others): (Vec<&Member>, Vec<&Member>) = members.iter().partition(|member| names.contains(&member.name));
+    let all = members.iter().map(shown).collect::<Vec<_>>().join(", ");
     if kept.iter().all(|member| member.is_learner) {
-        let all = members.iter().map(shown).collect::<Vec<_>>().join(", ");
         return Err(Obstacle::Lasting(Failure::error(format!("none of the names is a voter; the members are {all}"))));
     }
     // A member has no name until it has started.
@@ -123,6 +124,13 @@ fn divide<'a>(members: &'a [Member], names: &[String]) -> Result<(Vec<&'a Member
         return Err(Obstacle::Passing(Failure::error(format!(
             "the member {:x} has not started, and may be {}: start it, or use `member remove`",
             unstarted.id,
+            quoted(name.as_bytes())
+        ))));
+    }
+    // The name may be a misspelling of a member that would leave. Or its member is joining, so waiting can help.
+    if let Some(name) = absent.filter(|_| !others.is_empty()) {
+        return Err(Obstacle::Passing(Failure::error(format!(
+            "{} is to stay, but is not a member, so no member is removed; the members are {all}",
             quoted(name.as_bytes())
         ))));
     }
@@ -186,5 +194,10 @@ mod tests {
     fn an_unstarted_member_leaves_only_if_it_cannot_be_a_named_one() {
         assert_eq!(leaving(&["a", "b", ""], &["a", "b"]), Ok(vec![3]));
         assert!(matches!(leaving(&["a", "b", ""], &["a", "b", "c"]), Err(Obstacle::Passing(_))));
+    }
+
+    #[test]
+    fn no_member_leaves_while_a_name_is_unknown() {
+        assert!(matches!(leaving(&["a", "b", "c"], &["a", "b c"]), Err(Obstacle::Passing(_))));
     }
 }
