@@ -1,5 +1,5 @@
-//! Catches SIGINT and SIGTERM for commands that must clean up before they end: `lock`, `elect`, `snapshot save` and
-//! `check perf`.
+//! Catches SIGINT and SIGTERM for commands that must clean up before they end: `lock`, `elect`, `snapshot save`,
+//! `auth apply` and `check perf`.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;

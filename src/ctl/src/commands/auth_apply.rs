@@ -7,9 +7,9 @@ use bytes::Bytes;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::authpb::{Permission, UserAddOptions};
 use quorate_proto::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest,
-    AuthRoleListRequest, AuthRoleRevokePermissionRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserGetRequest,
-    AuthUserGrantRoleRequest,
+    AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
+    AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthRoleRevokePermissionRequest, AuthStatusRequest,
+    AuthUserAddRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
 };
 use quorate_types::Error;
 
@@ -18,12 +18,16 @@ use super::role::range;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
-use crate::options::GlobalOptions;
+use crate::options::{GlobalOptions, LoginMethod};
 use crate::screen::say;
+use crate::signals::Interrupt;
 use crate::text::quoted;
 
 /// The names of the roles that this command owns begin with this. It leaves other roles alone.
 const OWN_ROLES: &str = "applied/";
+
+/// A user with a password and the role root. It exists only until root's certificate is known to log in.
+const RESCUER: &str = "applied/rescue";
 
 /// `auth apply`
 pub static APPLY: Command = Command {
@@ -32,8 +36,10 @@ pub static APPLY: Command = Command {
     short: "Sets the rights of users with certificates, and enables authentication",
     long: "Adds root and the listed users without passwords, if they are missing, and enables authentication. Each listed user
 gets the role applied/<user> with exactly the listed prefixes. Other roles named applied/... are deleted.
+A user's further roles stay, with a warning.
 
-The members must run with --client-cert-auth, and --cert must have the common name root.
+The members must run with --client-cert-auth, and --cert must have the common name root. If the certificate does not
+log in, authentication is disabled again.
 ",
     body: Body::Run(apply),
     ..Command::EMPTY
@@ -56,22 +62,87 @@ fn apply(invocation: &Invocation) -> Result<(), Failure> {
             let role = format!("{OWN_ROLES}{user}");
             add_user(&client, user, &role, &roles).await?;
             set_permissions(&client, &role, permissions).await?;
+            warn_of_other_roles(&client, user).await?;
         }
         for role in roles.iter().filter(|role| role.strip_prefix(OWN_ROLES).is_some_and(|it| !wanted.contains_key(it)))
         {
             let request = AuthRoleDeleteRequest { role: role.clone() };
             client.write(async |link| link.auth().role_delete(request.clone()).await).await?;
             say!("Role {} deleted", quoted(role.as_bytes()));
+            warn_of_other_roles(&client, &role[OWN_ROLES.len()..]).await?;
         }
-        if !client.read(async |link| link.auth().auth_status(AuthStatusRequest {}).await).await?.enabled {
-            client.write(async |link| link.auth().auth_enable(AuthEnableRequest {}).await).await?;
+        // An interrupted run may have left this user.
+        remove_rescuer(&client).await?;
+        if client.read(async |link| link.auth().auth_status(AuthStatusRequest {}).await).await?.enabled {
+            log_in_by_certificate(&client, &options).await?;
+        } else {
+            Box::pin(enable(&client, &options)).await?;
         }
-        let refused =
-            |text| format!("authentication is on, but root gets: {text}; do the members have --client-cert-auth?");
-        roles_of(&client).await.map_err(|failure| failure.map_text(refused))?;
         say!("Authentication Enabled");
         Ok(())
     })
+}
+
+/// Enables authentication, unless that locks root out. No call tells beforehand whether a certificate logs in, so
+/// [`RESCUER`] keeps a way back.
+async fn enable(client: &GrpcClient, options: &GlobalOptions) -> Result<(), Failure> {
+    let rt = client.rt();
+    let password = format!("{:016x}{:016x}", rt.random_u64(), rt.random_u64());
+    let request =
+        AuthUserAddRequest { name: RESCUER.into(), password: password.clone(), ..AuthUserAddRequest::default() };
+    client.write(async |link| link.auth().user_add(request.clone()).await).await?;
+    grant(client, RESCUER, ROOT).await?;
+    // The password is only in this process, which therefore must not end halfway.
+    let _interrupt = Interrupt::catch().map_err(|error| Failure::error(format!("cannot catch signals: {error}")))?;
+    let enabling = async {
+        client.write(async |link| link.auth().auth_enable(AuthEnableRequest {}).await).await?;
+        log_in_by_certificate(client, options).await
+    };
+    let failure = match enabling.await {
+        Ok(root) => return remove_rescuer(&root).await,
+        Err(failure) => failure,
+    };
+    let disabling = async {
+        let login = LoginMethod::Password { name: RESCUER.into(), password: password.clone() };
+        let rescuer = GrpcClient::with(rt, &options.endpoints, &options.security, &login, &options.limits).await?;
+        rescuer.write(async |link| link.auth().auth_disable(AuthDisableRequest {}).await).await?;
+        remove_rescuer(client).await
+    };
+    let state = match disabling.await {
+        Ok(()) => "Authentication is off, as before".to_owned(),
+        Err(why) => format!(
+            "Authentication may still be on ({}): run `auth disable --user {RESCUER}:{password}`, then `user delete {RESCUER}`",
+            why.text()
+        ),
+    };
+    Err(failure.map_text(|text| format!("{text}. {state}")))
+}
+
+/// Returns a client that is root by its certificate alone, whatever `--user` says.
+async fn log_in_by_certificate(client: &GrpcClient, options: &GlobalOptions) -> Result<GrpcClient, Failure> {
+    let GlobalOptions { endpoints, security, limits, .. } = options;
+    let root = GrpcClient::with(client.rt(), endpoints, security, &LoginMethod::Anonymous, limits).await?;
+    let refused = |text| format!("root's certificate does not log in: {text}; the members need --client-cert-auth");
+    roles_of(&root).await.map_err(|failure| failure.map_text(refused))?;
+    Ok(root)
+}
+
+async fn remove_rescuer(client: &GrpcClient) -> Result<(), Failure> {
+    let request = AuthUserDeleteRequest { name: RESCUER.into() };
+    match client.write(async |link| link.auth().user_delete(request.clone()).await).await {
+        Err(error) if !error.is(Error::UserNotFound) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Names the roles through which `user` may have more permissions than the list gives it.
+async fn warn_of_other_roles(client: &GrpcClient, user: &str) -> Result<(), Failure> {
+    let roles = granted_to(client, user).await?.unwrap_or_default();
+    for role in roles.iter().filter(|role| role.strip_prefix(OWN_ROLES) != Some(user)) {
+        let (user, role) = (quoted(user.as_bytes()), quoted(role.as_bytes()));
+        eprintln!("Warning: user {user} keeps the role {role}, which may permit more; `user revoke-role` removes it");
+    }
+    Ok(())
 }
 
 /// The permissions of each user.
@@ -108,21 +179,31 @@ async fn add_user(client: &GrpcClient, user: &str, role: &str, roles: &[String])
         let request = AuthRoleAddRequest { name: role.into() };
         client.write(async |link| link.auth().role_add(request.clone()).await).await?;
     }
-    let request = AuthUserGetRequest { name: user.into() };
-    let granted = match client.read(async |link| link.auth().user_get(request.clone()).await).await {
-        Err(error) if error.is(Error::UserNotFound) => {
-            let options = Some(UserAddOptions { no_password: true });
-            let request = AuthUserAddRequest { name: user.into(), options, ..AuthUserAddRequest::default() };
-            client.write(async |link| link.auth().user_add(request.clone()).await).await?;
-            say!("User {} created", quoted(user.as_bytes()));
-            Vec::new()
-        }
-        found => found?.roles,
-    };
-    if !granted.iter().any(|known| known == role) {
-        let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
-        client.write(async |link| link.auth().user_grant_role(request.clone()).await).await?;
+    let granted = granted_to(client, user).await?;
+    if granted.is_none() {
+        let options = Some(UserAddOptions { no_password: true });
+        let request = AuthUserAddRequest { name: user.into(), options, ..AuthUserAddRequest::default() };
+        client.write(async |link| link.auth().user_add(request.clone()).await).await?;
+        say!("User {} created", quoted(user.as_bytes()));
     }
+    if !granted.unwrap_or_default().iter().any(|known| known == role) {
+        grant(client, user, role).await?;
+    }
+    Ok(())
+}
+
+/// The roles of `user`, if the user exists.
+async fn granted_to(client: &GrpcClient, user: &str) -> Result<Option<Vec<String>>, Failure> {
+    let request = AuthUserGetRequest { name: user.into() };
+    match client.read(async |link| link.auth().user_get(request.clone()).await).await {
+        Err(error) if error.is(Error::UserNotFound) => Ok(None),
+        found => Ok(Some(found?.roles)),
+    }
+}
+
+async fn grant(client: &GrpcClient, user: &str, role: &str) -> Result<(), Failure> {
+    let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
+    client.write(async |link| link.auth().user_grant_role(request.clone()).await).await?;
     Ok(())
 }
 
