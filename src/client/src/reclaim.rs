@@ -19,6 +19,8 @@ use quorate_runtime::{Rt, bug};
 use quorate_types::Error;
 
 const ERASE: &str = "quorate-erase";
+/// With this error a member has erased all that it may. Another attempt would only defragment it again.
+const COPIES_REMAIN: &str = "copies of its earlier files remain";
 
 /// A step that changes something is tried this often.
 const ATTEMPTS: u32 = 3;
@@ -166,7 +168,7 @@ pub async fn reclaim(
                     rt.sleep(RETRY_AFTER).await;
                 }
                 room.error = shrink(calls, &room.member, plan.revision).await.err();
-                if room.error.is_none() {
+                if room.error.as_ref().is_none_or(|why| why.contains(COPIES_REMAIN)) {
                     break;
                 }
             }

@@ -47,7 +47,8 @@ brought back. So in a terminal it asks first. An etcd does not serve while it
 defragments.
 
 With --erase, no file of a member has a deleted or overwritten value of a key
-afterwards. Snapshots and archives keep theirs. An etcd cannot erase.
+afterwards. Snapshots and archives keep theirs. An etcd cannot erase. If a
+member keeps a copy such as member.etcd, the command names it and fails.
 ",
     flags: &[&DRY_RUN.definition, &ERASE.definition, &KEEP.definition, &YES.definition],
     body: Body::Run(run),

@@ -3,6 +3,7 @@
 //! A defragmentation leaves none in the database. The log has each value until its segment goes, and a segment goes only
 //! when the database durably holds an entry of a later one. So entries without an effect are proposed until that is so.
 
+use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +12,12 @@ use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::disk::remove_all;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{bug, mark};
+use quorate_runtime::{Rt, bug, mark};
 use quorate_types::{Error, MemberId};
 
 use super::defragment::Defragmenter;
 use crate::calls::proposer::Proposer;
+use crate::config::MemberConfig;
 use crate::mending::record::kept_database;
 use crate::messages::{ApplyCommand, DefragmentError, RaftCommand};
 
@@ -31,14 +33,21 @@ pub struct Eraser {
 }
 
 impl Eraser {
-    /// Returns when no file has a value that was compacted before the call.
+    /// Returns when no file has a value that was compacted before the call. Fails at the end if a copy may have one.
     pub async fn erase(&self) -> Result<(), DefragmentError> {
         self.defragmenter.linearizer.linearize().await?;
         let last = *self.segments().await?.end();
         self.defragmenter.defragment().await?;
         let removed = self.defragmenter.disk_room.on_worker(|rt, config| remove_all(&**rt, &kept_database(config)));
         removed.await.map_err(|error| DefragmentError::Failed(format!("the damaged database: {error}").into()))?;
-        self.shed_to(last).await
+        self.shed_to(last).await?;
+        let why = match self.defragmenter.disk_room.on_worker(copies).await {
+            Ok(copies) if copies.is_empty() => return Ok(()),
+            // `quorate_client::reclaim` knows the first words, and does not try again.
+            Ok(copies) => format!("copies of its earlier files remain; remove {}", copies.join(" and ")),
+            Err(error) => format!("cannot look for copies of its earlier files: {error}"),
+        };
+        Err(DefragmentError::Failed(why.into()))
     }
 
     /// Returns when the log has none of its present segments.
@@ -67,4 +76,27 @@ impl Eraser {
         self.raft_commands.send(RaftCommand::Segments(reply)).map_err(|_gone| Error::Stopped)?;
         answer.await.map_err(|_gone| Error::Stopped)
     }
+}
+
+/// The copies that a conversion, an etcd or an operator has left beside the member's files. They may be the only way
+/// back, so only the operator removes them.
+fn copies(rt: &Rt, config: &MemberConfig) -> io::Result<Vec<String>> {
+    let places: [(_, &[&str]); 4] = [
+        (config.data_dir.clone(), &["member.", "member-", "member_"]),
+        (config.member_dir(), &["snap.", "wal."]),
+        (config.snap_dir(), &["snap.", "db.left-by-etcd"]),
+        (config.wal_path(), &["log."]),
+    ];
+    // `--wal-dir`, or the target of a link, may have such a name too.
+    let in_use = [rt.real_path(&config.snap_dir())?, rt.real_path(&config.wal_path())?];
+    let mut found = Vec::new();
+    for (dir, prefixes) in places {
+        for name in rt.list_dir(&dir)?.iter().filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))) {
+            let path = dir.join(name);
+            if !rt.real_path(&path).is_ok_and(|real| in_use.iter().any(|used| used.starts_with(&real))) {
+                found.push(path.display().to_string());
+            }
+        }
+    }
+    Ok(found)
 }
