@@ -64,9 +64,10 @@ def check_namespace(report: Report, tools: Tools, name: str) -> None:
             for item in items if (about := item["metadata"]).get("namespace", about["name"]) == namespace
         }
 
-    def returns(how: str, *flags: str) -> None:
+    def returns(how: str, *flags: str, listed: str = "") -> None:
         done = tools.ctl(url, "undelete", "--namespace=shop", "--yes", *flags)
-        report.check(f"{name}: undelete --namespace {how} succeeds", done.status == 0, done)
+        is_told = done.status == (INCOMPLETE if listed else 0) and listed in done.out and "deleted again" not in done.out
+        report.check(f"{name}: undelete --namespace {how} succeeds, and lists what was deleted just before", is_told, done)
         # The namespace controller waits five seconds before it acts.
         time.sleep(6)
         after = objects("shop")
@@ -97,7 +98,7 @@ def check_namespace(report: Report, tools: Tools, name: str) -> None:
         until("the namespace is gone", lambda: not objects("shop"))
         part = tools.ctl(url, "undelete", "--prefix", "/registry/configmaps/shop/", "--dry-run")
         report.check(f"{name}: a part of it points to --namespace", "--namespace shop" in part.out, part)
-        returns("from the history")
+        returns("from the history", listed="configmaps/shop/on-purpose")
 
         kubectl("patch", "-n", "shop", "widget", "w0", "--type=merge", "-p", json.dumps({"metadata": {"finalizers": None}}))
         kubectl("delete", "namespace", "shop")

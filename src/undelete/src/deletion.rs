@@ -14,6 +14,14 @@ use crate::past::{Change, KeyRange, Past, Span, UndeleteError};
 const PAUSE_MS: u64 = 60_000;
 const PAUSE_REVISIONS: i64 = 1000;
 
+/// True if two revisions are too far apart to belong to one deletion.
+pub(crate) fn is_pause(past: &impl Past, from: i64, to: i64) -> bool {
+    match past.time_ms(from).zip(past.time_ms(to)) {
+        Some((from_ms, to_ms)) => to_ms.saturating_sub(from_ms) >= PAUSE_MS,
+        None => to - from >= PAUSE_REVISIONS,
+    }
+}
+
 /// Keys that were deleted together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deletion {
@@ -52,12 +60,8 @@ pub async fn last_deletion(past: &impl Past, keys: &KeyRange, span: Span) -> Res
 impl Deletions {
     /// Reads the changes of `keys` in `span`.
     pub async fn read(past: &impl Past, keys: &KeyRange, span: Span) -> Result<Self, UndeleteError> {
-        let is_pause = |from: i64, to: i64| match past.time_ms(from).zip(past.time_ms(to)) {
-            Some((from_ms, to_ms)) => to_ms.saturating_sub(from_ms) >= PAUSE_MS,
-            None => to - from >= PAUSE_REVISIONS,
-        };
         let mut search = Search { oldest: span.oldest, ..Search::default() };
-        past.changes(keys, span, &mut |change| search.add(change, is_pause)).await?;
+        past.changes(keys, span, &mut |change| search.add(change, |from, to| is_pause(past, from, to))).await?;
         Ok(search.found)
     }
 

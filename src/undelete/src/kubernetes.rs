@@ -26,6 +26,11 @@ pub(crate) fn is_terminating(value: &[u8]) -> bool {
     metadata(value).is_some_and(|metadata| metadata.deletion_timestamp.is_some() || metadata.deletion_time.is_some())
 }
 
+/// True if `value` is an object of Kubernetes that shows an owner.
+pub(crate) fn has_owner(value: &[u8]) -> bool {
+    metadata(value).is_some_and(|metadata| !metadata.owners.is_empty())
+}
+
 /// The resource of a key, such as `pods` or `example.com/widgets`. Without a `root`, that is the key's first segment.
 pub(crate) fn resource<'a>(key: &'a [u8], root: Option<&[u8]>) -> Option<&'a [u8]> {
     let rest = match root {

@@ -5,7 +5,8 @@
 //! ones, [`Plan::write`] writes them, and [`Plan::deleted_again`] checks that they have stayed.
 //!
 //! Each write is guarded by the revision that the plan has seen. So a write never replaces a value that the plan has not
-//! shown, and may be repeated when its answer is lost.
+//! shown, and may be repeated when its answer is lost. Exception: a value that is too large for a transaction is checked just
+//! before and after its write.
 
 mod deletion;
 mod kubernetes;
@@ -17,7 +18,7 @@ mod write;
 
 pub use deletion::{Deletion, Deletions, last_deletion};
 pub use live::{Live, Server};
-pub use namespace::{Namespace, Teardown};
+pub use namespace::{EarlyDeletions, Namespace, Teardown};
 pub use past::{Change, KeyRange, Past, Span, UndeleteError};
 pub use plan::{Fate, Plan, Planned, Rules, Wanted};
 pub use write::Written;

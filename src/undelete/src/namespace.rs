@@ -1,13 +1,18 @@
 //! A namespace of Kubernetes: which keys belong to it, and when its deletion began.
 //!
 //! Kubernetes first marks the namespace, and only then touches its objects. So the revision before the mark has all of
-//! them as they were, and none that was deleted on purpose earlier.
+//! them as they were, and none that was deleted on purpose earlier. But `kubectl delete -f` may delete objects before
+//! their namespace. No history tells these two cases apart, so the operator decides about such [`EarlyDeletions`].
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 
-use crate::kubernetes::{is_encrypted, is_object, is_terminating, resource};
+use crate::deletion::is_pause;
+use crate::kubernetes::{has_owner, is_encrypted, is_object, is_terminating, resource};
 use crate::past::{Change, KeyRange, Past, Span, UndeleteError, decoded, pair_at, successor, visit_keys};
 
 /// Encryption keeps the length of a value, up to padding. The mark adds about 15 bytes to a namespace, and with the next
@@ -38,6 +43,15 @@ pub enum Teardown {
         /// The namespace was created again afterwards.
         is_undone: bool,
     },
+}
+
+/// Objects whose deletion began before that of their namespace.
+#[derive(Debug, Default)]
+pub struct EarlyDeletions {
+    /// For each object, the revision that marked or deleted it, and its value before. The oldest deletion is first.
+    pub objects: Vec<(i64, KeyValue)>,
+    /// The history was compacted shortly before the first of these deletions.
+    pub may_begin_earlier: bool,
 }
 
 impl Namespace {
@@ -91,6 +105,51 @@ impl Namespace {
             }
         }
         Ok(Teardown::None)
+    }
+
+    /// Finds the objects that the `chosen` revisions have deleted before the namespace's `mark`.
+    ///
+    /// Without a choice, it finds the deletions that lead up to the mark without a pause. Objects with an owner do not
+    /// count then, because controllers delete them all the time. Objects with a lease are events, and never count.
+    pub async fn early_deletions(
+        &self,
+        past: &impl Past,
+        span: Span,
+        mark: i64,
+        chosen: Option<RangeInclusive<i64>>,
+    ) -> Result<EarlyDeletions, UndeleteError> {
+        let created = pair_at(past, &self.key(), mark - 1).await?.map_or(mark, |own| own.create_revision);
+        let mut began = BTreeMap::new();
+        let mut note = |Change { is_deletion, pair }| {
+            if self.has_object(&pair.key) && (is_deletion || is_terminating(&pair.value)) {
+                began.entry(pair.key).or_insert(pair.mod_revision);
+            } else {
+                began.remove(&pair.key);
+            }
+        };
+        let before = Span { oldest: span.oldest.max(created) + 1, newest: mark - 1 };
+        past.changes(&folder(&self.root[..self.root.len() - 1]), before, &mut note).await?;
+        let mut began = Vec::from_iter(began);
+        began.sort_by_key(|(_, revision)| *revision);
+        let (mut objects, mut first) = (Vec::new(), mark);
+        for (key, revision) in began.into_iter().rev() {
+            if chosen.as_ref().map_or_else(|| !is_pause(past, revision, first), |chosen| chosen.contains(&revision))
+                && let Some(pair) = pair_at(past, &key, revision - 1).await?
+                && pair.lease == 0
+                && (chosen.is_some() || !has_owner(&pair.value))
+            {
+                objects.push((revision, pair));
+                first = revision;
+            }
+        }
+        objects.reverse();
+        let may_begin_earlier = first < mark && created < span.oldest && !is_pause(past, span.oldest, first);
+        Ok(EarlyDeletions { objects, may_begin_earlier })
+    }
+
+    fn has_object(&self, key: &[u8]) -> bool {
+        let rest = self.resource(key).map(|resource| &key[self.root.len() + resource.len() + 1..]);
+        rest.and_then(|rest| rest.strip_prefix(self.name.as_bytes())).is_some_and(|name| name.starts_with(b"/"))
     }
 
     /// True if `cluster` has the namespace with a mark. `earlier` is its value before the mark.

@@ -13,7 +13,7 @@ use quorate_types::{Error, HumanBytes};
 use crate::deletion::Deletion;
 use crate::kubernetes::{is_container, is_encrypted, is_terminating};
 use crate::live::{Live, Server, kv};
-use crate::namespace::Namespace;
+use crate::namespace::{EarlyDeletions, Namespace};
 use crate::past::{KeyRange, Past, UndeleteError, decoded, pair_at, successor, visit_keys};
 
 /// The most bytes of keys and values in a plan. They are kept in memory, so that a compaction while the operator reads the
@@ -31,6 +31,8 @@ pub enum Wanted<'a> {
     At(i64),
     /// A namespace with its objects, at a revision.
     Namespace(&'a Namespace, i64),
+    /// A namespace with its objects at a revision, and with objects that were marked or deleted before.
+    NamespaceWith(&'a Namespace, i64, &'a EarlyDeletions),
 }
 
 /// What the operator allows.
@@ -124,12 +126,18 @@ impl Plan {
         }
         let (mut planned, names) =
             (Vec::with_capacity(pairs.len()), Vec::from_iter(pairs.iter().map(|pair| &pair.key)));
+        let root = match wanted {
+            Wanted::Namespace(namespace, _) | Wanted::NamespaceWith(namespace, ..) => Some(namespace.root.clone()),
+            Wanted::Before(_) | Wanted::At(_) => None,
+        };
         let judge = |at: usize, present: Option<KeyValue>| {
             let pair = pairs[at].clone();
             let is_last_value = matches!(wanted, Wanted::Before(_));
             let is_marked_unseen =
                 is_last_value && is_encrypted(&pair.value) && pair.version > 1 && is_container(&pair.key);
             let fate = match present {
+                // An earlier run may have written the value from before the mark, which is not a newer one.
+                _ if root.is_some() && is_terminating(&pair.value) => Fate::Terminating,
                 Some(present) if present.value != pair.value && !rules.overwrites => Fate::Newer(present.mod_revision),
                 _ if is_terminating(&pair.value) || is_marked_unseen => Fate::Terminating,
                 Some(present) if present.value == pair.value => Fate::Unchanged,
@@ -145,7 +153,6 @@ impl Plan {
                 (planned.lease, planned.fate) = (0, if rules.drops_leases { planned.fate } else { Fate::LeaseEnded });
             }
         }
-        let root = if let Wanted::Namespace(namespace, _) = wanted { Some(namespace.root.clone()) } else { None };
         Ok(Self { keys: planned, unmarked, rules, root })
     }
 
@@ -197,6 +204,10 @@ async fn earlier_pairs(past: &impl Past, keys: &KeyRange, wanted: Wanted<'_>) ->
     match wanted {
         Wanted::At(revision) => visit_keys(past, keys, revision, &mut keep).await?,
         Wanted::Namespace(namespace, revision) => namespace.visit(past, revision, &mut keep).await?,
+        Wanted::NamespaceWith(namespace, revision, early) => {
+            early.objects.iter().try_for_each(|(_, pair)| keep(pair.clone()))?;
+            namespace.visit(past, revision, &mut keep).await?;
+        }
         Wanted::Before(deletion) => {
             // The first and the last key that each revision has deleted.
             let mut ends: BTreeMap<i64, (&Bytes, &Bytes)> = BTreeMap::new();
@@ -213,6 +224,8 @@ async fn earlier_pairs(past: &impl Past, keys: &KeyRange, wanted: Wanted<'_>) ->
         }
     }
     pairs.sort_by(|one, other| one.key.cmp(&other.key));
+    // An object that was marked early is there twice. The sort is stable, so the value without the mark stays.
+    pairs.dedup_by(|later, first| later.key == first.key);
     // A restore that raises the revision leaves a key without a name.
     pairs.retain(|pair| !pair.key.is_empty());
     Ok(pairs)

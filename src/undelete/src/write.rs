@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
+use quorate_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, request_op};
 use quorate_proto::mvccpb::KeyValue;
-use quorate_types::Error;
+use quorate_types::{Error, Quoted};
 use tonic::Code;
 
 use crate::kubernetes::{generations, is_encrypted, is_object, is_terminating, resource};
-use crate::live::{Live, Server};
-use crate::past::{Change, KeyRange, Past as _, Span, UndeleteError};
+use crate::live::{Live, Server, kv};
+use crate::past::{Change, KeyRange, Past as _, Span, UndeleteError, pair_at};
 use crate::plan::{BATCH_KEYS, Fate, Plan, Planned, get, present_pairs};
 
 /// The bytes in a transaction, unless one key has more. The default limit of a request is three times as much.
@@ -40,13 +40,19 @@ pub struct Written {
 impl Plan {
     /// Writes the keys, and counts them in `written`, which is also right after an error. A new plan then has the rest.
     pub async fn write<S: Server>(&self, cluster: &Live<S>, written: &mut Written) -> Result<(), UndeleteError> {
+        let mut too_large = Vec::new();
         for (at, stage) in self.stages().into_iter().enumerate() {
             if at > 0 {
                 cluster.0.rt().sleep(STAGE_PAUSE).await;
             }
-            self.write_stage(stage, cluster, written).await?;
+            self.write_stage(stage, cluster, written, &mut too_large).await?;
         }
-        Ok(())
+        let Some(first) = too_large.first() else { return Ok(()) };
+        Err(UndeleteError::Other(format!(
+            "the cluster refuses {} of the values as too large, first that of {}: raise the members' --max-request-bytes",
+            too_large.len(),
+            Quoted(&String::from_utf8_lossy(first))
+        )))
     }
 
     /// Leaves out the keys of [`Plan::came_and_went`], and counts them in `written`. Call it just before [`Plan::write`].
@@ -148,12 +154,21 @@ impl Plan {
         stage: Vec<&Planned>,
         cluster: &Live<S>,
         written: &mut Written,
+        too_large: &mut Vec<Bytes>,
     ) -> Result<(), UndeleteError> {
         let mut rest = stage.into_iter().cloned().peekable();
         let mut batches: Vec<Vec<Planned>> = Vec::new();
         while let Some(mut batch) = batches.pop().or_else(|| next_batch(&mut rest)) {
             let answer = match cluster.txn(&transaction(&batch)).await {
-                Err(error) if is_too_large(&error) && batch.len() > 1 => {
+                Err(error) if is_too_large(&error) && batch.len() == 1 => Box::pin(put_alone(cluster, &batch[0])).await,
+                answer => answer,
+            };
+            let answer = match answer {
+                Err(error) if is_too_large(&error) && batch.len() == 1 => {
+                    too_large.push(batch.remove(0).pair.key);
+                    continue;
+                }
+                Err(error) if is_too_large(&error) => {
                     batches.push(batch.split_off(batch.len() / 2));
                     batches.push(batch);
                     continue;
@@ -206,6 +221,40 @@ fn next_batch(rest: &mut std::iter::Peekable<impl Iterator<Item = Planned>>) -> 
     Some(batch)
 }
 
+/// Does the work of [`transaction`] in two requests, for a value that leaves no room for its guard.
+///
+/// A client can write the key between them. The history then has the client's value, and the error says where.
+async fn put_alone<S: Server>(cluster: &Live<S>, planned: &Planned) -> Result<TxnResponse, UndeleteError> {
+    let guard = TxnRequest { success: Vec::new(), ..transaction(std::slice::from_ref(planned)) };
+    // One call, so that the guard is checked again before the put is repeated.
+    let check_and_put = async |connection| {
+        let mut kv = kv(connection);
+        let mut answer = kv.txn(guard.clone()).await?;
+        if answer.get_ref().succeeded {
+            answer.get_mut().header = kv.put(put_request(planned)).await?.into_inner().header;
+        }
+        Ok(answer)
+    };
+    let answer = cluster.0.call(check_and_put).await?;
+    if let Some(header) = answer.header.filter(|header| answer.succeeded && header.revision > 1)
+        && let Some(replaced) = pair_at(cluster, &planned.pair.key, header.revision - 1).await?
+        && replaced.mod_revision != planned.seen()
+        && replaced.value != planned.pair.value
+    {
+        return Err(UndeleteError::Other(format!(
+            "a client wrote {} at the same moment, and its value was replaced: `undelete --overwrite --rev {}` with this \
+             key brings it back",
+            Quoted(&String::from_utf8_lossy(&replaced.key)),
+            replaced.mod_revision
+        )));
+    }
+    Ok(answer)
+}
+
+fn put_request(Planned { pair, lease, .. }: &Planned) -> PutRequest {
+    PutRequest { key: pair.key.clone(), value: pair.value.clone(), lease: *lease, ..PutRequest::default() }
+}
+
 fn transaction(batch: &[Planned]) -> TxnRequest {
     let compare = |planned: &Planned| Compare {
         result: CompareResult::Equal as i32,
@@ -214,11 +263,7 @@ fn transaction(batch: &[Planned]) -> TxnRequest {
         target_union: Some(TargetUnion::ModRevision(planned.seen())),
         ..Compare::default()
     };
-    let put = |Planned { pair, lease, .. }: &Planned| {
-        let put =
-            PutRequest { key: pair.key.clone(), value: pair.value.clone(), lease: *lease, ..PutRequest::default() };
-        RequestOp { request: Some(request_op::Request::RequestPut(put)) }
-    };
+    let put = |planned| RequestOp { request: Some(request_op::Request::RequestPut(put_request(planned))) };
     TxnRequest {
         compare: batch.iter().map(compare).collect(),
         success: batch.iter().map(put).collect(),

@@ -131,10 +131,11 @@ impl Report<'_> {
         let Some(Deletion { keys, first, last, .. }) = deletion else {
             return match self.source.is_before_teardown {
                 true => format!(
-                    "In {place}, the deletion of {} began in revision {}{}. These are its objects just before.",
+                    "In {place}, the deletion of {} began in revision {}{}. These are its objects just before{}.",
                     self.request.subject(),
                     revision + 1,
-                    self.origin(revision + 1, ", at")
+                    self.origin(revision + 1, ", at"),
+                    if self.source.early.is_some() { ", and those that the chosen revisions deleted" } else { "" }
                 ),
                 false => {
                     format!("From {place}, at revision {revision}{}.", self.origin(*revision, ", which was made at"))
@@ -198,8 +199,8 @@ impl Report<'_> {
             let times = if origins.is_empty() { " Only an archive knows times." } else { "" };
             format!("Of {place}, the revisions {} to {} were read.{older}{times}", span.oldest, span.newest)
         });
-        let doubt =
-            self.source.may_begin_earlier.then(|| "WARNING: this deletion may have begun before them.".to_owned());
+        let when = if searched.is_some() { "before them" } else { "earlier" };
+        let doubt = self.source.may_begin_earlier.then(|| format!("WARNING: this deletion may have begun {when}."));
         let sentences = Vec::from_iter(searched.into_iter().chain(doubt).chain(notes.iter().cloned()));
         (!sentences.is_empty()).then(|| wrapped(&sentences.join(" ")))
     }
@@ -302,11 +303,13 @@ impl Report<'_> {
         }
         if let Some((first, last)) = source.others.first().zip(source.others.last()) {
             let deletion = source.deletion.as_ref().unwrap_or(&last.deletion);
-            let all = revisions(first.deletion.first.min(deletion.first), last.deletion.last.max(deletion.last));
+            // The dependents of a namespace's objects were deleted after them, and are not listed.
+            let end = if source.is_before_teardown { source.revision + 1 } else { deletion.last };
+            let all = revisions(first.deletion.first.min(deletion.first), last.deletion.last.max(end));
             let command = request.command("undelete", SOURCE, &[format!("--deleted {all}")]);
             offer("take all these deletions (other revisions take a part)", command);
         }
-        if source.may_begin_earlier && request.from.is_empty() {
+        if source.may_begin_earlier && source.searched.is_some() && request.from.is_empty() {
             offer(
                 "read further back, in an archive or a snapshot",
                 request.command("undelete", &[], &["--from PLACE".into()]),

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_archive::Point;
 use quorate_runtime::Rt;
-use quorate_undelete::{Deletion, Deletions, Live, Past, Plan, Rules, Span, Teardown, UndeleteError, Wanted};
+use quorate_undelete::{
+    Deletion, Deletions, EarlyDeletions, Live, Past, Plan, Rules, Span, Teardown, UndeleteError, Wanted,
+};
 use quorate_utl::{ArchivedPast, Origin, PastCopy};
 
 use super::{Request, revisions};
@@ -38,6 +40,8 @@ pub(super) struct Source {
     pub deletion: Option<Deletion>,
     /// The deletion of the namespace began after `revision`.
     pub is_before_teardown: bool,
+    /// The namespace also gets the objects that these revisions have deleted before it.
+    pub early: Option<(i64, i64)>,
     /// The other deletions that were seen and are not undone, the oldest first.
     pub others: Vec<Other>,
     /// The revisions that were searched.
@@ -61,8 +65,8 @@ pub(super) struct Other {
 impl Source {
     /// The flag that chooses the same values again, whatever happens meanwhile.
     pub fn selection(&self) -> String {
-        match &self.deletion {
-            Some(deletion) => format!("--deleted {}", revisions(deletion.first, deletion.last)),
+        match self.deletion.as_ref().map(|deletion| (deletion.first, deletion.last)).or(self.early) {
+            Some((first, last)) => format!("--deleted {}", revisions(first, last)),
             None => format!("--rev {}", self.revision),
         }
     }
@@ -71,7 +75,7 @@ impl Source {
 /// A deletion in one stretch of history.
 enum Find {
     Keys(Deletion, Deletions),
-    Namespace(Teardown),
+    Namespace(Teardown, EarlyDeletions),
 }
 
 impl Find {
@@ -79,8 +83,8 @@ impl Find {
     fn revision(&self) -> Option<i64> {
         match self {
             Self::Keys(deletion, _) => Some(deletion.last),
-            Self::Namespace(Teardown::At { revision, .. }) => Some(*revision),
-            Self::Namespace(_) => None,
+            Self::Namespace(Teardown::At { revision, .. }, _) => Some(*revision),
+            Self::Namespace(..) => None,
         }
     }
 }
@@ -150,7 +154,7 @@ impl Finder<'_> {
             return Ok(false);
         }
         let found = self.search(copy, self.span(copy).await?).await?;
-        Ok(!matches!(found, None | Some(Find::Namespace(Teardown::At { is_undone: true, .. }))))
+        Ok(!matches!(found, None | Some(Find::Namespace(Teardown::At { is_undone: true, .. }, _))))
     }
 
     async fn plan_in(&self, past: &impl Past, place: &'static str) -> Result<(Source, Plan), Failure> {
@@ -251,7 +255,14 @@ impl Finder<'_> {
     async fn search(&self, past: &impl Past, span: Span) -> Result<Option<Find>, Failure> {
         if let Some(namespace) = &self.request.namespace {
             let teardown = namespace.teardown(past, span).await.map_err(|error| self.unread(&error))?;
-            return Ok((teardown != Teardown::None).then_some(Find::Namespace(teardown)));
+            let Teardown::At { revision, .. } = teardown else {
+                return Ok((teardown == Teardown::Begun).then(|| Find::Namespace(teardown, EarlyDeletions::default())));
+            };
+            let chosen = if let Choice::Deleted(first, last) = self.choice { Some(first..=last) } else { None };
+            let early = Box::pin(namespace.early_deletions(past, span, revision, chosen.clone())).await;
+            let early = early.map_err(|error| self.unread(&error))?;
+            let is_meant = chosen.is_none_or(|chosen| chosen.contains(&revision) || !early.objects.is_empty());
+            return Ok(is_meant.then_some(Find::Namespace(teardown, early)));
         }
         let all = Deletions::read(past, &self.request.keys, span).await.map_err(|error| self.unread(&error))?;
         let deletion = match self.choice {
@@ -264,16 +275,29 @@ impl Finder<'_> {
     /// True if the beginning of what was found may lie before `span`.
     fn needs_earlier(&self, span: Span, found: &Find) -> bool {
         match (found, self.choice) {
-            (Find::Namespace(teardown), _) => *teardown == Teardown::Begun,
+            (Find::Namespace(Teardown::Begun, _), _) => true,
             (_, Choice::Deleted(first, _)) => first <= span.oldest && span.oldest > 1,
+            (Find::Namespace(_, early), _) => early.may_begin_earlier,
             (Find::Keys(deletion, all), _) => self.request.is_prefix && all.may_begin_earlier(deletion),
         }
     }
 
     async fn plan_at(&self, past: &impl Past, revision: i64, place: &'static str) -> Result<(Source, Plan), Failure> {
+        self.plan_with(past, revision, &EarlyDeletions::default(), place).await
+    }
+
+    /// The keys at `revision`. A namespace also gets the objects of `early`.
+    async fn plan_with(
+        &self,
+        past: &impl Past,
+        revision: i64,
+        early: &EarlyDeletions,
+        place: &'static str,
+    ) -> Result<(Source, Plan), Failure> {
         let Request { keys, namespace, .. } = self.request;
-        let wanted =
-            namespace.as_ref().map_or(Wanted::At(revision), |namespace| Wanted::Namespace(namespace, revision));
+        let wanted = namespace
+            .as_ref()
+            .map_or(Wanted::At(revision), |namespace| Wanted::NamespaceWith(namespace, revision, early));
         let plan =
             Plan::make(past, self.cluster, keys, wanted, self.rules).await.map_err(|error| self.unread(&error))?;
         let subject = self.request.subject();
@@ -310,22 +334,6 @@ impl Finder<'_> {
     ) -> Result<(Source, Plan), Failure> {
         let Span { oldest, newest } = span;
         let may_begin_earlier = self.needs_earlier(span, &found);
-        let (deletion, all) = match found {
-            Find::Keys(deletion, all) => (deletion, all),
-            Find::Namespace(Teardown::At { revision, .. }) => {
-                let (source, plan) = self.plan_at(past, revision - 1, place).await?;
-                return Ok((Source { is_before_teardown: true, ..source }, plan));
-            }
-            Find::Namespace(_) => {
-                let advice =
-                    if place == LIVE { "give --from with an archive or an earlier snapshot, or" } else { "choose" };
-                return Err(Failure::error(format!(
-                    "{place} has the revisions {oldest} to {newest}, and they do not show when the deletion of {} began: \
-                     {advice} a moment before it with --rev or --at",
-                    self.request.subject()
-                )));
-            }
-        };
         if let Choice::Deleted(_, last) = self.choice
             && (may_begin_earlier || (place != LIVE && (newest + 1..i64::MAX).contains(&last)))
         {
@@ -335,11 +343,52 @@ impl Finder<'_> {
                 "without a gap, {place} has only the deletions of the revisions {known}: {advice}"
             )));
         }
+        let (deletion, all) = match found {
+            Find::Keys(deletion, all) => (deletion, all),
+            Find::Namespace(Teardown::At { revision, .. }, early) => {
+                let (source, plan) = Box::pin(self.plan_teardown(past, revision, &early, place)).await?;
+                let searched = may_begin_earlier.then_some(span);
+                return Ok((Source { is_before_teardown: true, searched, may_begin_earlier, ..source }, plan));
+            }
+            Find::Namespace(..) => {
+                let advice =
+                    if place == LIVE { "give --from with an archive or an earlier snapshot, or" } else { "choose" };
+                return Err(Failure::error(format!(
+                    "{place} has the revisions {oldest} to {newest}, and they do not show when the deletion of {} began: \
+                     {advice} a moment before it with --rev or --at",
+                    self.request.subject()
+                )));
+            }
+        };
         let plan = Plan::make(past, self.cluster, &self.request.keys, Wanted::Before(&deletion), self.rules).await;
         let plan = plan.map_err(|error| self.unread(&error))?;
         let others = self.others(&all, &plan).await.map_err(|error| self.unread(&error))?;
         let (revision, deletion, searched) = (deletion.first - 1, Some(deletion), Some(span));
         Ok((Source { place, revision, deletion, others, searched, may_begin_earlier, ..Source::default() }, plan))
+    }
+
+    /// The namespace just before its `mark`. The objects of `early` are written if the operator has chosen them, and
+    /// listed otherwise.
+    async fn plan_teardown(
+        &self,
+        past: &impl Past,
+        mark: i64,
+        early: &EarlyDeletions,
+        place: &'static str,
+    ) -> Result<(Source, Plan), Failure> {
+        if let Choice::Deleted(first, last) = self.choice {
+            let (source, plan) = self.plan_with(past, mark - 1, early, place).await?;
+            return Ok((Source { early: Some((first, last.min(mark))), ..source }, plan));
+        }
+        let (mut source, plan) = self.plan_at(past, mark - 1, place).await?;
+        let keys = Vec::from_iter(early.objects.iter().map(|(_, pair)| &pair.key));
+        let missing = BTreeSet::from_iter(self.cluster.missing(&keys).await.map_err(|error| self.unread(&error))?);
+        for (revision, pair) in early.objects.iter().filter(|(_, pair)| missing.contains(&pair.key)) {
+            let keys = [(pair.key.clone(), *revision)].into();
+            let deletion = Deletion { keys, first: *revision, last: *revision, earlier: None };
+            source.others.push(Other { deletion, missing: vec![pair.key.clone()] });
+        }
+        Ok((source, plan))
     }
 
     async fn others(&self, all: &Deletions, plan: &Plan) -> Result<Vec<Other>, UndeleteError> {

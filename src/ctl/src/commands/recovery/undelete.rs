@@ -28,6 +28,10 @@ pub(super) static DROP_LEASES: Flag<bool> = Flag::switch("drop-leases", "write k
 static DRY_RUN: Flag<bool> = Flag::switch("dry-run", "only show the plan");
 static YES: Flag<bool> = Flag::switch("yes", "write without asking");
 
+/// Ends the value of `--plan` if the deletion may have begun earlier. The printed command names its revisions, so it
+/// would not have this doubt by itself.
+const PARTIAL: &str = "-partial";
+
 /// `undelete`
 pub static UNDELETE: Command = Command {
     name: "undelete",
@@ -67,11 +71,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let choice = match given {
         [_, false, false] => Choice::Last,
         [false, true, false] if invocation.flag(&REV) > 0 => Choice::Moment(Point::Revision(invocation.flag(&REV))),
-        [false, false, true] if request.namespace.is_some() => {
-            return Err(Failure::arguments(
-                "--namespace takes the objects of one moment: choose it with --rev or --at",
-            ));
-        }
         [false, false, true] => deleted(&invocation.flag(&DELETED))
             .ok_or_else(|| Failure::arguments("--deleted needs revisions, such as 7, 7-90, or 7- for all since 7"))?,
         _ => return Err(Failure::arguments("give either --at, or --deleted, or --rev with a revision from 1 on")),
@@ -89,8 +88,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let header = cluster.header(&request.keys).await.map_err(unread)?;
         let rules = Rules { overwrites: invocation.flag(&OVERWRITE), drops_leases: invocation.flag(&DROP_LEASES) };
         let finder = Finder { rt: &rt, request: &request, cluster: &cluster, choice, rules };
-        let (source, mut plan) = Box::pin(finder.plan(header.cluster_id)).await?;
-        if let Some((revision, digest)) = pinned {
+        let (mut source, mut plan) = Box::pin(finder.plan(header.cluster_id)).await?;
+        if let Some((revision, digest, is_partial)) = pinned {
+            source.may_begin_earlier |= is_partial;
             if digest != plan.digest() {
                 return Err(Failure::error(
                     "these are not the keys and values of that plan, so nothing was changed: run it again without --plan",
@@ -98,8 +98,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             }
             plan.keep_to(&cluster, revision).await.map_err(unread)?;
         }
-        let shown_at = pinned.map_or(header.revision, |(revision, _)| revision);
-        let pin = format!("{shown_at}-{:08x}", plan.digest());
+        let shown_at = pinned.map_or(header.revision, |(revision, ..)| revision);
+        let is_partial = source.may_begin_earlier || (source.is_before_teardown && !source.others.is_empty());
+        let pin = format!("{shown_at}-{:08x}{}", plan.digest(), if is_partial { PARTIAL } else { "" });
         let is_guess = choice == Choice::Last;
         let lost =
             if source.deletion.is_some() { lost_namespaces(&cluster, &plan, is_guess).await } else { Vec::new() };
@@ -114,10 +115,14 @@ fn deleted(text: &str) -> Option<Choice> {
     (1..=last).contains(&first).then_some(Choice::Deleted(first, last))
 }
 
-/// The cluster's revision at which a plan was shown, and its digest.
-fn pin(text: &str) -> Option<(i64, u32)> {
-    let (revision, digest) = text.split_once('-')?;
-    Some((revision.parse().ok().filter(|revision| *revision > 0)?, u32::from_str_radix(digest, 16).ok()?))
+/// The cluster's revision at which a plan was shown, its digest, and whether it is [`PARTIAL`].
+fn pin(text: &str) -> Option<(i64, u32, bool)> {
+    let (revision, digest) = text.trim_end_matches(PARTIAL).split_once('-')?;
+    Some((
+        revision.parse().ok().filter(|revision| *revision > 0)?,
+        u32::from_str_radix(digest, 16).ok()?,
+        text.ends_with(PARTIAL),
+    ))
 }
 
 /// The namespaces of Kubernetes that are missing in the cluster, and of which the plan has only a part. If the operator
