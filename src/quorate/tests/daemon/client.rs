@@ -5,13 +5,13 @@ use std::process::Command;
 
 use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, serving, start};
 
-fn ctl(dir: &Path, endpoints: &str) -> Command {
+pub fn ctl(dir: &Path, endpoints: &str) -> Command {
     let mut command = quorate(dir);
     command.args(["quoratectl", "--endpoints", endpoints]);
     command
 }
 
-fn printed(said: ProcessOutput) -> String {
+pub fn printed(said: ProcessOutput) -> String {
     assert!(said.status.success(), "{}", said.stderr);
     said.stdout
 }

@@ -1,12 +1,15 @@
 //! Runs the program as an operator would, and checks its output, log, metrics and exit status.
 
+mod administration;
 mod client;
 mod command_line;
 mod data_dirs;
 mod defragment;
 mod discovery;
+mod encryption;
 mod metrics;
 mod moving_in;
 mod process;
 mod proxies;
 mod running;
+mod undelete;
