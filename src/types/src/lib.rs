@@ -4,6 +4,8 @@
 
 mod duration;
 mod error;
+#[doc(hidden)]
+pub mod history;
 mod human_bytes;
 mod ids;
 mod io_error;
