@@ -165,6 +165,11 @@ pub trait File: Send + Sync {
         self.len_bytes()
     }
 
+    /// False only if this handle is the last way to reach the file: it has no name, and nobody else has it open.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
     /// Extends an empty file with zeros, and reserves their space without writing them. Returns `Unsupported` if the
     /// file system cannot do that.
     fn reserve(&self, _len_bytes: u64) -> io::Result<()> {

@@ -7,6 +7,7 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -205,6 +206,14 @@ impl File for RealFile {
 
     fn occupied_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.blocks() * 512)
+    }
+
+    #[expect(unsafe_code, reason = "rustix has no leases")]
+    fn is_shared(&self) -> bool {
+        // SAFETY: the descriptor is open while `self` lives, and this command takes no pointer.
+        let lease = |kind: libc::c_int| unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_SETLEASE, kind) } == 0;
+        // Linux grants a write lease only to the sole opener of a file.
+        !(self.file.metadata().is_ok_and(|file| file.nlink() == 0) && lease(libc::F_WRLCK) && lease(libc::F_UNLCK))
     }
 
     fn reserve(&self, len_bytes: u64) -> io::Result<()> {

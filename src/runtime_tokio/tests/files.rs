@@ -142,3 +142,17 @@ fn a_pipe_is_read_to_its_end_and_again() {
         }
     });
 }
+
+#[test]
+fn a_file_is_shared_while_it_has_a_name_or_another_reader() {
+    with_dir(|rt, dir| {
+        let path = dir.join("file");
+        let file = rt.open(&path, OpenMode::CreateNew).unwrap();
+        assert!(file.is_shared());
+        let copy_under_way = std::fs::File::open(&path).unwrap();
+        rt.remove_file(&path).unwrap();
+        assert!(file.is_shared());
+        drop(copy_under_way);
+        assert!(!file.is_shared());
+    });
+}
