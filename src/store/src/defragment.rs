@@ -133,9 +133,10 @@ impl DatabaseCopy {
             }
         };
         let named = disk.open(path, OpenMode::ReadWrite).and_then(|old| {
-            disk.rename(&unfinished(path), path)?;
+            crate::second_name::release(disk, path)?;
+            let renamed = disk.rename(&unfinished(path), path);
             crate::second_name::follow(disk, path);
-            Ok(old)
+            renamed.map(|()| old)
         });
         let old_file = match named {
             Ok(old_file) => old_file,

@@ -105,7 +105,7 @@ pub use options::StoreOptions;
 pub use packing::unpack_inline;
 pub use replicated::Replicated;
 pub use response::Response;
-pub use scrub::ScrubPass;
+pub use scrub::{ScrubPass, applied_of_database};
 pub use snapshot::{
     EtcdV2Store, ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped,
     difference, hash_kv_of_file, import_converted, import_received, import_restored, import_sent, import_snapshot,

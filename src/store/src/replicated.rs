@@ -11,6 +11,7 @@ use quorate_types::{LeaseId, MemberId, Revision};
 
 use crate::Store;
 use crate::auth::Auth;
+use crate::error::StoreError;
 use crate::lease::{Grant, LeaseSnapshot};
 use crate::membership::{Member, Membership};
 use crate::mvcc::index::KeyRange;
@@ -65,6 +66,21 @@ impl Store {
 }
 
 impl View {
+    /// A hash of what [`View::hash_kv`] leaves out: v2 keys, users and roles, leases, alarms and members. It is equal on
+    /// members that have applied the same entries. Reads and verifies all v2 keys.
+    #[doc(hidden)]
+    pub fn hash_beside_kv(&self) -> Result<u32, StoreError> {
+        let leases = self.leases().into_iter().map(|(id, grant)| [id.0, grant.ttl_secs].map(i64::cast_unsigned));
+        let alarms = self.alarms().iter().map(|alarm| [alarm.member_id, alarm.alarm.cast_unsigned().into()]);
+        let members = self.members().iter().map(|member| [member.id.0, member.is_learner.into()]);
+        let hash = crc32c::crc32c_append(self.v2().hash()?, &self.auth().encode());
+        Ok(leases
+            .chain(alarms)
+            .chain(members)
+            .flatten()
+            .fold(hash, |hash, number| crc32c::crc32c_append(hash, &number.to_be_bytes())))
+    }
+
     /// The state of this view. Each lease has the keys that name it. Walks through all keys.
     pub fn replicated(&self) -> Replicated {
         let mut keys: BTreeMap<LeaseId, Vec<Bytes>> = BTreeMap::new();

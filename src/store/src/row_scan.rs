@@ -96,7 +96,8 @@ impl RowScan {
 
     fn next_durable(&mut self) -> Result<Option<DurableRow>, StoreError> {
         let Some(DurableRange { range, rows }) = &mut self.durable else { return Ok(None) };
-        match rows.guarded(|| range.next().transpose())? {
+        // redb checks the bounds of a row only when its bytes are asked for, and panics then.
+        match rows.guarded(|| Ok(range.next().transpose()?.inspect(|(key, value)| _ = (key.value(), value.value()))))? {
             Some((key, value)) if format::row_revision(key.value()).main <= self.until => Ok(Some((key, value))),
             _ => {
                 self.durable = None;

@@ -197,6 +197,21 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
+    /// Fails unless the database has as many rows as were written, in order. An outdated page has other rows, with valid
+    /// checksums.
+    pub(crate) fn check_count(&self) -> Result<(), StoreError> {
+        let DurableRows { table, file, .. } = &*self.durable;
+        let is_whole = self.durable.guarded(|| {
+            let (mut count, mut last) = (0, None);
+            for row in table.range::<&RowKey>(..)? {
+                let key = *row?.0.value();
+                count += u64::from(last.replace(key) < Some(key));
+            }
+            Ok(count == redb::ReadableTableMetadata::len(table)?)
+        })?;
+        if is_whole { Ok(()) } else { Err(StoreError::damaged(file, "table key: rows are missing or out of order")) }
+    }
+
     /// The rows of the database, with no pending rows yet.
     pub(crate) fn new(durable: DurableRows) -> Self {
         Self { durable: Arc::new(durable), sealed: None, active: GenerationPrefix::new() }

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_runtime::work;
+use quorate_types::{LogIndex, Term};
 use redb::{Key, ReadTransaction, ReadableDatabase, TableDefinition, TableError};
 
 use crate::backend::DatabaseFile;
@@ -88,6 +89,15 @@ impl ScrubPass {
     }
 }
 
+/// The last entry that the database at `path` holds; `None` if that cannot be read. Changes nothing. Blocks on the disk.
+#[doc(hidden)]
+pub fn applied_of_database(disk: &(dyn Disk + '_), path: &Path) -> Option<(LogIndex, Term)> {
+    let file = DatabaseFile::new(disk.open(path, OpenMode::ReadOnly).ok()?);
+    let read = || crate::verify::state_record(&SecondInstance::open(file, CACHE_BYTES)?.database.begin_read()?);
+    let record = guarded(path, "reading", || Ok(read().ok().flatten())).ok()??;
+    Some((record.applied_index, record.applied_term))
+}
+
 struct Slice<'a> {
     reading: ReadTransaction,
     goes_on: &'a mut dyn FnMut(usize) -> bool,
@@ -112,6 +122,9 @@ impl Slice<'_> {
             }
             opened => opened?,
         };
+        // A page that lacks its newest rows has valid checksums, but the other table of rows still has them.
+        let twin = [(KEY_TABLE, NARROW_TABLE), (NARROW_TABLE, KEY_TABLE)].into_iter().find(|(of, _)| *of == name);
+        let twin = twin.map(|(_, twin)| self.reading.open_table(TableDefinition::<K, &[u8]>::new(twin))).transpose()?;
         let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(K::from_bytes(after)));
         for record in table.range::<K::SelfType<'_>>((from, Bound::Unbounded))? {
             let (key, value) = record?;
@@ -123,7 +136,7 @@ impl Slice<'_> {
                 return Ok(TableEnd::Damaged(bytes.to_vec(), "checksum mismatch"));
             }
             // A scan does not use the keys in the branches of the tree. A look-up does.
-            if table.get(K::from_bytes(bytes))?.is_none() {
+            if twin.as_ref().unwrap_or(&table).get(K::from_bytes(bytes))?.is_none() {
                 return Ok(TableEnd::Damaged(bytes.to_vec(), "cannot be looked up"));
             }
             if !(self.goes_on)(bytes.len() + value.len()) {

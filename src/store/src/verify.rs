@@ -64,7 +64,7 @@ pub(crate) fn verify_on(disk: &(dyn Disk + '_), path: &Path) -> Result<Vec<Strin
 }
 
 /// The state record; `None` if it is damaged or unknown.
-fn state_record(reading: &redb::ReadTransaction) -> Result<Option<StateRecord>, redb::Error> {
+pub(crate) fn state_record(reading: &redb::ReadTransaction) -> Result<Option<StateRecord>, redb::Error> {
     let state = reading.open_table(tables::META)?.get(format::STATE)?.map(|value| value.value().to_vec());
     let record = state.as_deref().and_then(|value| format::opened(format::META_TABLE, format::STATE.as_bytes(), value));
     Ok(record.and_then(StateRecord::decode).and_then(|(_, record)| record))

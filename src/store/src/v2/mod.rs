@@ -34,6 +34,7 @@ mod removal;
 mod snapshot;
 mod state;
 mod statistics;
+mod sum;
 mod tables;
 mod watch;
 

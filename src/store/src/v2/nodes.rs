@@ -4,6 +4,7 @@
 //! Only a limited number of nodes is in memory. So a million keys take little more memory than a thousand, and a start
 //! does not load the nodes.
 
+use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use super::overlay::{OverlayMap, OverlayPosition};
 use super::path;
 use super::recent::RecentNodes;
 use super::record::NodeRecord;
+use super::sum;
 use crate::error::{FileName, StoreError, guarded};
 use crate::format::{self, V2_NODE_TABLE};
 
@@ -31,6 +33,8 @@ pub(crate) type ChangedNodes = OverlayMap<Option<Arc<NodeRecord>>>;
 /// The nodes in the database, as one read transaction sees them.
 pub(crate) struct DurableNodes {
     pub(crate) table: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    /// The sum that was written with the table, if any; see `sum`.
+    pub(super) sum: Option<u64>,
     pub(crate) file: FileName,
     /// Keeps the database open, also after another one has replaced it.
     pub(crate) _reads: Arc<()>,
@@ -52,8 +56,42 @@ impl DurableNodes {
     fn get(&self, key: &[u8]) -> Result<Option<Arc<NodeRecord>>, StoreError> {
         guarded(&self.file, "reading table v2_node", || {
             let value = self.table.get(key).map_err(|error| self.failed(error))?;
-            value.map(|value| self.decode(key, value.value())).transpose()
+            match value {
+                Some(value) => self.decode(key, value.value()).map(Some),
+                None => self.check_absent(key).map(|()| None),
+            }
         })
+    }
+
+    /// Checks the rows on both sides of `key`, which was not found. A damaged key that misleads a search is one of them.
+    fn check_absent(&self, key: &[u8]) -> Result<(), StoreError> {
+        let before = self.table.range(..=key).map_err(|error| self.failed(error))?.next_back();
+        let after = self.table.range(key..).map_err(|error| self.failed(error))?.next();
+        for (row, side) in [(before, Ordering::Less), (after, Ordering::Greater)] {
+            let Some((found, value)) = row.transpose().map_err(|error| self.failed(error))? else { continue };
+            self.check_row(found.value(), value.value())?;
+            if found.value().cmp(key) != side {
+                return Err(StoreError::damaged(&self.file, "table v2_node: its keys are out of order"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_row(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        if format::opened(V2_NODE_TABLE, key, value).is_some() { Ok(()) } else { self.decode(key, value).map(drop) }
+    }
+
+    /// Fails unless the table has exactly the rows that were written last. Reads all of them.
+    pub(super) fn check_sum(&self) -> Result<(), StoreError> {
+        let Some(written) = self.sum else { return Ok(()) };
+        let found = guarded(&self.file, "reading table v2_node", || {
+            sum::of_table(&self.table).map_err(|error| self.failed(error))
+        })?;
+        if found == written {
+            Ok(())
+        } else {
+            Err(StoreError::damaged(&self.file, "table v2_node: checksum mismatch over all rows"))
+        }
     }
 }
 
@@ -97,6 +135,11 @@ impl Nodes {
         self.durable.as_ref().map_or(Ok(None), |durable| durable.get(&key))
     }
 
+    /// Fails if the database has outdated rows. Reads all of them.
+    pub(super) fn check_sum(&self) -> Result<(), StoreError> {
+        self.durable.as_ref().map_or(Ok(()), |durable| durable.check_sum())
+    }
+
     /// Changes or removes a node.
     pub(super) fn set(&mut self, path: &str, record: Option<NodeRecord>) {
         self.active.insert(path::row_key(path), record.map(Arc::new));
@@ -120,6 +163,8 @@ impl Nodes {
         let durable = match &self.durable {
             None => None,
             Some(durable) => {
+                // The look-up finds a damaged key that would make the scan begin too late.
+                durable.get(after.unwrap_or(&prefix))?;
                 let from = after.map_or(Bound::Included(&prefix[..]), Bound::Excluded);
                 let rows = guarded(&durable.file, "reading table v2_node", || {
                     let rows = durable.table.range::<&[u8]>((from, Bound::Unbounded));
@@ -183,7 +228,10 @@ impl DurableScan<'_> {
     fn advance(&mut self) -> Result<(), StoreError> {
         let Self { durable, rows, next } = self;
         *next = guarded(&durable.file, "reading table v2_node", || {
-            rows.next().transpose().map_err(|error| durable.failed(error))
+            let row = rows.next().transpose().map_err(|error| durable.failed(error))?;
+            // A damaged key could end the scan early.
+            row.iter().try_for_each(|(key, value)| durable.check_row(key.value(), value.value()))?;
+            Ok(row)
         })?;
         Ok(())
     }

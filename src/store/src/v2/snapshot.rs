@@ -73,6 +73,9 @@ impl V2Snapshot {
     }
 
     fn read_page(&mut self) -> Result<(), StoreError> {
+        if self.after.is_none() {
+            self.nodes.check_sum()?;
+        }
         let mut scan = self.nodes.scan(Vec::new(), self.after.as_deref())?;
         let mut bytes = 0;
         while self.page.len() < PAGE_LEN && bytes < PAGE_BYTES {
@@ -176,7 +179,7 @@ impl V2Import {
         if is_new_cluster {
             record.readers.clear();
         }
-        tables::put_record(transaction, to, &record)?;
+        tables::put_record(transaction, to, &record, None)?;
         Ok(true)
     }
 }

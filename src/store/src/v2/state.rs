@@ -355,6 +355,17 @@ impl V2View {
         )
     }
 
+    /// Verifies all nodes, and hashes them. Members that were converted from etcd may differ in the times of expirations.
+    pub(crate) fn hash(&self) -> Result<u32, StoreError> {
+        self.nodes.check_sum()?;
+        let (mut hash, mut scan) = (0, self.nodes.scan(Vec::new(), None)?);
+        while let Some((key, record)) = scan.next()? {
+            let record = NodeRecord { expiration: record.expiration.map(|_| 0), ..NodeRecord::clone(&record) };
+            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &key), &record.encode_to_vec());
+        }
+        Ok(hash)
+    }
+
     fn read_nodes(&self) -> Result<Vec<(String, NodeRecord)>, StoreError> {
         let (mut nodes, mut scan) = (Vec::new(), self.nodes.scan(Vec::new(), None)?);
         while let Some((key, record)) = scan.next()? {

@@ -22,6 +22,7 @@ use super::nodes::{DurableNodes, Nodes, weight_bytes};
 use super::path;
 use super::record::{EventRecord, NodeRecord, StoreRecord};
 use super::state::{NodeTotals, V2Flush, V2State};
+use super::sum;
 use crate::error::{FileName, StoreError};
 use crate::format::{self, V2, V2_EVENT_TABLE, V2_EXPIRATION_TABLE, V2_NODE_TABLE};
 use crate::tables;
@@ -41,7 +42,9 @@ pub(crate) fn open_nodes(
 ) -> Result<Arc<DurableNodes>, StoreError> {
     let table =
         transaction.open_table(NODE).map_err(|error| StoreError::database(file, "opening table v2_node", error))?;
-    Ok(Arc::new(DurableNodes { table, file: file.clone(), _reads: reads }))
+    let sum = transaction.open_table(tables::META).and_then(|meta| Ok(sum::stored(&meta)?));
+    let sum = sum.map_err(|error| StoreError::database(file, "reading table meta", error))?;
+    Ok(Arc::new(DurableNodes { table, sum, file: file.clone(), _reads: reads }))
 }
 
 fn put_expiration(table: &mut BytesTable<'_>, key: &[u8], at: i64) -> Result<(), redb::Error> {
@@ -79,34 +82,41 @@ pub(crate) fn put_events<'a>(
     Ok(())
 }
 
-/// Writes the record `v2`, which has the store's index, time and totals.
+/// Writes the record `v2`, which has the store's index, time and totals. Without a `sum` it reads all nodes.
 pub(crate) fn put_record(
     transaction: &WriteTransaction,
     file: &FileName,
     record: &StoreRecord,
+    sum: Option<u64>,
 ) -> Result<(), StoreError> {
-    tables::put_meta(transaction, file, V2, &record.encode_to_vec())
+    let sum = sum.map_or_else(|| transaction.open_table(NODE).and_then(|nodes| Ok(sum::of_table(&nodes)?)), Ok);
+    let sum = sum.map_err(|error| StoreError::database(file, "reading table v2_node", error))?;
+    tables::put_meta(transaction, file, V2, &[record.encode_to_vec(), sum::encode(sum)].concat())
 }
 
 impl V2Flush {
     /// Writes everything that has changed.
     pub(crate) fn write(&self, transaction: &WriteTransaction, file: &FileName) -> Result<(), StoreError> {
-        self.put(transaction).map_err(|error| StoreError::database(file, "writing v2 keys", error))?;
-        put_record(transaction, file, &self.record)
+        let sum = self.put(transaction).map_err(|error| StoreError::database(file, "writing v2 keys", error))?;
+        put_record(transaction, file, &self.record, sum)
     }
 
-    fn put(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
+    /// Returns the new sum of the nodes, if the old one is known.
+    fn put(&self, transaction: &WriteTransaction) -> Result<Option<u64>, redb::Error> {
+        let mut sum = sum::stored(&transaction.open_table(tables::META)?)?;
         let mut nodes = transaction.open_table(NODE)?;
         let mut expirations = transaction.open_table(EXPIRATION)?;
         // Most stores have no key that expires. Then no old expirations need to be removed.
         let had_expirations = !expirations.is_empty()?;
         for (key, record) in self.nodes.iter() {
-            match record {
-                Some(record) => {
-                    nodes.insert(&**key, &format::sealed(V2_NODE_TABLE, key, &record.encode_to_vec())[..])?;
-                }
-                None => drop(nodes.remove(&**key)?),
-            }
+            let new = record.as_ref().map(|record| format::sealed(V2_NODE_TABLE, key, &record.encode_to_vec()));
+            let old = match &new {
+                Some(new) => nodes.insert(&**key, &new[..])?,
+                None => nodes.remove(&**key)?,
+            };
+            let (added, removed) =
+                (new.map_or(0, |new| sum::of_row(&new)), old.map_or(0, |old| sum::of_row(old.value())));
+            sum = sum.map(|sum| sum.wrapping_add(added).wrapping_sub(removed));
             match record.as_ref().and_then(|record| record.expiration) {
                 Some(at) => put_expiration(&mut expirations, key, at)?,
                 None if had_expirations => drop(expirations.remove(&**key)?),
@@ -118,7 +128,7 @@ impl V2Flush {
             put_events(transaction, self.history.added.iter().map(|event| &event.event))?;
         }
         transaction.open_table(EVENT)?.retain_in(..self.history.from, |_, _| false)?;
-        Ok(())
+        Ok(sum)
     }
 }
 
@@ -157,8 +167,8 @@ fn shown(key: &[u8]) -> String {
     String::from_utf8_lossy(key.get(2..).unwrap_or_default()).into_owned()
 }
 
-/// Reads the state from a database. Loads the expirations and the history. The only node that is read is the one that
-/// says whether clients must log in. `payload` is the record `v2`.
+/// Reads the state from a database. Loads the expirations and the history, and checks the sum of the nodes.
+/// `payload` is the record `v2`.
 pub(crate) fn restore(
     transaction: &ReadTransaction,
     file: &FileName,
@@ -172,6 +182,7 @@ pub(crate) fn restore(
     if count != record.nodes {
         return Err(damaged(V2_NODE_TABLE, format!("{count} rows, and {} were written", record.nodes)));
     }
+    nodes.check_sum()?;
     let mut expirations = BTreeSet::new();
     let table = transaction.open_table(EXPIRATION).map_err(|error| failed(error.into()))?;
     for row in table.iter().map_err(|error| failed(error.into()))? {
