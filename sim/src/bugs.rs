@@ -12,6 +12,7 @@ mod hunt;
 pub use hunt::{Hunt, hunt, hunt_in, hunt_in_world};
 
 use crate::exams::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};
+use crate::exams::volumes::LAST_COPY;
 use crate::run::audit::AUDIT;
 use crate::run::{EXAM, EXPECT, NO_PANIC};
 use crate::service;
@@ -1485,6 +1486,41 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "replaced-without-a-proof",
+        source: "Quorate 0.3.0",
+        what: "a member gives up its files for any majority that has its cluster's flags",
+        checker: LAST_COPY,
+        membership: false,
+    },
+    Bug {
+        name: "peers-known-by-their-ids-alone",
+        source: "Quorate 0.3.0",
+        what: "members of two histories accept each other, because their cluster ids are equal",
+        checker: LAST_COPY,
+        membership: false,
+    },
+    Bug {
+        name: "clone-taken-for-its-original",
+        source: "Quorate 0.3.0",
+        what: "a copy of a volume starts at other URLs, and talks to the cluster of its original",
+        checker: LAST_COPY,
+        membership: false,
+    },
+    Bug {
+        name: "bootstrap-beside-an-archive",
+        source: "Quorate 0.3.0",
+        what: "empty volumes bootstrap a cluster although the archive has data",
+        checker: LAST_COPY,
+        membership: false,
+    },
+    Bug {
+        name: "archive-pruned-without-a-proof",
+        source: "Quorate 0.3.0",
+        what: "the retention removes the series of another history with the same cluster id",
+        checker: LAST_COPY,
+        membership: false,
+    },
+    Bug {
         name: "healed-from-a-damaged-peer",
         source: "folklore",
         what: "a member gives its state for a repair although no majority has the same",
@@ -1522,6 +1558,7 @@ mod tests {
             assert!(
                 checkers.contains(&bug.checker)
                     || service::CHECKS.contains(&bug.checker)
+                    || bug.checker == LAST_COPY
                     || [AUDIT, EXAM, EXPECT, NO_PANIC, OUTAGE, ELECTIONS, APPLIED_ONCE].contains(&bug.checker),
                 "{}: there is no checker {}",
                 bug.name,

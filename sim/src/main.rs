@@ -22,6 +22,7 @@ const COMMANDS: &[Entry] = &[
     (commands::outages::command, commands::outages::execute),
     (commands::service::command, commands::service::execute),
     (commands::service::recovery_command, commands::service::execute_recovery),
+    (commands::service::volumes_command, commands::service::execute_volumes),
     (commands::bugs::command, commands::bugs::execute),
     (commands::scenario::command, commands::scenario::execute),
     (commands::import::command, commands::import::execute),

@@ -71,6 +71,7 @@ pub const ALL: &[Threshold] = &[
     of_member("forwarded-messages", 2, 4096),
     of_member("gathered-bytes", 100, 64 << 10),
     of_member("hash-slice-bytes", 100, 64 << 10),
+    of_all("history-headers", 0, 1),
     of_member("import-batch-bytes", 24, 64 << 10),
     of_member("index-branch-children", 8, 16),
     of_member("index-leaf-keys", 8, 32),

@@ -20,3 +20,10 @@ fn exams_find_their_seeded_bugs() {
         assert!((0..200).filter(has_bugs).any(is_caught), "no exam finds {}", bug.name);
     }
 }
+
+#[test]
+fn volumes_runs_find_the_decisions_that_lose_data() {
+    for bug in bugs::ALL.iter().filter(|bug| bug.checker == "last_copy") {
+        assert!(bugs::hunt(bug, 200, 1, |_| {}).caught.is_some(), "no run finds {}", bug.name);
+    }
+}

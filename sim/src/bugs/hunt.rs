@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Bug;
 use crate::checkers::Violation;
+use crate::exams::volumes::LAST_COPY;
 use crate::run::{EXPECT, Options, OtherWorld, Report, outages, service, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::world::lock;
@@ -27,6 +28,7 @@ pub struct Hunt {
 pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
     let world = outages::CHECKS.contains(&bug.checker).then(|| outages::world(true, |_| {}));
     let world = world.or_else(|| crate::service::CHECKS.contains(&bug.checker).then(service::world));
+    let world = world.or_else(|| (bug.checker == LAST_COPY).then(crate::run::volumes::world));
     let loses_data = crate::faults::lost_data::BUGS.contains(&bug.name);
     let options = Options { bug: Some(bug.name), membership: bug.membership, loses_data, world, ..Options::new(0) };
     hunt_with(&options, seeds_max, jobs, |report| {

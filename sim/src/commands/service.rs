@@ -1,4 +1,4 @@
-//! The commands `service` and `recovery`, which play only these runs of each seed.
+//! The commands `service`, `recovery` and `volumes`, which play only these runs of each seed.
 
 use std::ops::ControlFlow;
 use std::process::ExitCode;
@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use clap::{ArgMatches, Command, value_parser};
 use indicatif::ProgressBar;
-use quorate_sim::run::{Options, OtherWorld, recovery, service, soak};
+use quorate_sim::run::{Options, OtherWorld, recovery, service, soak, volumes};
 
 use super::arguments::{bug, chosen_bug, jobs, number, number_of};
 use super::{exit_code, finish};
@@ -21,6 +21,10 @@ pub fn command() -> Command {
 
 pub fn recovery_command() -> Command {
     with_arguments("recovery", "Restores an archive by time, and writes deleted keys back under faults")
+}
+
+pub fn volumes_command() -> Command {
+    with_arguments("volumes", "Mounts volumes late, swaps, clones and rolls them back, and searches for lost data")
 }
 
 fn with_arguments(name: &'static str, about: &'static str) -> Command {
@@ -38,6 +42,10 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
 
 pub fn execute_recovery(matches: &ArgMatches) -> ExitCode {
     play(matches, recovery::world())
+}
+
+pub fn execute_volumes(matches: &ArgMatches) -> ExitCode {
+    play(matches, volumes::world())
 }
 
 fn play(matches: &ArgMatches, world: OtherWorld) -> ExitCode {

@@ -73,6 +73,18 @@ pub fn url(host: usize, port: u16) -> String {
     format!("http://{}:{port}", member_ip(host as u64 + 1))
 }
 
+impl Host {
+    /// True if the member has become ready, and has not ended since.
+    pub fn is_serving(&self) -> bool {
+        *self.life.borrow() == Life::Serving
+    }
+
+    /// Why the process has ended by itself, if it has.
+    pub fn last_words(&self) -> Option<String> {
+        if let Life::Ended(reason) = &*self.life.borrow() { Some(reason.clone()) } else { None }
+    }
+}
+
 impl Bench {
     /// Makes machines for `founders` and for one more member. None runs yet.
     pub fn new(world: &Arc<World>, founders: usize) -> Self {

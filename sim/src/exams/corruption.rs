@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_api::Method;
 use quorate_member::AutoRepair;
 use quorate_proto::etcdserverpb as pb;
+use quorate_runtime::disk::Disk as _;
 use quorate_types::Error;
 use serde_json::json;
 
@@ -64,7 +65,14 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
 
     // The odd data is as old as a backup, which only a new leader can bring up to date.
     bench.founders().for_each(|host| bench.hosts[host].machine.end(Death::Kill));
-    bench.hosts[ODD].settings.config.data_dir = "/odd".into();
+    // Only the database: peers would refuse a whole directory of another history.
+    let disk = bench.hosts[ODD].machine.disk();
+    let files = disk.begin_process();
+    let moved = ["quorate.redb", "db"].iter().try_for_each(|name| {
+        files.rename(format!("/odd/member/snap/{name}").as_ref(), format!("/even/member/snap/{name}").as_ref())
+    });
+    disk.end_process(Death::Exit, crate::world::clock::now());
+    moved.map_err(|error| format!("the examiner cannot use the disk: {error}"))?;
     bench.launch(0);
     bench.start(1).await?;
     bench.serves(0).await?;
@@ -122,7 +130,8 @@ async fn make_history(bench: &mut Bench, name: &str) -> Verdict<(u64, u64)> {
         examiner.ask(Method::Alarm, &json!({})).await?;
         status = bench.status(ODD).await?;
     }
-    wait(300).await;
+    // Long enough for a flush.
+    wait(6000).await;
     bench.founders().for_each(|host| bench.hosts[host].machine.end(Death::Kill));
     Ok((status.raft_term, status.raft_index))
 }

@@ -21,6 +21,7 @@ mod top;
 mod v2;
 mod v3;
 pub(crate) mod verdict;
+pub(crate) mod volumes;
 mod warnings;
 mod wire;
 

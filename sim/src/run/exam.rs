@@ -16,9 +16,13 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
     let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
     let mut exam = if has_exam { examine(options) } else { Report::default() };
     let is_plain = options.bug.is_none() && !options.membership && !options.unsafe_no_fsync;
-    // Of ten seeds, one also plays a service run, and one a recovery run.
-    if has_exam && is_plain && exam.is_good() && [4, 9].contains(&(options.seed % 10)) {
-        let further = if options.seed % 10 == 9 { service::run(options) } else { recovery::run(options) };
+    // Of ten seeds, one also plays a recovery run, one a volumes run, and one a service run.
+    if has_exam && is_plain && exam.is_good() && [4, 7, 9].contains(&(options.seed % 10)) {
+        let further = match options.seed % 10 {
+            4 => recovery::run(options),
+            7 => super::volumes::run(options),
+            _ => service::run(options),
+        };
         exam = Report { took: exam.took + further.took, ..further };
     }
     // With a seeded bug the run goes on, because the checker that must find the bug may come later.

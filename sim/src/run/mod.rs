@@ -28,6 +28,8 @@ pub mod shrink;
 pub mod soak;
 mod tellings;
 mod thread;
+#[doc(hidden)]
+pub mod volumes;
 pub mod what_if;
 
 use std::sync::{Arc, Mutex};

@@ -296,7 +296,7 @@ impl Api {
         Deadline::after(&self.rt, &self.member, method, limit)
     }
 
-    /// The gRPC status for a failed read. If the read found damaged data, the member stops, and the status describes
+    /// The gRPC status for a failed read. If the read found damaged data, the member is told, and the status describes
     /// the damage, because none of etcd's errors could name the damaged file.
     pub(crate) fn read_failed(&self, failure: ReadError) -> Status {
         match failure {

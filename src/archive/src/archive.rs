@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::{BoxFuture, Rt, bug, clock};
+use quorate_types::ClusterId;
+use quorate_types::history::History;
 
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
 use crate::format::{self, Manifest, Piece, Version};
 use crate::location::Location;
 use crate::names::{self, PieceName, SeriesId, SeriesName, Stamp};
-use crate::stores::{ObjectStore, Page};
+use crate::stores::{COLD, ObjectStore, Page};
 
 /// The time for a call without a large object.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
@@ -147,9 +149,71 @@ impl Archive {
 
     /// The end that a writer has last seen. A head that is missing or damaged proves nothing, and counts as none.
     pub(crate) async fn head(&self, series: SeriesId) -> Result<Option<Stamp>, ArchiveError> {
-        match self.read(&series.head(), CALL_LIMIT).await {
+        let head = self.text(&series.head()).await?.and_then(|text| Stamp::parse(&text));
+        let later = self.heads(series, head.map_or(0, |head| head.index)).await?;
+        Ok(later.into_iter().chain(head).max_by_key(|head| (head.index, head.time_ms)))
+    }
+
+    /// The heads from the entry `index` on that were written under names of their own.
+    pub(crate) async fn heads(&self, series: SeriesId, index: u64) -> Result<Vec<Stamp>, ArchiveError> {
+        self.list(&series.heads(), names::from_index(index), Stamp::parse).await
+    }
+
+    /// The newest history of a series. It is empty for a series of release 0.3.0 or older.
+    #[doc(hidden)]
+    pub async fn history(&self, series: SeriesId) -> Result<History, ArchiveError> {
+        let folder = series.histories();
+        for name in self.names(&folder, String::new(), |_| false).await?.iter().rev() {
+            if let Some(history) = self.text(&format!("{folder}/{name}")).await?.and_then(|text| History::decode(&text))
+            {
+                return Ok(history);
+            }
+        }
+        Ok(History::default())
+    }
+
+    /// The history of a series whose pieces end at `last`. A writer adds a history before its first piece of each term. If
+    /// that object is missing, the result conflicts with the real log, and so proves no successor.
+    pub(crate) async fn history_up_to(&self, series: SeriesId, last: u64) -> Result<History, ArchiveError> {
+        let mut history = self.history(series).await?;
+        let (index, term) = history.end();
+        history.reach(index.max(last), term);
+        Ok(history.up_to(last))
+    }
+
+    /// True if a series of `cluster`, or any series, has a snapshot.
+    #[doc(hidden)]
+    pub async fn has_data(mut self, cluster: Option<ClusterId>) -> Result<bool, ArchiveError> {
+        self.insists = false;
+        let mut all = if cluster.is_none() { self.folders().await? } else { BTreeSet::new() };
+        all.extend(
+            self.series().await?.iter().filter(|name| cluster.is_none_or(|of| of == name.cluster)).map(|name| name.id),
+        );
+        for series in all {
+            if !self.snapshots(series).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// True if there is an object at `path`, whatever it holds.
+    pub(crate) async fn has(&self, path: &str) -> Result<bool, ArchiveError> {
+        let (folder, name) = path.rsplit_once('/').expect("each object is in a folder");
+        Ok(self.names(folder, String::new(), |_| false).await?.iter().any(|found| found == name))
+    }
+
+    /// True if a lifecycle rule has moved the snapshot to cold storage. Such rules spare small objects, so a part is tried.
+    pub(crate) async fn is_cold(&self, series: SeriesId, snapshot: Stamp) -> Result<bool, ArchiveError> {
+        let path = format!("{}/{}", series.parts(), snapshot.part(0));
+        self.call("read", &path, CALL_LIMIT, || self.store.is_cold(path.clone())).await
+    }
+
+    /// The body of a small object; `None` if it is missing or damaged.
+    async fn text(&self, path: &str) -> Result<Option<String>, ArchiveError> {
+        match self.read(path, CALL_LIMIT).await {
             Err(error) if error.is_damage() => Ok(None),
-            read => Ok(Stamp::parse(&String::from_utf8_lossy(&read?.1))),
+            read => Ok(Some(String::from_utf8_lossy(&read?.1).into_owned())),
         }
     }
 
@@ -211,6 +275,9 @@ impl Archive {
             Err(ArchiveError::Store { source, .. }) if source.kind() == ErrorKind::NotFound => {
                 Err(damaged(path, "is missing".to_owned()))
             }
+            Err(ArchiveError::Store { source, .. }) if source.kind() == COLD => {
+                Err(damaged(path, format!("cannot be read: {source}")))
+            }
             object => format::open_versioned(path, object?).map_err(|what| damaged(path, what)),
         }
     }
@@ -232,7 +299,7 @@ impl Archive {
             };
             let attempts = match source.kind() {
                 ErrorKind::ResourceBusy => BUSY_ATTEMPTS,
-                ErrorKind::NotFound | ErrorKind::PermissionDenied | ErrorKind::InvalidInput => 1,
+                ErrorKind::NotFound | ErrorKind::PermissionDenied | ErrorKind::InvalidInput | COLD => 1,
                 _ => ATTEMPTS,
             };
             if !self.insists || attempt >= attempts {

@@ -34,8 +34,6 @@ struct State {
     opened: Option<(u64, MonoTime)>,
     /// The last entry that was added.
     last: u64,
-    /// The revision after it.
-    revision: i64,
     /// The fingerprints at the entries up to `last`.
     fingerprints: VecDeque<Fingerprint>,
     /// The first request that was added. Earlier fingerprints are from before the member's start.
@@ -66,8 +64,8 @@ impl Backlog {
     }
 
     /// Tells the last entry that the member applied before it was restarted, so that it can continue a series that ends there.
-    pub fn resume(&self, index: u64, revision: i64, fingerprint: Fingerprint) {
-        *self.state() = State { last: index, revision, fingerprints: [fingerprint].into(), ..State::default() };
+    pub fn resume(&self, index: u64, _revision: i64, fingerprint: Fingerprint) {
+        *self.state() = State { last: index, fingerprints: [fingerprint].into(), ..State::default() };
     }
 
     /// True if a request was added up to the entry `index`. Before that, each copy of a data directory has the same log.
@@ -109,7 +107,7 @@ impl Backlog {
             state.first_request.get_or_insert(record.index);
         }
         state.opened.get_or_insert((record.index, now));
-        (state.last, state.revision) = (record.index, record.revision);
+        state.last = record.index;
         record.encode(&mut state.open);
     }
 
@@ -138,11 +136,6 @@ impl Backlog {
     pub(crate) fn range(&self) -> (u64, u64) {
         let state = self.state();
         (state.first(), state.last)
-    }
-
-    /// The revision after the last entry that was added.
-    pub(crate) fn revision(&self) -> i64 {
-        self.state().revision
     }
 
     /// When the entry after `index` was applied, or a little earlier. `None` if there is none yet.

@@ -12,6 +12,9 @@ use crate::times::Utc;
 /// Stands for the cluster of a series whose name in `series/` is lost.
 const UNKNOWN: ClusterId = ClusterId(0);
 
+/// Members apply an entry at different moments, and etcd lets their clocks differ by this much without a warning.
+const CLOCK_SLACK_MS: u64 = 1000;
+
 /// All series of an archive.
 #[derive(Clone, Debug)]
 pub struct Catalog {
@@ -164,10 +167,48 @@ impl Series {
         holes
     }
 
+    /// True if the two series are certainly of different histories.
+    pub(crate) async fn conflicts_with(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
+        Ok(archive.history(self.id).await?.conflict(&archive.history(other.id).await?).is_some())
+    }
+
+    /// The states that names tell of, by their entries.
+    fn moments(&self) -> Vec<Moment> {
+        let stamps = self.pieces.iter().map(|piece| &piece.last).chain(&self.snapshots).chain(&self.head);
+        let mut moments = Vec::from_iter(stamps.map(|stamp| Moment::from(*stamp)));
+        moments.sort_by_key(|moment| (moment.index, moment.time_ms));
+        moments
+    }
+
+    /// Says where the times of this series run back, if its names show that.
+    #[doc(hidden)]
+    pub fn clock_fault(&self) -> Option<String> {
+        let moments = self.moments();
+        let [before, after] =
+            moments.array_windows().find(|[before, after]| after.time_ms + CLOCK_SLACK_MS < before.time_ms)?;
+        Some(format!("in series {} the time runs back, from {before} to {after}: check the members' clocks", self.id))
+    }
+
+    /// Fails if an entry after `reached`, which is the last one before a later time than `time_ms`, has an earlier time.
+    #[doc(hidden)]
+    pub fn check_time(&self, time_ms: u64, reached: Moment) -> Result<(), ArchiveError> {
+        let later = self
+            .moments()
+            .into_iter()
+            .rfind(|later| later.index > reached.index && later.time_ms + CLOCK_SLACK_MS <= time_ms);
+        later.map_or(Ok(()), |later| {
+            Err(ArchiveError::Refused(format!(
+                "the time runs back in the archive, because a clock was wrong. {} may mean {reached} (entry {}) or {later} \
+                 (entry {}): ask for a revision or an index",
+                Utc(time_ms), reached.index, later.index
+            )))
+        })
+    }
+
     /// True if both series are of one log, as far as the archive can tell.
     pub async fn shares_log_with(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
         let (Some(own_end), Some(other_end)) = (self.pieces.last(), other.pieces.last()) else { return Ok(false) };
-        if self.cluster != other.cluster {
+        if self.cluster != other.cluster || self.conflicts_with(other, archive).await? {
             return Ok(false);
         }
         let (end, shorter, longer) = if own_end.last.index <= other_end.last.index {

@@ -93,10 +93,10 @@ impl Catalog {
             !point.includes(*end) || point.is_at(*end) || point == Point::Time(end.time_ms)
         };
         let chosen = begun().filter(has_point).max_by_key(|candidate| candidate.end.index).or_else(|| {
-            let last = begun().max_by_key(|candidate| (candidate.end.revision, candidate.end.index))?;
+            let last = begun().max_by_key(|candidate| candidate.end.index)?;
             // A stretch that has ended before the time has the state of that time if nothing has changed in between.
             let is_resumed = |next: &Candidate| {
-                let is_same = (next.series.cluster, next.start.revision) == (last.series.cluster, last.end.revision);
+                let is_same = (next.series.cluster, next.start.index) == (last.series.cluster, last.end.index);
                 is_same && !point.includes(next.start)
             };
             match point {
@@ -107,15 +107,13 @@ impl Catalog {
         });
         let chosen = chosen.ok_or_else(|| ArchiveError::Refused(lacking(&all, point)))?;
         for other in begun().filter(|other| other.series.id != chosen.series.id) {
-            // A cluster that was forced keeps its id, and begins after the old log has ended.
-            let was_replaced = other.end.revision <= chosen.end.revision && other.end.time_ms <= chosen.start.time_ms;
-            let competes = if is_by_time { !was_replaced } else { has_point(&other) };
+            let competes = if is_by_time { !was_forced_from(archive, chosen, other).await? } else { has_point(&other) };
             if competes && !chosen.series.shares_log_with(other.series, archive).await? {
                 return Err(several_clusters(&[chosen.series, other.series], ""));
             }
         }
         let is_later = |series: &&Series| {
-            series.reached().is_some_and(|end| end.revision > chosen.end.revision || end.time_ms > chosen.end.time_ms)
+            series.reached().is_some_and(|end| end.index > chosen.end.index || series.id > chosen.series.id)
         };
         let is_of_a_cluster =
             chosen.series.is_named() && (named.is_empty() || named == chosen.series.cluster.to_string());
@@ -169,6 +167,21 @@ impl Catalog {
     }
 }
 
+/// True if the cluster of `later` was forced from that of `earlier`, after that had ended, and has gone beyond it.
+async fn was_forced_from(
+    archive: &Archive,
+    later: &Candidate<'_>,
+    earlier: &Candidate<'_>,
+) -> Result<bool, ArchiveError> {
+    // Both ids are 0 in the archives of older releases.
+    let (child, parent) = (archive.history(later.series.id).await?, archive.history(earlier.series.id).await?.id());
+    let is_child = if parent == 0 { child.id() == 0 } else { child.parent() == parent };
+    Ok(is_child
+        && earlier.end.index <= later.end.index
+        && earlier.end.revision <= later.end.revision
+        && earlier.end.time_ms <= later.start.time_ms)
+}
+
 /// Fails if more than one cluster had begun to write at `point`. Nothing tells a drill from the heir of a lost cluster.
 fn refuse_several_clusters(all: &[&Series], point: Point) -> Result<(), ArchiveError> {
     let has_begun = |series: &&&Series| {
@@ -198,7 +211,7 @@ fn lacking(all: &[Candidate<'_>], point: Point) -> String {
     let ends = all.iter().map(|candidate| candidate.end).filter(|end| point.includes(*end));
     let starts = all.iter().map(|candidate| candidate.start).filter(|start| !point.includes(*start));
     let wanted = point.text();
-    match (ends.max_by_key(|end| (end.revision, end.time_ms)), starts.min_by_key(|start| start.revision)) {
+    match (ends.max_by_key(|end| (end.index, end.time_ms)), starts.min_by_key(|start| start.index)) {
         (Some(before), Some(after)) => {
             format!("the archive has a gap at {wanted}: the nearest states are {before} and {after}")
         }

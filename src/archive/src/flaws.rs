@@ -77,7 +77,9 @@ impl Flaw {
     /// True if changes after the revision `from`, up to the revision `to`, may be unknown because of this flaw.
     pub fn touches(&self, from: i64, to: i64) -> bool {
         match *self {
-            Self::Gap { before, after, .. } => from < after.revision && to > before.revision,
+            Self::Gap { before, after, .. } => {
+                from < after.revision && to > before.revision && before.revision < after.revision
+            }
             Self::LostEnd { before: last, .. } | Self::Cut { last, .. } => to > last.revision,
             Self::Useless { .. } | Self::Unnamed { .. } | Self::DamagedHead { .. } | Self::Fork { .. } => false,
         }
@@ -87,6 +89,16 @@ impl Flaw {
 impl fmt::Display for Flaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Gap { before, after, .. } if before.revision == after.revision => write!(
+                f,
+                "the archive has a gap between {before} (entry {}) and {after} (entry {}), in which no v3 key has changed",
+                before.index, after.index
+            ),
+            Self::LostEnd { before, reached, .. } if before.revision == reached.revision => write!(
+                f,
+                "the cluster reached entry {}, but a snapshot or a piece is missing; the last state before it is {before} (--to-index {})",
+                reached.index, before.index
+            ),
             Self::Gap { before, after, .. } => write!(f, "the archive has a gap between {before} and {after}"),
             Self::LostEnd { before, reached, .. } => write!(
                 f,
@@ -135,7 +147,8 @@ impl Catalog {
             }
             for earlier in wanted.clone().filter(|earlier| earlier.id < later.id && earlier.cluster == later.cluster) {
                 let (Some((_, end)), Some((start, _))) = (earlier.span(), later.span()) else { continue };
-                if start.revision >= end.revision || earlier.pieces.is_empty() || later.pieces.is_empty() {
+                let may_differ = start.index <= end.index || earlier.conflicts_with(later, archive).await?;
+                if !may_differ || earlier.pieces.is_empty() || later.pieces.is_empty() {
                     continue;
                 }
                 match earlier.shares_log_with(later, archive).await {
@@ -158,7 +171,7 @@ fn is_spare<'a>(bare: &Series, all: &(impl Iterator<Item = &'a Series> + Clone))
         return usable().any(|series| series.id < bare.id) && usable().any(|series| series.id > bare.id);
     };
     let mut stretches = all.clone().flat_map(Series::stretches);
-    stretches.any(|(start, end)| start.revision <= first.last.revision && last.revision <= end.revision)
+    stretches.any(|(start, end)| start.revision <= first.last.revision && last.index <= end.index)
 }
 
 /// The flaws of series of one cluster.
@@ -167,23 +180,23 @@ pub(crate) fn of_cluster<'a>(all: impl Iterator<Item = &'a Series> + Clone) -> V
     let mut flaws: Vec<_> = useless.map(|series| Flaw::Useless { series: series.id }).collect();
     let mut stretches: Vec<_> =
         all.clone().flat_map(|series| series.stretches().into_iter().map(move |stretch| (stretch, series))).collect();
-    stretches.sort_by_key(|((start, _), _)| (start.revision, start.index));
+    stretches.sort_by_key(|((start, _), _)| start.index);
     let Some(&((_, mut before), mut last)) = stretches.first() else { return flaws };
     let cluster = last.cluster;
     for ((after, end), series) in stretches {
-        // A restart leaves out a few entries. Without a new revision they have changed no key.
-        if after.revision > before.revision && !bug!("archive-gaps-unnamed") {
+        // Entries without a revision may have changed v2 keys, users or leases.
+        if after.index > before.index && !bug!("archive-gaps-unnamed") {
             flaws.push(Flaw::Gap { cluster, before, after });
         }
-        if (end.revision, end.index, series.id) > (before.revision, before.index, last.id) {
+        if (end.index, series.id) > (before.index, last.id) {
             (before, last) = (end, series);
         }
     }
-    let is_later = |(series, reached): &(&Series, Moment)| {
-        reached.revision > before.revision || (series.id == last.id && reached.index > before.index)
-    };
-    let later = all.filter_map(|series| Some((series, series.reached()?))).filter(is_later);
-    match later.map(|(_, reached)| reached).max_by_key(|reached| (reached.revision, reached.index)) {
+    match all
+        .filter_map(Series::reached)
+        .filter(|reached| reached.index > before.index)
+        .max_by_key(|reached| reached.index)
+    {
         Some(reached) => flaws.push(Flaw::LostEnd { cluster, before, reached }),
         None if last.is_cut() => flaws.push(Flaw::Cut { series: last.id, last: before }),
         None => {}

@@ -9,6 +9,7 @@
 //!   lock.
 //! - Ids, indexes and terms do not identify a log: a restored or forced cluster uses them again. So a member continues a
 //!   series only if a piece ends with the [`Fingerprint`] that its own log has there. Otherwise it begins a new series.
+//! - Each series has the history of its log. Order and gaps are judged by index, and only within one history.
 //! - A write never waits for the archive. If entries are dropped before they were archived, a new series begins.
 //! - A store may lose what it has accepted. So writers check what is really there, and readers name what is not.
 //!

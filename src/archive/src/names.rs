@@ -9,6 +9,9 @@ use crate::format::Fingerprint;
 /// The folder with one small object for each series.
 pub const SERIES: &str = "series";
 
+/// The object that says that nothing may be written to this archive unencrypted.
+pub(crate) const ENCRYPTED: &str = "settings/encrypted";
+
 /// Identifies a series. Later series have higher ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeriesId {
@@ -44,6 +47,16 @@ impl SeriesId {
     /// The folder of the snapshots' bytes.
     pub fn parts(self) -> String {
         format!("{self}/parts")
+    }
+
+    /// The folder of the histories of its writers. Each name begins with the history's last index.
+    pub(crate) fn histories(self) -> String {
+        format!("{self}/history")
+    }
+
+    /// The folder whose names stand for the head, in a store that refuses to replace objects.
+    pub(crate) fn heads(self) -> String {
+        format!("{self}/heads")
     }
 
     /// The object that says how far the series reached when a writer last checked it.

@@ -272,3 +272,25 @@ fn a_snapshot_of_the_leader_does_not_end_the_wait_of_older_entries() {
         assert_eq!(backlog.since_after(100), None);
     }
 }
+
+#[test]
+fn entries_without_a_revision_are_not_lost_unnoticed() {
+    with_archive(async |archive| {
+        let (earlier, mut later) = (LOG.series(&archive, 1, 5..=10).await, LOG.series(&archive, 2, 20..=30).await);
+        (later.snapshots[0].revision, later.pieces[0].last.revision) = (10, 10);
+        assert_refused(choice(&archive, &[&earlier, &later], Point::Time(15_000), "").await, "has a gap");
+        later.snapshots.clear();
+        assert_refused(choice(&archive, &[&earlier, &later], Point::Latest, "").await, "is missing");
+    });
+}
+
+#[test]
+fn a_time_is_refused_if_a_clock_was_ahead_before_it() {
+    with_archive(async |archive| {
+        let mut series = LOG.series(&archive, 1, 5..=10).await;
+        LOG.write(&archive, &mut series, 11..=20, |_| {}).await;
+        assert!(series.clock_fault().is_none() && series.check_time(15_000, LOG.stamp(15).into()).is_ok());
+        series.pieces[0].last.time_ms += 3_600_000;
+        assert!(series.clock_fault().is_some() && series.check_time(25_000, LOG.stamp(9).into()).is_err());
+    });
+}

@@ -50,10 +50,12 @@ use crate::archiving::ArchiveFeed;
 use crate::auth::{SimpleTokens, TokenChange};
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
+use crate::history::OwnHistory;
 use crate::leases::{self, LeaseChange, Lessor};
 use crate::maintenance::defragment::DefragmentQueue;
 use crate::maintenance::disk_room;
 use crate::membership::follow::MembershipFollower;
+use crate::mending::barriers::{self, Barriers};
 use crate::messages::{ApplyCommand, ApplyToRaft, ProposalOutcome, RaftToApply};
 use crate::metrics::{AlarmMetrics, Metrics, Operation};
 use crate::peers::incoming;
@@ -76,6 +78,8 @@ pub struct ApplyContext {
     /// This member.
     pub own: MemberId,
     pub config: Arc<MemberConfig>,
+    pub history: Arc<OwnHistory>,
+    pub barriers: Arc<Barriers>,
     /// The worker that runs the store's jobs.
     pub flush_worker: Arc<dyn Worker>,
     pub to_raft: mpsc::UnboundedSender<ApplyToRaft>,
@@ -121,6 +125,8 @@ pub struct ApplyLoop {
     membership_changed: bool,
     /// The term of the last entry that has told the time of v2 keys.
     v2_time_term: Term,
+    /// The last term of which the history has got a request.
+    noted_term: Term,
 }
 
 impl ApplyLoop {
@@ -146,6 +152,7 @@ impl ApplyLoop {
             lease_changes: Vec::new(),
             membership_changed: false,
             v2_time_term: Term(0),
+            noted_term: Term(0),
         }
     }
 
@@ -302,6 +309,7 @@ impl ApplyLoop {
         }
         mark!("snapshot_installed");
         let (applied, term) = self.store.applied();
+        self.context.history.change(|history| history.reach(applied.0, term.0));
         tracing::info!(
             current_applied_index = applied.0,
             incoming_leader_snapshot_index = index.0,
@@ -353,6 +361,7 @@ impl ApplyLoop {
         }
         let (index, term) = self.store.applied();
         invariant!(index.0 >= self.context.status.applied.load(Ordering::Relaxed), "the applied index never falls");
+        self.context.history.lock().reach(index.0, term.0);
         waiters.on_applied_in(term);
         waiters.send_due();
         self.context.status.applied.store(index.0, Ordering::Release);
@@ -409,6 +418,17 @@ impl ApplyLoop {
             }
         };
         let is_v2 = matches!(command, Command::V2(_));
+        if term != self.noted_term {
+            self.note_in_history(
+                index,
+                term,
+                if is_v2 || matches!(command, Command::Request(_)) { request_id } else { 0 },
+            );
+        }
+        if let Some(number) = barriers::number_of(&command) {
+            self.store.publish();
+            self.context.barriers.pass(number, || self.store.reader().view());
+        }
         let tells_time = matches!(&command, Command::V2(request) if request.method == "SYNC");
         if let Command::V2(request) = &command {
             witness::note(|| {
@@ -470,6 +490,17 @@ impl ApplyLoop {
         let unread = self.store.take_unread();
         waiters.answer_later(request_id, ProposalOutcome { result, apply_began_at: Some(start), unread });
         Ok(Some(now))
+    }
+
+    fn note_in_history(&mut self, index: LogIndex, term: Term, request_id: u64) {
+        let before = self.store.applied();
+        self.context.history.change(|history| {
+            history.reach(before.0.0, before.1.0);
+            history.note(index.0, term.0, request_id);
+        });
+        if request_id != 0 {
+            self.noted_term = term;
+        }
     }
 
     /// Lets other tasks run between two slices of an entry. Meanwhile a worker reads the rows that the entry waits for, if
@@ -582,12 +613,9 @@ impl ApplyLoop {
 
 /// Decodes a request. Also returns the request's id, which identifies the caller that waits for the result.
 fn decode(index: LogIndex, data: Bytes) -> Result<(u64, Command), StoreError> {
-    match LoggedRequest::decode(data) {
-        Ok(LoggedRequest::V3(request)) => {
-            let id = request.header.as_ref().map_or(request.id, |header| header.id);
-            Ok((id, Command::Request(request)))
-        }
-        Ok(LoggedRequest::V2(request)) => Ok((request.id, Command::V2(request))),
+    match LoggedRequest::decode(data).map(|request| (request.id(), request)) {
+        Ok((id, LoggedRequest::V3(request))) => Ok((id, Command::Request(request))),
+        Ok((id, LoggedRequest::V2(request))) => Ok((id, Command::V2(request))),
         Err(error) => {
             let what = format!("entry {index} of the log holds no request that can be read here ({error})");
             Err(StoreError::Unsupported { what })

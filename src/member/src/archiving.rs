@@ -15,6 +15,8 @@ use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_types::ClusterId;
+use quorate_types::history::History;
 use quorate_types::{LogIndex, MemberId, Revision};
 
 use crate::calls::linearizer::Linearizer;
@@ -76,13 +78,28 @@ pub fn open(rt: &Rt, config: &MemberConfig) -> Result<Option<Prepared>, String> 
     Ok(Some(Prepared { archive: Archive::open(rt, &settings.location)?, settings, recipients }))
 }
 
+/// Why no empty cluster is bootstrapped.
+pub const HAS_DATA: &str = "the archive has data, and this data directory is empty, so no new cluster is bootstrapped. Mount \
+    the volumes; or stop this member, remove its directory `member`, and run `quorateutl snapshot restore --archive`. \
+    To begin empty, give another --archive";
+
+/// True if the member has an archive with data, of `cluster` or of any one.
+pub async fn has_data(rt: &Rt, config: &MemberConfig, cluster: Option<ClusterId>) -> Result<bool, String> {
+    let Some(settings) = config.archive.as_ref().filter(|_| !quorate_runtime::bug!("bootstrap-beside-an-archive"))
+    else {
+        return Ok(false);
+    };
+    Archive::open(rt, &settings.location)?.has_data(cluster).await.map_err(|error| error.to_string())
+}
+
 /// Starts the archiver. `fingerprint` is that of the last applied entry. The receiver completes when it has ended.
 pub fn spawn(
     Prepared { archive, settings, recipients }: Prepared,
     parts: &MemberParts,
     fingerprint: Option<Fingerprint>,
+    was_forced: bool,
 ) -> (ArchiveFeed, oneshot::Receiver<()>) {
-    let Core { rt, own, cluster_id, config, metrics, .. } = &parts.core;
+    let Core { rt, own, cluster_id, metrics, .. } = &parts.core;
     let registry = metrics.registry();
     let lag = "Age of the oldest applied change that this member does not know to be restorable from the archive.";
     let source = ArchivedMember {
@@ -114,7 +131,6 @@ pub fn spawn(
     }
     let archiver = Archiver::new(archive, settings, (*own, *cluster_id), Arc::clone(&backlog), Box::new(source));
     let ((running, stopped), (ending, ended)) = (oneshot::channel::<()>(), oneshot::channel());
-    let was_forced = config.force_new_cluster;
     let task = async move {
         archiver.encrypting(recipients).run(was_forced, async { drop(stopped.await) }).await;
         drop(ending);
@@ -142,6 +158,10 @@ impl Source for ArchivedMember {
 
     fn term(&self) -> u64 {
         self.core.status.raft().term.0
+    }
+
+    fn history(&self) -> History {
+        self.core.history.get()
     }
 
     fn has_peers(&self) -> bool {

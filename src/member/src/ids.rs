@@ -47,19 +47,17 @@ fn first_eight(digest: &[u8]) -> u64 {
 
 /// Makes ids for requests that are unique in the cluster.
 ///
-/// From the highest bit on, an id has 16 bits of the member's id, 40 bits of the time at which the member started, in
-/// milliseconds, and an 8-bit counter, which carries into the time. The ids of two starts could collide only if the
-/// member had made 256 requests in each millisecond between them, which is far more than it can.
+/// From the highest bit on, an id has 16 bits of the member's id, and a counter of 48 bits. Each start draws the counter's
+/// first value, because these ids also tell histories apart, and two machines can start with the same wall clock.
 #[derive(Debug)]
 pub struct RequestIds {
     next: AtomicU64,
 }
 
 impl RequestIds {
-    /// Makes ids for `member`, which starts at `now`.
-    pub fn new(member: MemberId, now: WallTime) -> Self {
-        let time = (now.unix_millis() & ((1 << 40) - 1)) << 8;
-        Self { next: AtomicU64::new((member.0 & 0xffff) << 48 | time) }
+    /// Makes ids for `member`, from a random number.
+    pub fn new(member: MemberId, drawn: u64) -> Self {
+        Self { next: AtomicU64::new((member.0 & 0xffff) << 48 | drawn & ((1 << 47) - 1)) }
     }
 
     /// The next id. Never 0.
@@ -95,10 +93,10 @@ mod tests {
 
     #[test]
     fn request_ids_differ_between_members_and_starts() {
-        let ids = RequestIds::new(MemberId(0xacef), WallTime::from_unix_nanos(5_000_000));
+        let ids = RequestIds::new(MemberId(0xacef), 0x500);
         assert_eq!(ids.next(), 0xacef_0000_0000_0501);
         assert_eq!(ids.next(), 0xacef_0000_0000_0502);
-        let later = RequestIds::new(MemberId(0xacef), WallTime::from_unix_nanos(6_000_000));
+        let later = RequestIds::new(MemberId(0xacef), 0xffff_8000_0000_0600);
         assert_eq!(later.next(), 0xacef_0000_0000_0601);
     }
 }

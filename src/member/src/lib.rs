@@ -32,6 +32,7 @@ pub mod backup;
 mod bootstrap;
 mod calls;
 mod config;
+mod history;
 pub mod ids;
 mod leases;
 mod maintenance;
@@ -172,9 +173,10 @@ impl Member {
         self.parts.core.stopping.fail(reason);
     }
 
-    /// Stops the member because `doing` has met `error` in the database. Its next start repairs damage.
+    /// Reports that `doing` has met `error` in the database. The member stops: at once, or, if peers can repair the damage,
+    /// when they are ready to.
     pub fn fail_in(&self, doing: &str, error: &StoreError) {
-        self.parts.core.stopping.fail_in(doing, error);
+        self.parts.core.stopping.read_failed(doing, error);
     }
 
     /// True if the member has stopped for something that its next start mends. The caller should start it again.
@@ -616,8 +618,7 @@ impl Member {
 impl Member {
     /// The answer to [`STANDING_PATH`].
     pub fn standing(&self) -> bytes::Bytes {
-        let promises = self.parts.core.status.promises.borrow().clone().into_iter().collect();
-        wire::encode(&wire::Standing::Running { founders: self.parts.record.founders.clone(), promises })
+        wire::encode(&wire::Standing::Running(mending::monitor::standing(&self.parts)))
     }
 
     /// The answer to [`JOIN_PATH`].

@@ -4,6 +4,8 @@ pub use crate::apply_loop::old_entries::LoggedRequest;
 pub use crate::bootstrap::{
     FORCING_NEW_CLUSTER, FoundingPlan, StoppedMember, check_finished, plan_founding, plan_restored,
 };
+#[doc(hidden)]
+pub use crate::history::file::begin_restored as begin_restored_history;
 pub use crate::maintenance::disk_room::monitor::NOTE as NOSPACE_FOR_DISK;
 pub use crate::maintenance::disk_room::volume::fit;
 pub use crate::maintenance::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};

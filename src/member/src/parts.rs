@@ -14,6 +14,7 @@ use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::calls::timed_out::TimeoutCauses;
 use crate::config::MemberConfig;
+use crate::history::OwnHistory;
 use crate::ids::RequestIds;
 use crate::leases::{LeaderClient, LeaderConnections, LeaseHandler, Lessor};
 use crate::maintenance::defragment::Defragmenter;
@@ -23,6 +24,7 @@ use crate::maintenance::erase::Eraser;
 use crate::maintenance::hasher::Hasher;
 use crate::maintenance::leadership::LeadershipTransfer;
 use crate::membership::Reconfigurer;
+use crate::mending::barriers::Barriers;
 use crate::mending::record::Record;
 use crate::messages::{ApplyCommand, Proposal, RaftCommand, ReadWaiter};
 use crate::metrics::Metrics;
@@ -45,6 +47,8 @@ pub struct Core {
     pub metrics: Metrics,
     pub status: Arc<PublishedStatus>,
     pub stopping: Arc<StopSignal>,
+    pub history: Arc<OwnHistory>,
+    pub barriers: Arc<Barriers>,
 }
 
 /// The ends of the loops' queues that the member's handles use.
@@ -103,10 +107,10 @@ impl MemberParts {
         let proposer = Arc::new(Proposer {
             rt: rt.clone(),
             config: Arc::clone(config),
-            request_ids: RequestIds::new(
-                if bug!("request-ids-without-the-member") { MemberId(0) } else { own },
-                rt.wall_now(),
-            ),
+            request_ids: match bug!("request-ids-without-the-member") {
+                true => RequestIds::new(MemberId(0), rt.wall_now().unix_millis() << 8),
+                false => RequestIds::new(own, rt.random_u64()),
+            },
             proposals,
             status: Arc::clone(status),
             times: Arc::clone(&metrics.times),

@@ -328,8 +328,8 @@ impl RaftLoop {
                 self.on_snapshot(message);
                 continue;
             }
-            if let Some(last) = self.node.went_back(&message) {
-                return self.on_gone_back(&message, last);
+            if self.stops_at(&message) {
+                return;
             }
             if message.r#type() == raftpb::MessageType::MsgProp {
                 self.on_forwarded(message);

@@ -2,6 +2,7 @@
 //! calls it.
 
 pub(crate) mod background;
+mod belonging;
 pub(crate) mod data_dir;
 pub(crate) mod new_log;
 pub(crate) mod publish;
@@ -25,6 +26,7 @@ use crate::apply_loop::{ApplyContext, ApplyInbox, ApplyLoop};
 use crate::archiving;
 use crate::bootstrap::{self, JoinPlan, MemberData};
 use crate::config::MemberConfig;
+use crate::history::OwnHistory;
 use crate::maintenance::corruption;
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::hasher::Hasher;
@@ -72,6 +74,9 @@ pub async fn start(
         fingerprint,
         others,
         dropped,
+        members,
+        history,
+        history_file,
         record,
         lock,
     } = bootstrap::open(&rt, &config, &flush_worker, admitted).await?;
@@ -81,12 +86,15 @@ pub async fn start(
         metrics: make_metrics(own, &config),
         status: Arc::new(PublishedStatus::new(own, applied.0)),
         stopping: Arc::default(),
+        history: Arc::new(OwnHistory::new(history)),
+        barriers: Arc::default(),
         config,
         own,
         cluster_id,
         rt,
     };
     let hasher = Hasher::new(&core.rt, core.reader.clone(), core.metrics.keys.clone());
+    Box::pin(belonging::check(&core, &record, &members)).await?;
     check_promises(&core, (node.status().term.0, wal.last_index().0), &flush_worker).await?;
     compare_with_others(&core, &hasher).await?;
 
@@ -99,7 +107,8 @@ pub async fn start(
     let transport = open_transport(&core, peer_inbox, carrier);
     let parts = Arc::new(MemberParts::new(&core, handles, &transport, hasher, record));
 
-    let (archive, archiver_ended) = archive.map(|archive| archiving::spawn(archive, &parts, fingerprint)).unzip();
+    let (archive, archiver_ended) =
+        archive.map(|archive| archiving::spawn(archive, &parts, fingerprint, !dropped.is_empty())).unzip();
 
     // Make the loops.
     let log = LogWriter::new(core.rt.clone(), wal_worker, wal, to_apply.clone());
@@ -121,6 +130,8 @@ pub async fn start(
         rt: core.rt.clone(),
         own,
         config: Arc::clone(&core.config),
+        history: Arc::clone(&core.history),
+        barriers: Arc::clone(&core.barriers),
         flush_worker: Arc::clone(&flush_worker),
         to_raft,
         compacted,
@@ -141,7 +152,7 @@ pub async fn start(
     // Run everything.
     run_loops(&parts, raft_loop, apply_loop.run(), archiver_ended, transport, lock);
     background::spawn(&parts, ready);
-    background::spawn_mending(&parts, flush_worker);
+    background::spawn_mending(&parts, flush_worker, history_file);
     Ok(parts)
 }
 
@@ -168,7 +179,15 @@ async fn check_promises(core: &Core, log: (u64, u64), worker: &Arc<dyn Worker>) 
     }
     // Members that start together do not answer each other yet, so the wait is short.
     let (peers, limit) = (peer_urls(core), core.config.election_timeout() / 2);
-    let Some(reason) = wire::broken_promise(&core.rt, &peers, limit, core.own.0, log).await else { return Ok(()) };
+    let Some((is_certain, reason)) =
+        wire::broken_promise(&core.rt, &peers, limit, core.own.0, log, &core.history.get()).await
+    else {
+        return Ok(());
+    };
+    if !is_certain {
+        let what = format!("{reason} Or that cluster has another history. {}", crate::history::CHOOSE);
+        return Err(StartError::Mismatch { path: core.config.wal_path(), what });
+    }
     mark!("rollback_noticed_at_the_start");
     let _ = make_due(core, (Due::Rejoin, reason.clone()), worker).await;
     Err(StartError::mismatch(&core.config.wal_path(), &reason))
@@ -267,6 +286,7 @@ fn make_peer_inbox(
         snapshot_slot: Arc::clone(snapshot_slot),
         worker: Arc::clone(snapshot_worker),
         dropped: dropped.to_vec(),
+        history: Arc::clone(&core.history),
         metrics: core.metrics.clone(),
         stopping: Arc::clone(&core.stopping),
     }

@@ -44,6 +44,8 @@ pub struct StopSignal {
     ended: watch::Sender<bool>,
     /// The first damage that was found in the database while the member goes on.
     damage: watch::Sender<Option<String>>,
+    /// The damage that a read has met last; empty if none has.
+    failed_read: watch::Sender<String>,
     /// What would mend the cause of the stop, and that cause.
     due: OnceLock<(Due, String)>,
     starts_again: AtomicBool,
@@ -79,6 +81,30 @@ impl StopSignal {
     pub fn fail_in(&self, doing: &str, error: &StoreError) {
         let reason = format!("{doing} found damage: {error}");
         if error.is_damage() { self.fail_for(Due::Repair, reason) } else { self.fail(reason) }
+    }
+
+    /// Stops the member like [`StopSignal::fail`]. Its process starts it again, and that start looks at the files anew.
+    pub fn fail_and_start_again(&self, reason: String) {
+        if !self.is_asked() {
+            self.set_starts_again();
+        }
+        self.fail(reason);
+    }
+
+    /// Reports that a read, `doing`, has met `error`. Damage leaves the WAL intact, so a member that peers can repair keeps
+    /// its vote; see `monitor::repair_damage`.
+    pub fn read_failed(&self, doing: &str, error: &StoreError) {
+        if !error.is_damage() {
+            return self.fail_in(doing, error);
+        }
+        self.failed_read.send_replace(format!("{doing} found damage: {error}"));
+        self.note_damage(error);
+    }
+
+    /// Waits until a read has met damage. Returns the description.
+    pub async fn until_read_failed(&self) -> String {
+        let _ = self.failed_read.subscribe().wait_for(|reason| !reason.is_empty()).await;
+        self.failed_read.borrow().clone()
     }
 
     /// Notes `error` if it is damage. The member goes on until it can be repaired.

@@ -296,7 +296,8 @@ fn old_log_entries_are_deleted_once_the_database_has_them() {
     };
     TokioRuntime::run(1, |rt| async move {
         let member = start(&rt, small.clone()).await.unwrap();
-        let read_log = || quorate_raft::wal::read_all(&rt, &small.wal_path()).unwrap();
+        // The member may remove a segment between the listing and the read.
+        let read_log = || (0..5).find_map(|_| quorate_raft::wal::read_all(&rt, &small.wal_path()).ok()).unwrap();
         let mut puts = 0;
         // The number of puts in one flush depends on the disk.
         while read_log().entries[0].index() == 1 {
@@ -317,5 +318,30 @@ fn old_log_entries_are_deleted_once_the_database_has_them() {
         let member = start(&rt, small).await.unwrap();
         assert_eq!(member.view().revision(), Revision(1 + puts));
         stop(&member).await;
+    });
+}
+
+#[test]
+fn the_scrub_of_the_log_finds_each_flipped_bit_in_a_record_type() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = MemberConfig { wal_segment_bytes: 4096, ..config(dir.path()) };
+    TokioRuntime::run(1, |rt| async move {
+        let member = start(&rt, config.clone()).await.unwrap();
+        member.propose(put("a", "1")).await.unwrap();
+        member.stop();
+        member.stopped().await;
+        let path = config.wal_path().join("0000000000000000-0000000000000000.wal");
+        let (bytes, mut at) = (quorate_runtime::disk::read_file(&*rt, &path).unwrap(), 0);
+        let file = rt.open(&path, quorate_runtime::disk::OpenMode::ReadWrite).unwrap();
+        // A frame is a length, the tag of the type, and the type.
+        while let len_bytes @ 1.. = usize::from(u16::from_le_bytes([bytes[at], bytes[at + 1]])) {
+            for flip in [1, 2, 4, 0] {
+                file.write_all_at(&[bytes[at + 9] ^ flip], at as u64 + 9).unwrap();
+                let verified = quorate_raft::wal::verify_records(&rt, &config.wal_path(), drop);
+                assert_eq!(matches!(verified, Ok(None)), flip == 0, "type {} ^ {flip} at {at}", bytes[at + 9]);
+            }
+            at += 8 + len_bytes.next_multiple_of(8);
+        }
+        assert!(at > 200, "the log has records");
     });
 }

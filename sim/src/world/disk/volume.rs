@@ -14,6 +14,7 @@ const TRIES: usize = 10_000;
 pub struct VolumeImage {
     nodes: BTreeMap<InodeId, Inode>,
     of_log: BTreeSet<InodeId>,
+    next_node: InodeId,
 }
 
 impl SimDisk {
@@ -21,7 +22,7 @@ impl SimDisk {
     pub fn image(&self) -> VolumeImage {
         let state = self.state();
         assert_eq!(state.process, 0, "a process still uses the disk");
-        VolumeImage { nodes: state.nodes.clone(), of_log: state.of_log.clone() }
+        VolumeImage { nodes: state.nodes.clone(), of_log: state.of_log.clone(), next_node: state.next_node }
     }
 
     /// Replaces all files by those of `image`. No process may use the disk.
@@ -29,6 +30,8 @@ impl SimDisk {
         let mut state = self.state();
         assert_eq!(state.process, 0, "a process still uses the disk");
         (state.nodes, state.of_log) = (image.nodes, image.of_log);
+        // The image may be of another disk.
+        state.next_node = state.next_node.max(image.next_node);
     }
 
     /// The names in a directory. Unlike a call of a process, this never fails by chance.
@@ -36,6 +39,15 @@ impl SimDisk {
         let mut state = self.state();
         let node = state.resolve(dir)?;
         Ok(state.directory(node)?.names().keys().cloned().collect())
+    }
+
+    /// The content of a file, as a process would read it; empty if there is none.
+    pub(crate) fn content_of(&self, path: &Path) -> Vec<u8> {
+        let mut state = self.state();
+        let Ok(file) = state.resolve(path).and_then(|node| state.file(node)) else { return Vec::new() };
+        let mut content = vec![0; file.cache().len_bytes() as usize];
+        file.cache().read(&mut content, 0);
+        content
     }
 
     /// Flips a bit of a byte that is not zero. Returns its offset.

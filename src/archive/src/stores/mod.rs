@@ -15,6 +15,9 @@ use quorate_runtime::BoxFuture;
 /// No object is larger: a piece has 4 MiB and at most one more request.
 pub(crate) const OBJECT_BYTES_MAX: usize = 1 << 30;
 
+/// The kind of error for a read of an object in cold storage.
+pub(crate) const COLD: io::ErrorKind = io::ErrorKind::Unsupported;
+
 /// A part of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
@@ -34,6 +37,11 @@ pub trait ObjectStore: Debug + Send + Sync {
 
     /// Reads an object. The error is `NotFound` if there is none.
     fn get(&self, path: String) -> BoxFuture<'_, io::Result<Bytes>>;
+
+    /// True if an object is in cold storage, from which it cannot be read before an operator has retrieved it.
+    fn is_cold(&self, _path: String) -> BoxFuture<'_, io::Result<bool>> {
+        Box::pin(async { Ok(false) })
+    }
 
     /// A page of the names in `folder` that sort after `after`: the first one, or the one with this token.
     fn page(&self, folder: String, after: String, token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {

@@ -18,7 +18,7 @@ use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action};
 
 use super::http::HttpClient;
-use super::{ObjectStore, Page};
+use super::{COLD, ObjectStore, Page};
 use crate::keys::Keys;
 use crate::location::S3Location;
 
@@ -112,6 +112,17 @@ impl ObjectStore for S3Store {
         })
     }
 
+    fn is_cold(&self, path: String) -> BoxFuture<'_, io::Result<bool>> {
+        Box::pin(async move {
+            let credentials = self.credentials().await;
+            let url = self.sign(&self.bucket.get_object(Some(&credentials), &self.key(&path)));
+            match self.send(Method::GET, url, &[("range", "bytes=0-0")], Bytes::new()).await {
+                Err(error) if matches!(error.kind(), COLD | ErrorKind::NotFound) => Ok(error.kind() == COLD),
+                sent => sent.map(|_| false),
+            }
+        })
+    }
+
     fn page(&self, folder: String, after: String, token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {
         Box::pin(async move {
             let (credentials, prefix) = (self.credentials().await, self.key(&folder) + "/");
@@ -194,6 +205,9 @@ fn refusal(status: StatusCode, body: &str) -> io::Error {
     let (kind, advice) = match (status.as_u16(), code.as_str()) {
         (_, "NoSuchKey") => return ErrorKind::NotFound.into(),
         (_, "NoSuchBucket") => (ErrorKind::InvalidInput, ": create the bucket, or correct its name"),
+        (_, "InvalidObjectState") => {
+            (COLD, ": retrieve it from cold storage, and exempt the archive from that lifecycle rule")
+        }
         (_, "RequestTimeTooSkewed") => (ErrorKind::PermissionDenied, ": set this machine's clock"),
         (408 | 429 | 500 | 502..=504, _) | (_, "RequestTimeout") => (ErrorKind::ResourceBusy, ""),
         (401 | 403, _) => (ErrorKind::PermissionDenied, ": check the keys, their rights, and this machine's clock"),

@@ -4,12 +4,14 @@
 //!
 //! Only names are checked. A member has no private key, and reading all bytes is the job of `archive verify`.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::{bug, mark};
 
+use super::secrecy;
 use super::{Archiver, Position, pieces};
 use crate::archive::Archive;
 use crate::catalog::Series;
@@ -88,13 +90,25 @@ async fn check(of: &Archiver, position: Position) -> Result<Verdict, ArchiveErro
     if may_rely && let Some(head) = archive.head(series).await?.filter(is_fresh) {
         return Ok(Verdict::Whole(head));
     }
+    if of.is_writing.load(Ordering::Relaxed) {
+        secrecy::look(of, &[]).await?;
+    }
     let (all, own) = (archive.series().await?, SeriesName { id: series, cluster: of.cluster });
     if all.iter().any(|name| name.cluster == of.cluster && name.id > series) {
         of.wants_look.store(true, Ordering::Relaxed);
     }
-    let Some(newest) = archive.snapshots(series).await?.pop() else {
+    let snapshots = archive.snapshots(series).await?;
+    let Some(&newest) = snapshots.last() else {
         return Ok(if checked_at.is_none() && all.contains(&own) { Verdict::Bare } else { Verdict::Broken(None) });
     };
+    // A lifecycle rule takes the oldest snapshot first.
+    for snapshot in BTreeSet::from([snapshots[0], newest]).into_iter().filter(|_| of.settings.is_billed()) {
+        if archive.is_cold(series, snapshot).await? {
+            let advice = "exempt the archive from the bucket's lifecycle rule";
+            tracing::error!(%series, revision = snapshot.revision, advice, "a snapshot of the archive is in cold storage");
+            return Ok(Verdict::Broken(None));
+        }
+    }
     if !is_complete(archive, series, newest).await? && !bug!("archive-parts-never-checked") {
         return Ok(Verdict::Broken(None));
     }

@@ -9,10 +9,12 @@
 mod checks;
 mod pieces;
 mod retention;
+mod secrecy;
 mod snapshots;
 mod tenants;
 
 use std::fmt::Display;
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,6 +24,7 @@ use futures_util::stream::BoxStream;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{BoxFuture, Rt, clock, select};
+use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId};
 
 use crate::archive::Archive;
@@ -89,6 +92,12 @@ pub trait Source: Send + Sync {
 
     /// The present term.
     fn term(&self) -> u64;
+
+    /// The history of the member's log, up to about the last applied entry.
+    #[doc(hidden)]
+    fn history(&self) -> History {
+        History::default()
+    }
 
     /// True if the cluster has other members.
     fn has_peers(&self) -> bool;
@@ -179,6 +188,8 @@ pub struct Archiver {
     started_at: MonoTime,
     knowledge: Mutex<Knowledge>,
     is_writing: AtomicBool,
+    /// True if the archive is known to be an encrypted one.
+    is_encrypted: AtomicBool,
     /// With these, one task asks another to do its work at once.
     wants_look: AtomicBool,
     wants_check: AtomicBool,
@@ -212,6 +223,7 @@ impl Archiver {
             recipients: None,
             knowledge: Mutex::default(),
             is_writing: AtomicBool::default(),
+            is_encrypted: AtomicBool::default(),
             wants_look: AtomicBool::default(),
             wants_check: AtomicBool::default(),
             wants_pruning: AtomicBool::default(),
@@ -354,7 +366,14 @@ impl Archiver {
     }
 
     async fn put_head(&self, series: SeriesId, end: Stamp) -> Result<(), ArchiveError> {
-        self.put(series.head(), Version::Two, vec![Stamp { writer: self.own, ..end }.to_string().into()]).await
+        let head = Stamp { writer: self.own, ..end };
+        match self.put(series.head(), Version::Two, vec![head.to_string().into()]).await {
+            // Under a retention policy such as Google's Bucket Lock, no object can be replaced.
+            Err(ArchiveError::Store { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
+                self.put(format!("{}/{head}", series.heads()), Version::Two, Vec::new()).await
+            }
+            written => written,
+        }
     }
 
     /// The version and the body of a piece or a part with this content.
@@ -367,6 +386,7 @@ impl Archiver {
     }
 
     async fn put(&self, path: String, version: Version, body: Vec<Bytes>) -> Result<(), ArchiveError> {
+        secrecy::admit(self)?;
         let name = path.clone();
         let object = self.on_worker(move || format::seal_versioned(&name, version, &body)).await;
         let len_bytes = object.len() as u64;

@@ -11,12 +11,15 @@ use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, mark};
 use quorate_types::MemberId;
+use quorate_types::history::History;
 
+use super::secrecy;
 use super::tenants::Tenants;
 use super::{Archiver, Position};
 use crate::backlog::Chunk;
 use crate::error::ArchiveError;
 use crate::format::Record;
+use crate::format::Version;
 use crate::names::{self, PieceName, SeriesId, SeriesName, Stamp};
 
 /// About the size of the largest piece.
@@ -51,6 +54,8 @@ pub(super) struct PieceWriter<'a> {
     /// take a name without objects for a loss.
     attempted: Option<SeriesId>,
     tenants: Tenants,
+    /// The outline of the history that this member has written last, with its series.
+    told: Option<(SeriesId, History)>,
     /// The end of the last piece that this member has written or seen.
     end: Option<(SeriesId, Stamp)>,
     /// True if the last look found all well. The next one then lists only the own series.
@@ -73,6 +78,7 @@ impl<'a> PieceWriter<'a> {
             all: Vec::new(),
             attempted: None,
             tenants: Tenants::default(),
+            told: None,
             end: None,
             is_calm: false,
             looked_at: None,
@@ -117,7 +123,10 @@ impl<'a> PieceWriter<'a> {
 
     async fn step(&mut self) -> Result<(), ArchiveError> {
         let Archiver { rt, backlog, source, settings, own, is_writing, .. } = self.of;
-        self.tenants.admit(self.of.cluster).inspect_err(|_| is_writing.store(false, Ordering::Relaxed))?;
+        self.tenants
+            .admit(self.of.cluster)
+            .and_then(|()| secrecy::admit(self.of))
+            .inspect_err(|_| is_writing.store(false, Ordering::Relaxed))?;
         if let Some(Position { series, .. }) = self.of.position().filter(|position| position.is_lost) {
             mark!("archive_series_lost");
             tracing::error!(%series, "the archive has lost objects that the last state needs; a new series will begin");
@@ -167,6 +176,7 @@ impl<'a> PieceWriter<'a> {
                     return Ok(());
                 }
                 self.tenants.examine(self.of, &self.all).await?;
+                secrecy::look(self.of, &self.all).await?;
                 self.begin_series().await?;
             }
         }
@@ -203,6 +213,9 @@ impl<'a> PieceWriter<'a> {
         }
         self.look_for_skipped().await?;
         let others = self.follow().await?;
+        if of.position().is_some() {
+            secrecy::mark(of).await?;
+        }
         let leader = of.source.leader();
         if others.iter().any(|other| Some(*other) == leader || *other < of.own) {
             self.stands_in = false;
@@ -360,12 +373,36 @@ impl<'a> PieceWriter<'a> {
         }
     }
 
+    /// Before the first piece in a series and in each term: tells whose log this is, and whether it must be encrypted.
+    /// Leaves the series, and returns false, if it goes on after `tail` with entries that this log has lost.
+    async fn introduce(&mut self, series: SeriesId, tail: u64) -> Result<bool, ArchiveError> {
+        let (of, history) = (self.of, self.of.source.history());
+        let told = Some((series, history.outline()));
+        if self.told != told {
+            if let Some(end) = of.archive.pieces(series, tail + 1).await?.pop()
+                && self.agrees_with(end.last) != Some(true)
+                && let Some(why) = history.conflict(&of.archive.history_up_to(series, end.last.index).await?)
+            {
+                tracing::warn!(%series, why, "another cluster writes to this series of the archive");
+                of.take(None, 0, false);
+                return Ok(false);
+            }
+            secrecy::look(of, if self.told.is_none() { &self.all } else { &[] }).await?;
+            secrecy::mark(of).await?;
+            // Never the same name twice, because some stores replace nothing.
+            let name = format!("{}-{:08x}", names::from_index(history.end().0), of.rt.random_u64() as u32);
+            of.put(format!("{}/{name}", series.histories()), Version::Two, vec![history.encode().into()]).await?;
+            self.told = told;
+        }
+        Ok(true)
+    }
+
     /// Appends the entries that were applied so far.
     async fn write(&mut self) -> Result<(), ArchiveError> {
         let (of, end) = (self.of, self.of.backlog.range().1);
         while let Some(Position { series, tail, .. }) = of.position().filter(|position| position.tail < end) {
             let chunks = of.backlog.chunks_from(tail + 1, PIECE_BYTES);
-            if chunks.is_empty() || !self.can_continue() {
+            if chunks.is_empty() || !self.can_continue() || !self.introduce(series, tail).await? {
                 break;
             }
             let own = of.own;

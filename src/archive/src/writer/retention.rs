@@ -2,13 +2,14 @@
 //! the store may be full.
 //!
 //! Snapshots go before the parts and pieces that they need, so an interruption leaves nothing that looks restorable and
-//! is not. Nothing goes unless a later snapshot is complete. Series of other clusters stay. So do those with higher
-//! revisions: a cluster that was founded anew by mistake has the id of the lost one, and must not remove its archive.
+//! is not. Nothing goes unless a later snapshot of the same history is complete. A series stays as it is unless this member's
+//! history is proven to contain it. Times decide only how long a superseded state is kept.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, mark};
 
 use super::{Archiver, checks};
@@ -22,12 +23,14 @@ const UNFINISHED_FOR: Duration = Duration::from_secs(60 * 60);
 
 pub(super) async fn run(of: &Archiver) {
     let (mut failures, mut not_before, mut has_failed) = (0, of.rt.mono_now(), false);
+    let mut clock = CautiousClock::default();
     loop {
         of.pause().await;
+        let cutoff_ms = clock.cutoff_ms(of.rt.wall_now().unix_millis(), of.rt.mono_now(), of.settings.retention);
         let may_be_full = of.failures.load(Ordering::Relaxed) > failures && of.rt.mono_now() >= not_before;
         if of.is_writing.load(Ordering::Relaxed) && (of.wants_pruning.swap(false, Ordering::Relaxed) || may_be_full) {
             failures = of.failures.load(Ordering::Relaxed);
-            let pruned = prune(of).await;
+            let pruned = prune(of, cutoff_ms).await;
             let was_failing = std::mem::replace(&mut has_failed, pruned.is_err());
             pruned.unwrap_or_else(|error| of.failed(!was_failing, "retention", &error));
             not_before = of.rt.mono_now() + of.settings.check_interval();
@@ -35,13 +38,36 @@ pub(super) async fn run(of: &Archiver) {
     }
 }
 
-/// Prunes the series of this member's cluster, up to its own.
-async fn prune(of: &Archiver) -> Result<(), ArchiveError> {
+/// The wall clock, without its jumps forward. A jump counts only when it has lasted as long as the retention.
+#[derive(Default)]
+struct CautiousClock {
+    /// The reading that is believed, and when it was taken.
+    believed: Option<(u64, MonoTime)>,
+}
+
+impl CautiousClock {
+    /// The time before which states may go.
+    fn cutoff_ms(&mut self, wall_ms: u64, now: MonoTime, retention: Duration) -> u64 {
+        const JUMP_MS: u64 = 1000;
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let expected_ms = self.believed.filter(|(_, at)| now - *at < retention).map(|(ms, at)| ms + millis(now - at));
+        let now_ms =
+            expected_ms.filter(|ms| ms + JUMP_MS < wall_ms).unwrap_or_else(|| self.believed.insert((wall_ms, now)).0);
+        now_ms.saturating_sub(millis(retention))
+    }
+}
+
+/// True if this member's log is proven to have the entries of `series` up to `last`.
+async fn is_contained(of: &Archiver, series: SeriesId, last: u64) -> Result<bool, ArchiveError> {
+    let history = of.archive.history_up_to(series, last).await?;
+    Ok((history.end().0 > 0 && of.source.history().contains(&history)) || bug!("archive-pruned-without-a-proof"))
+}
+
+/// Prunes the series of this member's history, up to its own.
+async fn prune(of: &Archiver, cutoff_ms: u64) -> Result<(), ArchiveError> {
     let (archive, own) = (&of.archive, of.position().map(|position| position.series));
-    let retention_ms = u64::try_from(of.settings.retention.as_millis()).unwrap_or(u64::MAX);
-    let cutoff_ms = of.rt.wall_now().unix_millis().saturating_sub(retention_ms);
-    // The first and the newest snapshot of the newest series that can be restored. On a full store the own one has none.
-    let mut heir: Option<(Stamp, Stamp)> = None;
+    // The last entry of which a later series has a complete snapshot from before the cutoff.
+    let mut superseded_to = None;
     for name in archive.series().await?.into_iter().rev() {
         if name.cluster != of.cluster || own.is_some_and(|own| name.id > own) {
             continue;
@@ -49,43 +75,51 @@ async fn prune(of: &Archiver) -> Result<(), ArchiveError> {
         let snapshots = archive.snapshots(name.id).await?;
         let mut end = snapshots.last().copied();
         if Some(name.id) != own {
-            let pieces = archive.pieces(name.id, end.map_or(0, |last| last.index)).await?;
-            end = pieces.last().map(|piece| piece.last).or(end);
-            let revision = heir.map_or(of.backlog.revision(), |(_, newest)| newest.revision);
-            if end.is_some_and(|end| end.revision > revision) {
+            let piece = archive.pieces(name.id, end.map_or(0, |last| last.index)).await?.pop().map(|piece| piece.last);
+            let ends = [end, piece, archive.head(name.id).await?];
+            end = ends.into_iter().flatten().max_by_key(|end| (end.index, end.time_ms));
+            if let Some(end) = end
+                && !is_contained(of, name.id, end.index).await?
+            {
+                tracing::info!(series = %name.id, "this cluster is not proven to contain a series of the archive; it stays until you remove it");
                 continue;
             }
         }
-        let has_ended_before = |time_ms| end.map(|end| end.time_ms < time_ms);
-        let is_replaced = heir.is_some_and(|(first, _)| {
-            // Unless the heir has the state at the cutoff, this series may have it. A cluster that is restarted often has
-            // no series as long as the retention.
-            (first.time_ms <= cutoff_ms && has_ended_before(cutoff_ms) != Some(false))
-                || has_ended_before(cutoff_ms.saturating_sub(retention_ms)) == Some(true)
-        });
-        if is_replaced {
+        let has_ended = |index| {
+            end.is_none_or(|end| {
+                (end.index <= index || bug!("archive-pruned-without-a-proof")) && end.time_ms < cutoff_ms
+            })
+        };
+        if superseded_to.is_some_and(has_ended) {
             mark!("archive_series_removed");
             archive.delete(name.id.head()).await?;
             remove_before(archive, name.id, &snapshots, u64::MAX).await?;
+            for folder in [name.id.heads(), name.id.histories()] {
+                remove_in(archive, &folder, 0, u64::MAX).await?;
+                archive.forget_folder(folder).await;
+            }
             archive.delete(format!("{}/{name}", names::SERIES)).await?;
             for folder in [name.id.snapshots(), name.id.parts(), name.id.changes(), name.id.to_string()] {
                 archive.forget_folder(folder).await;
             }
             continue;
         }
-        shorten(archive, name.id, &snapshots, cutoff_ms).await?;
+        superseded_to = superseded_to.max(shorten(archive, name.id, &snapshots, cutoff_ms).await?);
         remove_unfinished(of, name.id, &snapshots).await?;
-        if let (None, Some(first), Some(newest)) = (heir, snapshots.first(), snapshots.last())
-            && checks::is_complete(archive, name.id, *newest).await?
-        {
-            heir = Some((*first, *newest));
+        for head in archive.heads(name.id, 0).await?.iter().rev().skip(1).filter(|head| head.time_ms < cutoff_ms) {
+            archive.delete(format!("{}/{head}", name.id.heads())).await?;
         }
     }
     Ok(())
 }
 
-/// Removes everything before the last complete snapshot that is not later than the cutoff.
-async fn shorten(archive: &Archive, series: SeriesId, snapshots: &[Stamp], cutoff_ms: u64) -> Result<(), ArchiveError> {
+/// Removes everything before the last complete snapshot that is not later than the cutoff. Returns its index.
+async fn shorten(
+    archive: &Archive,
+    series: SeriesId,
+    snapshots: &[Stamp],
+    cutoff_ms: u64,
+) -> Result<Option<u64>, ArchiveError> {
     let old = snapshots.iter().take_while(|snapshot| snapshot.time_ms <= cutoff_ms).count();
     for kept in snapshots[..old].iter().rev() {
         if checks::is_complete(archive, series, *kept).await? {
@@ -94,10 +128,12 @@ async fn shorten(archive: &Archive, series: SeriesId, snapshots: &[Stamp], cutof
             {
                 remove_in(archive, &series.changes(), 0, newest.index).await?;
             }
-            break;
+            let newest = archive.history(series).await?.end().0;
+            remove_in(archive, &series.histories(), 0, newest.min(kept.index)).await?;
+            return Ok(Some(kept.index));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Removes the parts that a member left behind when it ended during a snapshot.
@@ -139,4 +175,20 @@ async fn remove_in(archive: &Archive, folder: &str, from: u64, end: u64) -> Resu
     let old: Vec<_> = old.map(|name| format!("{folder}/{name}")).collect();
     stream::iter(old).map(|path| archive.delete(path)).buffered(REMOVED_AT_ONCE).try_collect::<()>().await?;
     Ok(listed.last().is_some_and(|last| *last >= limit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_jumps_ahead_shortens_no_retention() {
+        let mut clock = CautiousClock::default();
+        let mut cutoff = |wall_secs: u64, secs: u64| {
+            clock.cutoff_ms(wall_secs * 1000, MonoTime::from_nanos(secs * 1_000_000_000), Duration::from_secs(100))
+                / 1000
+        };
+        assert_eq!([cutoff(1000, 0), cutoff(4610, 10), cutoff(1020, 20)], [900, 910, 920]);
+        assert_eq!([cutoff(4630, 30), cutoff(4719, 119), cutoff(4720, 120)], [930, 1019, 4620]);
+    }
 }

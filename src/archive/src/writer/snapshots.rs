@@ -74,7 +74,8 @@ async fn tend(of: &Archiver, Position { series, tail, .. }: Position) -> Result<
         // After a change of keys the last state must not need the old ones.
         has_own_keys = keys == Some(of.recipients.as_ref().map(ToString::to_string).unwrap_or_default());
         if of.recipients.is_none() && keys.is_some_and(|keys| !keys.is_empty()) {
-            tracing::warn!(%series, "the archive was encrypted, and this member does not encrypt: it lacks --archive-recipients");
+            of.is_encrypted.store(true, Ordering::Relaxed);
+            super::secrecy::admit(of)?;
         }
         if has_own_keys && of.age_of(newest) < every {
             return Ok(every.saturating_sub(of.age_of(newest)));

@@ -58,6 +58,7 @@ pub const KINDS: &[&str] = &[
     "settings-differ",
     "slow-disk",
     "slow-reads",
+    "two-histories",
     "versions",
 ];
 

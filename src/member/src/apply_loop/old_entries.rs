@@ -32,6 +32,14 @@ pub enum LoggedRequest {
 }
 
 impl LoggedRequest {
+    /// The id that the proposer has given the request.
+    pub(crate) fn id(&self) -> u64 {
+        match self {
+            Self::V3(request) => request.header.as_ref().map_or(request.id, |header| header.id),
+            Self::V2(request) => request.id,
+        }
+    }
+
     /// Decodes the data of an entry.
     ///
     /// # Errors

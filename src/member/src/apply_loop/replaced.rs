@@ -66,7 +66,8 @@ impl ReplacedDatabase {
     fn close(self) {
         let Self { database, file } = self;
         drop(database);
-        if let Some(Err(error)) = file.as_deref().map(disk::shrink_gently) {
+        // An operator may be copying the file, or may have given it another name.
+        if let Some(Err(error)) = file.as_deref().filter(|file| !file.is_shared()).map(disk::shrink_gently) {
             // The file system frees the space all the same, when the last handle is closed.
             tracing::debug!(error = %error, "could not shrink a database that was replaced");
         }

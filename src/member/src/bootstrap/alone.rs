@@ -132,7 +132,7 @@ fn is_only_voter(membership: &Membership, own: MemberId) -> bool {
     voters.next().is_some_and(|voter| voter.id == own) && voters.next().is_none()
 }
 
-fn conf_change(entry: &raftpb::Entry) -> Option<raftpb::ConfChange> {
+pub(super) fn conf_change(entry: &raftpb::Entry) -> Option<raftpb::ConfChange> {
     let is_change = entry.r#type() == raftpb::EntryType::EntryConfChange;
     // It was decoded when it entered the log.
     is_change.then(|| raftpb::ConfChange::decode(entry.data()).expect("a configuration change in the log"))

@@ -23,6 +23,7 @@ use quorate_types::{ClusterId, MemberId};
 use serde::Serialize;
 
 use super::{initial_cluster, others};
+use crate::archiving;
 use crate::config::MemberConfig;
 use crate::ids;
 use crate::start::start_error::StartError;
@@ -57,9 +58,25 @@ pub async fn plan_restored(rt: &Rt, config: &MemberConfig) -> Result<FoundingPla
 
 /// Checks the flags, and asks the other members whether this one has been running before.
 pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartError> {
+    Ok(ask_others(rt, config).await?.0)
+}
+
+/// Plans the founding of a cluster without any data, which is refused beside that cluster's archive.
+pub(super) async fn plan_empty(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartError> {
+    let (founding, is_running) = ask_others(rt, config).await?;
+    // `--auto-join` has looked already. Without it, an archive that cannot be reached does not prevent a start.
+    if !is_running && !config.auto_join && archiving::has_data(rt, config, Some(founding.cluster_id)).await == Ok(true)
+    {
+        return Err(StartError::Archive(archiving::HAS_DATA.to_owned()));
+    }
+    Ok(founding)
+}
+
+/// The plan, with true if another founder runs already.
+async fn ask_others(rt: &Rt, config: &MemberConfig) -> Result<(FoundingPlan, bool), StartError> {
     initial_cluster::check_advertised(rt, config).await?;
     let founding = FoundingPlan::of(config)?;
-    let own = founding.own;
+    let (own, mut is_running) = (founding.own, false);
 
     // Unlike in etcd, all are asked at once, so that members that do not answer cost one second together.
     let asked = initial_cluster::urls_of_others(config).into_iter().map(|url| others::members(rt, url, ASK_LIMIT));
@@ -71,11 +88,11 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartE
             {
                 return Err(StartError::already_bootstrapped(own));
             }
-            Ok(_) => {}
+            Ok(cluster) => is_running |= cluster.id == founding.cluster_id,
             Err(reason) => tracing::debug!(reason, "asked a member whether this one has been running before"),
         }
     }
-    Ok(founding)
+    Ok((founding, is_running))
 }
 
 impl FoundingPlan {

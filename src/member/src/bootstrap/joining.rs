@@ -26,6 +26,7 @@ use futures_util::future::join_all;
 use quorate_raft::transport::{EtcdVersion, OLDEST_PEER};
 use quorate_runtime::{Rt, bug};
 use quorate_store::Member as StoredMember;
+use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId};
 
 use super::initial_cluster;
@@ -48,6 +49,8 @@ pub struct JoinPlan {
     pub cluster_id: ClusterId,
     /// The other members, as the list had them.
     pub others: Vec<StoredMember>,
+    /// The ids of the cluster's history, if they are known.
+    pub history: History,
 }
 
 /// Checks the flags, asks the other members, and finds this member's id.
@@ -62,7 +65,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<JoinPlan, StartError
     if cluster.members.iter().filter(|member| member.is_learner).count() > config.max_learners {
         return Err(StartError::TooManyLearners);
     }
-    Ok(JoinPlan { own, cluster_id: cluster.id, others })
+    Ok(JoinPlan { own, cluster_id: cluster.id, others, history: History::default() })
 }
 
 /// Finds the first list of members that matches the flags, and this member's id in it.

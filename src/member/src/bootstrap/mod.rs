@@ -22,7 +22,7 @@ mod alone;
 mod founding;
 mod initial_cluster;
 mod joining;
-mod others;
+pub(crate) mod others;
 mod peer_urls;
 #[cfg(test)]
 mod tests;
@@ -33,14 +33,17 @@ use quorate_proto::{raftpb, walpb};
 use quorate_raft::log::EntryId;
 use quorate_raft::node::{Node, NodeConfig, Patience};
 use quorate_raft::wal::{self, Recovered, SnapshotPosition, Wal, WalOptions};
-use quorate_runtime::disk::FileLock;
+use quorate_runtime::disk::{FileLock, remove_all};
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{Rt, bug, random, witness};
 use quorate_store::{Member as StoredMember, Store};
+use quorate_types::history::History;
 use quorate_types::{ClusterId, LogIndex, MemberId};
 
 use crate::apply_loop::testify;
 use crate::config::{ClusterState, MemberConfig};
+use crate::history::LogOutline;
+use crate::history::file::{self as history_file, HistoryFile};
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::etcd_db;
 use crate::mending::record::Record;
@@ -68,6 +71,11 @@ pub struct MemberData {
     /// Members that `--force-new-cluster` has removed from the cluster. The entries that say so are in the log, and are
     /// not applied yet.
     pub dropped: Vec<MemberId>,
+    /// After a restart: the members after the last committed entry, which the database may not have yet.
+    pub members: Vec<StoredMember>,
+    pub history: History,
+    /// `None` if the file cannot be opened.
+    pub history_file: Option<HistoryFile>,
     /// What the member remembers of its founding and its repairs.
     pub record: Record,
     /// Keeps other processes from using the directory.
@@ -111,7 +119,7 @@ async fn plan(rt: &Rt, config: &Arc<MemberConfig>, worker: &Arc<dyn Worker>) -> 
         return Ok(StartPlan::Restart);
     }
     match config.initial_cluster_state {
-        ClusterState::New => founding::plan(rt, config).await.map(StartPlan::Found),
+        ClusterState::New => founding::plan_empty(rt, config).await.map(StartPlan::Found),
         ClusterState::Existing => joining::plan(rt, config).await.map(StartPlan::Join),
     }
 }
@@ -119,6 +127,11 @@ async fn plan(rt: &Rt, config: &Arc<MemberConfig>, worker: &Arc<dyn Worker>) -> 
 /// Carries out `plan`. Blocking.
 fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, StartError> {
     let (found, lock) = data_dir::claim(rt, config)?;
+    if found == DirContent::Nothing && !(config.auto_join && matches!(plan, StartPlan::Found(_))) {
+        // The founders that the record names may be those of another history.
+        let forgotten = Record::change(rt, config, |record| record.founders.clear());
+        forgotten.map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
+    }
     let mut data = match (found, plan) {
         (DirContent::Member, _) => restart(rt, config, lock),
         (DirContent::Nothing, StartPlan::Found(founding)) => {
@@ -134,7 +147,12 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, S
     // The log may make promises from now on, so no founder may take this volume for an empty one any more.
     let started = Record::change(rt, config, |record| (record.volume, record.due) = (None, None));
     data.record = started.map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
+    data.history.note_founders(&data.record.founders);
     // A full disk must not keep a member from starting. The next start tries again.
+    let opened = HistoryFile::open(rt, config, (data.id, data.cluster_id));
+    if let Err(error) = opened.and_then(|file| data.history_file.insert(file).save(&data.history)) {
+        tracing::warn!(%error, "cannot write member/quorate.history");
+    }
     if let Err(error) = etcd_db::link(rt, &config.snap_dir()) {
         tracing::warn!(%error, "cannot create member/snap/db, which scripts for etcd look for");
     }
@@ -154,7 +172,8 @@ fn found_cluster(
     tell_start(config, own, cluster_id);
     let hard_state = batch.hard_state.unwrap_or_default();
     let log = RecoveredLog { wal, base: EntryId::default(), entries: batch.entries, hard_state };
-    assemble(rt, config, (own, cluster_id), store, log, lock)
+    let history = History::begin(store.revision().0, hard_state.commit(), 0);
+    Ok(MemberData { history, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
 }
 
 fn join_cluster(
@@ -163,13 +182,13 @@ fn join_cluster(
     joining: JoinPlan,
     lock: Box<dyn FileLock>,
 ) -> Result<MemberData, StartError> {
-    let JoinPlan { own, cluster_id, others } = joining;
+    let JoinPlan { own, cluster_id, others, history } = joining;
     let store = new_database(rt, config)?;
     let wal = Wal::create(rt.clone(), &config.wal_path(), metadata(own, cluster_id), wal_options(config))?;
     tell_start(config, own, cluster_id);
     let log =
         RecoveredLog { wal, base: EntryId::default(), entries: Vec::new(), hard_state: raftpb::HardState::default() };
-    Ok(MemberData { others, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
+    Ok(MemberData { others, history, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
 }
 
 fn tell_start(config: &MemberConfig, own: MemberId, cluster_id: ClusterId) {
@@ -198,6 +217,7 @@ fn new_database(rt: &Rt, config: &MemberConfig) -> Result<Store, StartError> {
         drop(left_over);
         rt.remove_file(&path).map_err(io)?;
     }
+    remove_all(&**rt, &history_file::path(config)).and_then(|()| rt.sync_dir(&config.member_dir())).map_err(io)?;
     Ok(Store::create(rt, &path, config.store_options())?)
 }
 
@@ -223,6 +243,8 @@ impl StoppedMember {
     /// Opens the data. Finishes what a crash has interrupted: a snapshot that was received takes effect, and the torn
     /// end of the log is cut off. The caller holds the directory's lock.
     pub fn open(rt: &Rt, config: &MemberConfig) -> Result<Self, StartError> {
+        // Tools open members on read-only disks, too.
+        let _ = etcd_db::link_equal_copy(rt, &config.snap_dir());
         incoming::settle(rt, config)?;
         let store = Store::open(rt, &config.database_path(), config.store_options())?;
         let durable = store.durable_index();
@@ -270,6 +292,16 @@ fn restart(rt: &Rt, config: &MemberConfig, lock: Box<dyn FileLock>) -> Result<Me
         return Err(StartError::Removed { id: found.id });
     }
     found.check_log_end(config)?;
+    let path = config.snap_dir().join("db");
+    if etcd_db::is_other_database(rt, &config.snap_dir())
+        .map_err(|source| DataDirError::Io { path: path.clone(), source })?
+    {
+        let what = "this is another database than quorate.redb beside it, which has the member's data. Move it out of the \
+                    directory. To use its data instead, also move `member` away, and run `quorateutl snapshot restore FILE \
+                    --skip-hash-check`";
+        return Err(StartError::Mismatch { path, what: what.to_owned() });
+    }
+    let mut history = recover_history(rt, config, &found)?;
     let last = found.last_index().0;
     let StoppedMember { id, cluster_id, store, wal, base, entries, mut hard_state } = found;
     let durable = store.durable_index();
@@ -293,7 +325,51 @@ fn restart(rt: &Rt, config: &MemberConfig, lock: Box<dyn FileLock>) -> Result<Me
             Vec::new()
         }
     };
-    Ok(MemberData { dropped, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
+    if !dropped.is_empty() {
+        history.branch(log.hard_state.commit());
+    }
+    let mut membership = store.membership();
+    let unapplied =
+        log.entries.iter().filter(|entry| (durable.0 + 1..=log.hard_state.commit()).contains(&entry.index()));
+    unapplied.filter_map(alone::conf_change).for_each(|change| _ = membership.apply(&change, config.max_learners));
+    let members = membership.members().to_vec();
+    Ok(MemberData { dropped, members, history, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
+}
+
+/// The saved history, with what the log and the database add to it.
+fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Result<History, StartError> {
+    let (owner, path) = ((found.id, found.cluster_id), history_file::path(config));
+    let io = |source| DataDirError::Io { path: path.clone(), source };
+    let saved = history_file::read(rt, config).map_err(io)?.filter(|(of, _)| *of == owner);
+    let saved = saved.map(|(_, history)| history).unwrap_or_default();
+    let (applied, last) = (found.store.applied(), found.last_index().0);
+    let commit = found.hard_state.commit().max(applied.0.0);
+    // Only a bootstrap or a restore writes term 1, whichever tool has made it.
+    let mut history = if found.hard_state.term() == 1 && commit == last && last > 0 {
+        History::begin(found.store.revision().0, last, if saved.id() == 0 { saved.parent() } else { 0 })
+    } else {
+        saved.up_to(if config.force_new_cluster { commit } else { last })
+    };
+    if history.end() < saved.end() {
+        // The log may get other entries at these indexes.
+        HistoryFile::open(rt, config, owner).and_then(|file| file.save(&history)).map_err(io)?;
+    }
+    // Without an id, the oldest entries are what tells this log from another one.
+    let whole = (history.id() == 0).then(|| LogOutline::read(rt, config)).filter(|(.., read)| read.is_ok());
+    let mut outline = whole.map(|(outline, ..)| outline).unwrap_or_default();
+    outline.cut_after(found.base.index);
+    found.entries.iter().for_each(|entry| outline.push(entry));
+    history.note_founders(&Record::read(rt, config).map_err(io)?.founders);
+    outline.add_to(&mut history, commit).map_err(|why| {
+        let what = format!(
+            "the WAL in {} is of another history than this directory: {why}. Check --wal-dir and the mounts. If both belong \
+             together, remove this file",
+            config.wal_path().display()
+        );
+        StartError::Mismatch { path: path.clone(), what }
+    })?;
+    history.reach(applied.0.0, applied.1.0);
+    Ok(history)
 }
 
 /// The log, with its content. `base` is the position before the first of `entries`.
@@ -349,6 +425,9 @@ fn assemble(
         fingerprint,
         others: Vec::new(),
         dropped: Vec::new(),
+        members: Vec::new(),
+        history: History::default(),
+        history_file: None,
         record: Record::default(),
         lock,
     })

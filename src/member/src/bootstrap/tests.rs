@@ -50,7 +50,12 @@ fn joining() -> JoinPlan {
         name: "m7".to_owned(),
         client_urls: Vec::new(),
     };
-    JoinPlan { own: JOINER, cluster_id: ClusterId(0x2d02_5cca_6233_67cb), others: vec![other] }
+    JoinPlan {
+        own: JOINER,
+        cluster_id: ClusterId(0x2d02_5cca_6233_67cb),
+        others: vec![other],
+        history: Default::default(),
+    }
 }
 
 fn boot_joiner(disk: &TestDisk) -> Result<MemberData, StartError> {

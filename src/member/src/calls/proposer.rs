@@ -95,7 +95,7 @@ impl Proposer {
         outcome.result = read.and_then(|read| {
             read.map_err(|error| {
                 if !matches!(error, StoreError::Closed { .. }) {
-                    self.stopping.fail_in("a read", &error);
+                    self.stopping.read_failed("a read", &error);
                 }
                 Error::Stopped
             })

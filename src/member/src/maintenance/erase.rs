@@ -18,7 +18,7 @@ use quorate_types::{Error, MemberId};
 use super::defragment::Defragmenter;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
-use crate::mending::record::kept_database;
+use crate::mending::aside;
 use crate::messages::{ApplyCommand, DefragmentError, RaftCommand};
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,8 +38,13 @@ impl Eraser {
         self.defragmenter.linearizer.linearize().await?;
         let last = *self.segments().await?.end();
         self.defragmenter.defragment().await?;
-        let removed = self.defragmenter.disk_room.on_worker(|rt, config| remove_all(&**rt, &kept_database(config)));
-        removed.await.map_err(|error| DefragmentError::Failed(format!("the damaged database: {error}").into()))?;
+        let removed = self
+            .defragmenter
+            .disk_room
+            .on_worker(|rt, config| aside::places(config).iter().try_for_each(|kept| remove_all(&**rt, kept)));
+        removed
+            .await
+            .map_err(|error| DefragmentError::Failed(format!("the files that were moved aside: {error}").into()))?;
         self.shed_to(last).await?;
         let why = match self.defragmenter.disk_room.on_worker(copies).await {
             Ok(copies) if copies.is_empty() => return Ok(()),
@@ -84,7 +89,7 @@ fn copies(rt: &Rt, config: &MemberConfig) -> io::Result<Vec<String>> {
     let places: [(_, &[&str]); 4] = [
         (config.data_dir.clone(), &["member.", "member-", "member_"]),
         (config.member_dir(), &["snap.", "wal."]),
-        (config.snap_dir(), &["snap.", "db.left-by-etcd"]),
+        (config.snap_dir(), &["snap.", "db.left-by-etcd", "db.kept"]),
         (config.wal_path(), &["log."]),
     ];
     // `--wal-dir`, or the target of a link, may have such a name too.

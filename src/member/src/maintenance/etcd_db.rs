@@ -41,17 +41,29 @@ pub fn find(rt: &Rt, snap_dir: &Path) -> io::Result<Option<PathBuf>> {
     Ok(is_etcds.then_some(path))
 }
 
+/// True if `db` is another database of Quorate than the one beside it.
+pub fn is_other_database(rt: &Rt, snap_dir: &Path) -> io::Result<bool> {
+    Ok(second_name::is_foreign(&**rt, &snap_dir.join(DATABASE))? && find(rt, snap_dir)?.is_none())
+}
+
+/// Makes `db` a link again if it is an equal file, as in a copy of the directory. Opening the database would make the two
+/// differ.
+pub fn link_equal_copy(rt: &Rt, snap_dir: &Path) -> io::Result<()> {
+    let is_equal = second_name::is_database(&**rt, &snap_dir.join("db"))
+        && !second_name::is_foreign(&**rt, &snap_dir.join(DATABASE))?;
+    if is_equal { link(rt, snap_dir) } else { Ok(()) }
+}
+
 /// Gives the database in `snap_dir` its second name, durably. A database that an etcd has left there is renamed. Call
 /// it only after the member's own files were found whole.
 pub fn link(rt: &Rt, snap_dir: &Path) -> io::Result<()> {
     let path = snap_dir.join("db");
     if find(rt, snap_dir)?.is_some() {
-        let kept = snap_dir.join(LEFT_BY_ETCD);
+        let kept = second_name::keep_as(&**rt, &path, LEFT_BY_ETCD)?;
         tracing::warn!(
             file = %kept.display(),
             "an etcd was started on this data directory, and has left a database that is not needed; remove it"
         );
-        rt.rename(&path, &kept)?;
     }
     // This replaces the symbolic link of an older release, and the second file in a copy of the directory.
     match second_name::give(&**rt, &snap_dir.join(DATABASE)) {

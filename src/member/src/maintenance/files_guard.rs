@@ -45,7 +45,16 @@ pub async fn guard(room: DiskRoom, stopping: Arc<StopSignal>) {
                  remove this member from the cluster and add it anew with an empty directory",
                 path.display()
             );
-            stopping.fail_for(if path == room.config.database_path() { Due::Repair } else { Due::Rejoin }, reason);
+            // The directory may be another volume now, so nothing about the old one is written into it.
+            let has_log = room.on_worker(|rt, config| Ok(data_dir::has_log(rt, &config.wal_path()))).await;
+            let may_go_on = room.config.initial_cluster.len() > 2 || matches!(has_log, Ok(Ok(true)));
+            if path == room.config.database_path() {
+                stopping.fail_for(Due::Repair, reason);
+            } else if room.config.allows(Due::Rejoin) && may_go_on {
+                stopping.fail_and_start_again(reason);
+            } else {
+                stopping.fail(reason);
+            }
         }
     }
 }

@@ -85,18 +85,20 @@ impl Reconfigurer {
         peer_urls: Vec<String>,
         is_learner: bool,
     ) -> Result<(StoredMember, Vec<StoredMember>), Error> {
-        self.add_as(ids::added_member_id(&peer_urls, self.rt.wall_now()), peer_urls, is_learner).await
+        self.add_as(ids::added_member_id(&peer_urls, self.rt.wall_now()), peer_urls, is_learner, false).await
     }
 
-    /// Adds a member like [`Reconfigurer::add`], with the given id.
+    /// Adds a member like [`Reconfigurer::add`], with the given id. A member that `replaces` one whose removal has just
+    /// passed the strict check is not checked again: a refusal would leave the cluster without both.
     pub async fn add_as(
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
         is_learner: bool,
+        replaces: bool,
     ) -> Result<(StoredMember, Vec<StoredMember>), Error> {
         let member = StoredMember { id, peer_urls, is_learner, name: String::new(), client_urls: Vec::new() };
-        if self.config.strict_reconfig_check {
+        if self.config.strict_reconfig_check && !replaces {
             rules::may_add(&self.health(), &member)?;
         }
         let change_type = match is_learner {

@@ -15,6 +15,13 @@ use crate::parts::MemberParts;
 pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refusal> {
     let (core, request) = (&parts.core, wire::decode::<JoinRequest>(body)?);
     let (config, JoinRequest { name, peer_urls, volume, .. }) = (&core.config, &request);
+    let admission =
+        |id: u64, members| Admission { cluster: core.cluster_id.0, id, members, history: core.history.lock().encode() };
+    let is_here = |member: &&StoredMember| member.peer_urls.iter().any(|url| peer_urls.contains(url));
+    let members = core.reader.view().members().to_vec();
+    if let Some(added) = members.iter().find(is_here).filter(|added| is_awaited(parts, &members, added)) {
+        return Ok(admission(added.id.0, members.clone()));
+    }
     if !config.auto_join {
         return Err(Refusal::NotHere("it runs without --auto-join".to_owned()));
     }
@@ -24,17 +31,20 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
     if let Some(error) = peer_urls.iter().find_map(|url| Url::parse(url).err()) {
         return Err(Refusal::Never(format!("a peer URL is not valid: {error}")));
     }
+    let is_listed_here = |own: &StoredMember| own.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url));
+    if config.force_new_cluster && members.iter().any(|own| own.id == core.own && !is_listed_here(own)) {
+        let why = "it was forced, and is still listed at its old peer URL: run `quoratectl member update` against it";
+        return Err(Refusal::NotNow(why.to_owned()));
+    }
     parts.linearizer.linearize().await.map_err(Refusal::no_majority)?;
     // The members are read before the call back. So none of them can be what that process has become since.
     let view = core.reader.view();
     let (members, id) = (view.members().to_vec(), ids::founding_member_id(peer_urls, &format!("volume {volume}")));
-    let admission = |id: u64, members| Admission { cluster: core.cluster_id.0, id, members };
     match members.iter().find(|member| member.id == id) {
         Some(added) if added.name.is_empty() => return Ok(admission(id.0, members)),
         None if !view.removed().contains(&id) => drop(view),
         _ => return Err(Refusal::Removed),
     }
-    let is_here = |member: &&StoredMember| member.peer_urls.iter().any(|url| peer_urls.contains(url));
     let (old, others): (Vec<_>, Vec<_>) = members.iter().partition(is_here);
     if let Some(namesake) = others.iter().find(|member| member.name == *name).or(old.get(1)) {
         return Err(Refusal::Never(format!(
@@ -44,7 +54,11 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
             namesake.peer_urls.join(",")
         )));
     }
-    if others.iter().filter(|member| member.is_learner).count() >= config.max_learners {
+    let learners = others.iter().filter(|member| member.is_learner).count();
+    let as_learner = learners < config.max_learners;
+    // It joins as a voter only if the quorum is then no larger than it is now.
+    let keeps_quorum = (others.len() - learners) % 2 == 0 || old.first().is_some_and(|old| !old.is_learner);
+    if !(as_learner || (request.wants_vote && keeps_quorum)) {
         return Err(Refusal::NotNow("the cluster has as many learners as --max-learners allows".to_owned()));
     }
     let is_it = |standing: &Standing| matches!(standing, Standing::Joining { volume: shown, .. } if shown == volume);
@@ -62,8 +76,17 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
         core.metrics.mending.count("member_removed");
         tracing::warn!(name, removed_member_id = %old.id, "removed a member that has lost its log, as it has asked");
     }
-    let (_, members) = parts.members.add_as(id, peer_urls.clone(), true).await?;
+    let (_, members) = parts.members.add_as(id, peer_urls.clone(), as_learner, !old.is_empty()).await?;
     core.metrics.mending.count("member_admitted");
-    tracing::info!(name, added_member_id = %id, ?peer_urls, "added a learner, as it has asked");
+    tracing::info!(name, added_member_id = %id, ?peer_urls, as_learner, "added a learner, as it has asked");
     Ok(admission(id.0, members))
+}
+
+/// True if an operator has added `added` as the second voter, and it has never served. There is no quorum without it, so it
+/// keeps its id. That is safe even if it has lost a log: each vote and each commit has needed this member too.
+fn is_awaited(parts: &MemberParts, members: &[StoredMember], added: &StoredMember) -> bool {
+    let (core, status) = (&parts.core, parts.core.status.raft());
+    let mut other_voters = members.iter().filter(|member| !member.is_learner && member.id != added.id);
+    let is_current = status.applied >= status.committed;
+    is_current && !added.is_learner && added.name.is_empty() && other_voters.all(|voter| voter.id == core.own)
 }

@@ -1,16 +1,23 @@
-//! Gives this member's state to a peer that repairs its database (`repair`), if a majority has the same state.
+//! Gives this member's state to a peer that repairs its database (`repair`).
+//!
+//! The member verifies all its data, and a majority of the voters must have the same hashes at one index. Voters that know
+//! of their own damage have no opinion. If they are too many for such a majority, all other voters must agree.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use quorate_runtime::sync::mpsc;
+use quorate_proto::etcdserverpb::AlarmType;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{bug, clock, pin, select, spawn};
 use quorate_store::{HashKv, Member as StoredMember, ReadError, SnapshotSource, View};
-use quorate_types::{Error, HumanBytes, Revision};
+use quorate_types::{Error, HumanBytes, MemberId, Revision};
 
+use super::repair::Answer;
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
 use crate::maintenance::corruption::ask::{self, HashAnswer, HashError, HashSource};
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
@@ -34,14 +41,22 @@ pub fn hashing_time(view: &View) -> Duration {
 /// Answers the request in `body`. The work ends when the receiver is dropped.
 pub fn answer(parts: &Arc<MemberParts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     let ((sender, pieces), parts) = (mpsc::channel(1), Arc::clone(parts));
+    let request = wire::decode::<RepairRequest>(&body);
+    let barrier = request.as_ref().ok().and_then(|request| Some(parts.core.barriers.expect(request.barrier?)));
     parts.core.rt.clone().spawn(Box::pin(async move {
-        send(&parts, &body, &sender).await;
+        send(&parts, Box::pin(async { prepare(&parts, request?, barrier).await }), &sender).await;
     }));
     pieces
 }
 
-async fn send(parts: &MemberParts, body: &[u8], sender: &mpsc::Sender<Bytes>) -> Option<()> {
-    let preparing = Box::pin(prepare(parts, body));
+type Prepared = Result<(Confirmation, Option<SavedSnapshot>), Refusal>;
+type Barrier = oneshot::Receiver<Arc<View>>;
+
+async fn send(
+    parts: &MemberParts,
+    preparing: impl Future<Output = Prepared>,
+    sender: &mpsc::Sender<Bytes>,
+) -> Option<()> {
     pin!(preparing);
     let prepared = loop {
         select! {
@@ -60,26 +75,28 @@ async fn send(parts: &MemberParts, body: &[u8], sender: &mpsc::Sender<Bytes>) ->
     Some(())
 }
 
-async fn prepare(parts: &MemberParts, body: &[u8]) -> Result<(Confirmation, Option<SavedSnapshot>), Refusal> {
-    let (core, request) = (&parts.core, wire::decode::<RepairRequest>(body)?);
+async fn prepare(parts: &MemberParts, request: RepairRequest, barrier: Option<Barrier>) -> Prepared {
+    let core = &parts.core;
     if request.cluster != core.cluster_id.0 {
         return Err(Refusal::NotHere("it belongs to another cluster".to_owned()));
     }
     if core.stopping.damage().is_some() {
         return Err(Refusal::NotNow("it is damaged itself".to_owned()));
     }
-    parts.linearizer.linearize().await.map_err(Refusal::no_majority)?;
-    let Some(asker) = core.reader.view().members().iter().find(|member| member.id.0 == request.id).cloned() else {
-        return Err(Refusal::Removed);
-    };
+    if let Some(barrier) = barrier {
+        return Ok((hashes(parts, &view_at(parts, barrier).await?).await?, None));
+    }
+    let find_asker = || core.reader.view().members().iter().find(|member| member.id.0 == request.id).cloned();
+    if find_asker().is_none() {
+        parts.linearizer.linearize().await.map_err(Refusal::no_majority)?;
+    }
+    let asker = find_asker().ok_or(Refusal::Removed)?;
     if request.wants_state {
         let is_it = |standing: &Standing| *standing == Standing::Repairing { id: request.id };
         wire::call_back(&core.rt, &asker.peer_urls, core.config.peer_dial_timeout(), is_it).await?;
     }
-    let view = core.reader.view();
-    let HashKv { hash, hash_revision, compact_revision, .. } = agreed_hash(parts, &view, &asker).await?;
-    let confirmation =
-        Confirmation { revision: hash_revision.0, compact_revision: compact_revision.0, hash, len_bytes: 0 };
+    let (view, mut confirmation) = agreed_state(parts, request).await?;
+    confirmation.history = core.history.lock().up_to(view.applied().0.0).encode();
     if !request.wants_state {
         return Ok((confirmation, None));
     }
@@ -98,32 +115,109 @@ fn unreadable(parts: &MemberParts, error: ReadError) -> Refusal {
     Refusal::NotNow(error.to_string())
 }
 
-/// The hash of `view`, if a majority of the voters has it too, without `asker`.
-async fn agreed_hash(parts: &MemberParts, view: &Arc<View>, asker: &StoredMember) -> Result<HashKv, Refusal> {
+async fn view_at(parts: &MemberParts, barrier: Barrier) -> Result<Arc<View>, Refusal> {
+    let view = clock::timeout(&*parts.core.rt, parts.core.config.request_timeout(), barrier).await;
+    view.ok().and_then(Result::ok).ok_or_else(|| Refusal::no_majority(Error::Timeout))
+}
+
+/// Reads and verifies all data of `view`.
+async fn hashes(parts: &MemberParts, view: &Arc<View>) -> Result<Confirmation, Refusal> {
+    let view = Arc::clone(view);
+    let hashed = spawn::run_on(&*parts.hasher.worker, move || {
+        view.check_row_count()?;
+        Ok((view.hash_kv(Revision(0))?, view.hash_beside_kv()?))
+    });
+    let (HashKv { hash, hash_revision, compact_revision, .. }, hash_beside_kv) =
+        hashed.await.unwrap_or_else(|_gone| Err(Error::Stopped.into())).map_err(|error| unreadable(parts, error))?;
+    let (revision, compact_revision) = (hash_revision.0, compact_revision.0);
+    Ok(Confirmation { revision, compact_revision, hash, hash_beside_kv, history: String::new(), len_bytes: 0 })
+}
+
+/// A voter with which this member can compare its state.
+struct Witness {
+    voter: StoredMember,
+    /// The URL at which it takes part in a barrier. etcd and release 0.3.0 tell only the hash of their v3 keys.
+    barrier_url: Option<String>,
+}
+
+/// The other voters that are not known to be damaged, and how many of them must agree.
+async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<Witness>, usize), Refusal> {
     let core = &parts.core;
-    let voters = || view.members().iter().filter(|member| !member.is_learner);
-    let (needed, mut agreeing) = (voters().count() / 2 + 1, voters().filter(|voter| voter.id == core.own).count());
-    let others: Vec<_> = voters().filter(|voter| voter.id != core.own && voter.id != asker.id).collect();
-    if agreeing + others.len() < needed {
+    let mut voters = Vec::from_iter(core.reader.view().members().iter().filter(|member| !member.is_learner).cloned());
+    let needed = voters.len() / 2 + 1 - voters.iter().filter(|voter| voter.id == core.own).count();
+    voters.retain(|voter| voter.id != core.own && voter.id.0 != request.id);
+    if voters.len() < needed {
         return Err(Refusal::Never("the other voters are too few for a majority".to_owned()));
     }
-    let hashed = Arc::clone(view);
-    let own = spawn::run_on(&*parts.hasher.worker, move || hashed.hash_kv(Revision(0)));
-    let own = async { own.await.unwrap_or_else(|_gone| Err(Error::Stopped.into())) };
-    let mut asked = FuturesUnordered::from_iter(others.into_iter().map(|voter| Box::pin(hash_of(parts, view, voter))));
-    let (own, mut answer) = quorate_runtime::join!(own, asked.next());
-    let own = own.map_err(|error| unreadable(parts, error))?;
-    while agreeing < needed && !bug!("healed-from-a-damaged-peer") {
-        let Some(theirs) = answer else {
-            return Err(Refusal::NotNow(format!(
-                "only {agreeing} of the {needed} voters of a majority confirm its state"
-            )));
-        };
-        let is_same = |theirs: HashAnswer| (theirs.compact_revision, theirs.hash) == (own.compact_revision.0, own.hash);
-        agreeing += usize::from(theirs.is_some_and(is_same));
-        answer = if agreeing < needed { asked.next().await } else { None };
+    let ask = |url| wire::standing(&core.rt, url, core.config.election_timeout());
+    let mut asking = Vec::new();
+    for voter in &voters {
+        asking.push(join_all(voter.peer_urls.iter().map(String::as_str).map(ask)));
     }
-    Ok(own)
+    let (mut witnesses, mut is_first) = (Vec::new(), true);
+    for (voter, answers) in voters.iter().zip(join_all(asking).await) {
+        let is_etcd = answers.iter().any(|answer| matches!(answer, Err(Refusal::NotHere(_))));
+        let witness = |barrier_url| Witness { voter: voter.clone(), barrier_url };
+        match voter.peer_urls.iter().zip(answers).find_map(|(url, answer)| Some((url, answer.ok()?))) {
+            Some((_, Standing::Repairing { id })) if id == voter.id.0 => is_first = false,
+            Some((_, Standing::Running(its))) if its.is_damaged && its.id == voter.id.0 => {
+                is_first &= request.id < its.id
+            }
+            Some((_, Standing::Running(its))) if its.history.is_empty() => witnesses.push(witness(None)),
+            Some((url, _)) => witnesses.push(witness(Some(url.clone()))),
+            None => witnesses.push(witness(voter.peer_urls.first().filter(|_| !is_etcd).cloned())),
+        }
+    }
+    // Damaged voters that are needed for the quorum leave one at a time.
+    let may_lower = request.is_damaged && (is_first || request.wants_state);
+    if witnesses.len() < needed && !may_lower {
+        return Err(Refusal::NotNow("another damaged member is repaired first".to_owned()));
+    }
+    let needed = needed.min(witnesses.len());
+    Ok((witnesses, needed))
+}
+
+/// A verified state on which enough voters agree.
+async fn agreed_state(parts: &MemberParts, request: RepairRequest) -> Result<(Arc<View>, Confirmation), Refusal> {
+    let (core, (witnesses, needed)) = (&parts.core, witnesses(parts, request).await?);
+    if needed == 0 || bug!("healed-from-a-damaged-peer") {
+        // Any committed state will do, and a quorum may need the repair first.
+        let view = core.reader.view();
+        return hashes(parts, &view).await.map(|own| (view, own));
+    }
+    let number = core.rt.random_u64() | 1;
+    let (barrier, question) = (core.barriers.expect(number), RepairRequest { barrier: Some(number), ..request });
+    let begin = async |witness: &Witness| {
+        Some(Answer::begin(&core.rt, &core.config, witness.barrier_url.as_ref()?, question).await)
+    };
+    let answers = join_all(witnesses.iter().map(begin)).await;
+    parts
+        .proposer
+        .propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(number))
+        .await
+        .map_err(Refusal::no_majority)?;
+    let view = view_at(parts, barrier).await?;
+    let own = hashes(parts, &view).await?;
+    let (mut asked, mut agreeing) = (FuturesUnordered::new(), 0);
+    for (witness, answer) in witnesses.iter().zip(answers) {
+        asked.push(Box::pin(async {
+            match answer {
+                Some(answer) => Some(answer.ok()?.confirmation().await.ok()?.0 == own),
+                None => hash_of(parts, &view, &witness.voter)
+                    .await
+                    .map(|its| (its.compact_revision, its.hash) == (own.compact_revision, own.hash)),
+            }
+        }));
+    }
+    while agreeing < needed {
+        let too_few = || {
+            Refusal::NotNow(format!("only {agreeing} of the {needed} other voters that are needed confirm its state"))
+        };
+        let agrees = asked.next().await.ok_or_else(too_few)?;
+        agreeing += usize::from(agrees == Some(true));
+    }
+    drop(asked);
+    Ok((view, own))
 }
 
 /// The hash that `voter` has for the revision of `view`.

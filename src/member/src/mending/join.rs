@@ -5,55 +5,90 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use quorate_runtime::disk::remove_all;
 use quorate_runtime::{Rt, bug, mark, witness};
+use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId};
 
 use super::record::Record;
-use super::waiting::{self, Mender, PATIENCE, Rounds};
+use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
+use super::{aside, holdings};
+use crate::archiving;
 use crate::bootstrap::{self, FoundingPlan, JoinPlan};
 use crate::config::{ClusterState, MemberConfig};
+use crate::start::data_dir;
 use crate::stopping::Due;
 
 /// A member of a cluster dials its peers several times within this many election timeouts.
 const LISTENS_FOR: u32 = 2;
 
+/// The pause after the archive has prevented a founding. Its requests may be billed.
+const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
+
 type Standings = [(String, Result<Standing, Refusal>)];
 
-/// Returns how to join, or `None` if the member is to found the cluster. `trouble` is what is wrong with the files that
-/// it has; `None` if it has none.
-pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result<Option<JoinPlan>, Refusal> {
+/// How the start goes on.
+pub enum Next {
+    /// Restart with the files, or found the cluster if there are none.
+    Start,
+    Join(JoinPlan),
+    /// Another volume has appeared.
+    LookAgain,
+}
+
+/// The number of the volume, and whether it has a log. Blocking.
+fn volume_now(rt: &Rt, config: &MemberConfig) -> Option<(Option<u64>, bool)> {
+    Some((Record::read(rt, config).ok()?.volume, data_dir::has_log(rt, &config.wal_path()).ok()?))
+}
+
+/// `trouble` is what is wrong with the files that the member has; `None` if it has none.
+pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result<Next, Refusal> {
     let (rt, config) = (mender.rt, &mender.config);
     let may_found = trouble.is_none() && config.initial_cluster_state == ClusterState::New;
     let founding = FoundingPlan::of(config).ok().filter(|_| may_found);
     let mut rounds = Rounds::new(rt, trouble.as_ref().map(|_| PATIENCE));
     let (mut trouble, mut record) = (trouble, with_a_volume(mender, false).await?);
-    let began_at = rt.mono_now();
+    let had_log = trouble.is_some() && mender.on_disk(volume_now).await.is_some_and(|(_, has_log)| has_log);
+    let held = if trouble.is_some() { mender.on_disk(holdings::read).await? } else { History::default() };
+    let (began_at, mut archive_looked) = (rt.mono_now(), None);
     loop {
         let volume = record.volume.expect("it was drawn");
+        let has_changed = async || mender.on_disk(volume_now).await != Some((Some(volume), had_log));
         mender.lobby.show(Some(Standing::Joining { volume, founds: founding.as_ref().map(|plan| plan.cluster_id.0) }));
         let standings = mender.ask_around(&record.peers).await;
         let last_call = mender.lobby.callers().into_values().fold(began_at, Ord::max);
         let is_uncalled = rt.mono_now() - last_call >= LISTENS_FOR * config.election_timeout();
-        if let Some(plan) = &founding
-            && let Some(founders) = founders(config, plan, volume, &standings, is_uncalled)
-        {
+        let founders = founding.as_ref().and_then(|plan| founders(config, plan, volume, &standings, is_uncalled));
+        let mut refusals = Vec::new();
+        // A founder that runs has looked at the archive before, and may have written to it since.
+        if founders.is_some() && !standings.iter().any(|(_, standing)| matches!(standing, Ok(Standing::Running(_)))) {
+            archive_looked.take_if(|(at, _)| rt.mono_now() - *at >= ARCHIVE_PAUSE);
+            if archive_looked.is_none() {
+                let found = Box::pin(archiving::has_data(rt, config, None)).await;
+                let why = found.map_or_else(Some, |has_data| has_data.then(|| archiving::HAS_DATA.to_owned()));
+                archive_looked = why.map(|why| (rt.mono_now(), Refusal::NotNow(why)));
+            }
+            refusals.extend(archive_looked.iter().map(|(_, why)| ("--archive".to_owned(), why.clone())));
+        }
+        if has_changed().await {
+            return Ok(Next::LookAgain);
+        }
+        if let Some((plan, founders)) = founding.as_ref().zip(founders).filter(|_| refusals.is_empty()) {
             mender.change(|record| record.founders = founders).await.map_err(Refusal::Never)?;
             witness::recovers(plan.own.0, 1, 0, 0);
             mark!("founded_with_all");
             tracing::info!(founders = config.initial_cluster.len(), "founding the cluster: no founder had any data");
-            return Ok(None);
+            return Ok(Next::Start);
         }
-        let mut refusals = Vec::new();
         for (url, standing) in standings {
             let admitted = match standing {
-                Ok(Standing::Running { .. }) => ask(mender, &url, volume, &mut trouble).await,
-                Ok(_) => Err(Refusal::NotNow("it has no data either".to_owned())),
+                Ok(Standing::Running { .. }) => ask(mender, &url, volume, &held, &mut trouble).await,
+                Ok(_) => Err(Refusal::NotNow("it waits to join or for a repair itself".to_owned())),
                 Err(why) => Err(why),
             };
             match admitted {
-                Ok(Some(admission)) => return enter(mender, admission, trouble.is_some()).await.map(Some),
+                Ok(Some(_)) if has_changed().await => return Ok(Next::LookAgain),
+                Ok(Some(admission)) => return enter(mender, admission, trouble.is_some()).await.map(Next::Join),
                 Ok(None) => return Err(Refusal::Removed),
                 // The id of this volume is used up.
                 Err(Refusal::Removed) => {
@@ -86,7 +121,7 @@ fn founders(
     let mut is_any_used = false;
     for standing in standings.iter().filter_map(|(_, standing)| standing.as_ref().ok()) {
         match standing {
-            Standing::Running { founders, .. } if founders.contains(&volume) => return Some(founders.clone()),
+            Standing::Running(its) if its.founders.contains(&volume) => return Some(its.founders.clone()),
             Standing::Joining { volume, founds } if *founds == Some(plan.cluster_id.0) => drop(empty.insert(*volume)),
             Standing::Joining { .. } => {}
             Standing::Running { .. } | Standing::Repairing { .. } => is_any_used = true,
@@ -101,57 +136,64 @@ async fn ask(
     mender: &Mender<'_>,
     url: &str,
     volume: u64,
+    held: &History,
     trouble: &mut Option<(Due, String)>,
 ) -> Result<Option<Admission>, Refusal> {
     let (rt, config) = (mender.rt, &mender.config);
     let (name, peer_urls) = (config.name.clone(), config.advertise_peer_urls.clone());
     let cluster_token = config.initial_cluster_token.clone();
-    let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true };
+    let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true, wants_vote: config.auto_promote };
     let limit: Duration = 2 * config.request_timeout();
     let is_here = |urls: &[String]| urls.iter().any(|url| trial.peer_urls.contains(url));
-    let members = wire::join(rt, url, &trial, limit).await?.members;
+    let prove = |admission: &Admission| holdings::prove(held, &History::decode(&admission.history).unwrap_or_default());
+    let offer = wire::join(rt, url, &trial, limit).await?;
+    let is_known_here = offer.members.iter().any(|member| is_here(&member.peer_urls));
     if let Some((due, reason)) = trouble {
-        if *due == Due::AskIfRemoved && !members.iter().any(|member| is_here(&member.peer_urls)) {
+        if *due == Due::AskIfRemoved && !is_known_here {
             return Ok(None);
         }
-        // From here on the old member may be gone, and its files may be removed in part.
+        // The files of a clone name the peers of its original.
+        let is_in_flags = |url: &String| config.initial_cluster.iter().any(|(_, urls)| urls.contains(url));
+        if !is_known_here
+            && !offer.members.iter().flat_map(|member| &member.peer_urls).any(is_in_flags)
+            && !bug!("clone-taken-for-its-original")
+        {
+            return Err(Refusal::NotHere("its cluster is not the one in --initial-cluster".to_owned()));
+        }
+        prove(&offer)?;
+        // From here on the old member may be gone, and its files may be moved in part.
         *due = Due::Rejoin;
         let due = Some((Due::Rejoin, reason.clone()));
         mender.change(|record| record.due = due).await.map_err(Refusal::Never)?;
     }
-    let asked: Vec<_> = members.into_iter().filter(|member| member.peer_urls.iter().any(|of| of == url)).collect();
+    let asked: Vec<_> =
+        offer.members.into_iter().filter(|member| member.peer_urls.iter().any(|of| of == url)).collect();
     if !asked.is_empty() && !bootstrap::is_compatible(rt, config, &asked, false).await {
         return Err(Refusal::NotNow("the cluster has no version yet, or one that this program does not speak".into()));
     }
-    wire::join(rt, url, &JoinRequest { is_trial: false, ..trial }, limit).await.map(Some)
+    let admission = wire::join(rt, url, &JoinRequest { is_trial: false, ..trial }, limit).await?;
+    prove(&admission).map(|()| Some(admission))
 }
 
 /// Makes the directory empty for the new member.
 async fn enter(mender: &Mender<'_>, admission: Admission, has_files: bool) -> Result<JoinPlan, Refusal> {
-    let Admission { cluster, id, mut members } = admission;
+    let Admission { cluster, id, mut members, history } = admission;
     if has_files {
         let cleared = mender.on_disk(clear).await;
-        cleared.map_err(|error| Refusal::Never(format!("the old files cannot be removed: {error}")))?;
+        cleared.map_err(|error| Refusal::Never(format!("the old files cannot be moved aside: {error}")))?;
         let now_secs = mender.rt.wall_now().unix_secs();
         mender.change(move |record| record.finish(now_secs)).await.map_err(Refusal::Never)?;
     }
     witness::recovers(id, 0, 0, 0);
     tracing::info!(local_member_id = %MemberId(id), "joining the cluster as a learner with a new id");
     members.retain(|member| member.id.0 != id);
-    Ok(JoinPlan { own: MemberId(id), cluster_id: ClusterId(cluster), others: members })
+    let history = History::decode(&history).filter(|history| history.id() != 0).unwrap_or_default().up_to(0);
+    Ok(JoinPlan { own: MemberId(id), cluster_id: ClusterId(cluster), others: members, history })
 }
 
 fn clear(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
-    let (wal, snap) = (config.wal_path(), config.snap_dir());
-    if rt.exists(&wal)? {
-        for name in rt.list_dir(&wal)?.iter().filter(|name| name.contains(".wal")) {
-            remove_all(&**rt, &wal.join(name))?;
-        }
-        rt.sync_dir(&wal)?;
-    }
     // A snapshot and the new database will be about this large, if the values are not compressed.
     let old_bytes = rt.metadata(&config.database_path()).map_or(0, |file| file.len_bytes);
-    waiting::set_database_aside(rt, config, 2 * old_bytes + 2 * config.wal_segment_bytes)?;
-    rt.list_dir(&snap)?.iter().try_for_each(|name| remove_all(&**rt, &snap.join(name)))?;
-    rt.sync_dir(&snap)
+    aside::move_member(rt, config)?;
+    aside::make_room(rt, config, 2 * old_bytes)
 }

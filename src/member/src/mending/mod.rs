@@ -12,11 +12,16 @@
 //! | `start` | a starting member | decides what to mend |
 //! | `repair`, `give` | a starting member, a running one | replace a database beside a whole log |
 //! | `join`, `admit` | a starting member, a running one | found a cluster, or replace a member that has no log |
+//! | `holdings`, `aside` | a starting member | find out what its files hold, and move them aside for a successor |
+//! | `barriers` | running members | let members compare their states at one index |
 //! | `lobby`, `wire` | both | what a starting member answers, and the requests between members |
 //! | `record` | both | the file that carries all this over a restart |
 
 pub(crate) mod admit;
+pub(crate) mod aside;
+pub(crate) mod barriers;
 pub(crate) mod give;
+mod holdings;
 mod join;
 pub(crate) mod lobby;
 pub(crate) mod monitor;

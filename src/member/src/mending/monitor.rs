@@ -7,14 +7,14 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_runtime::mark;
+use quorate_runtime::{clock, mark};
 use quorate_store::HashKv;
 use quorate_types::{MemberId, Revision};
 
 use super::give::hashing_time;
 use super::record::Record;
-use super::repair::Answer;
-use super::wire::{Confirmation, OWN_PROMOTION, RepairRequest};
+use super::repair::{self, Answer};
+use super::wire::{Confirmation, OWN_PROMOTION, RepairRequest, Running};
 use crate::config::AutoRepair;
 use crate::maintenance::corruption::ask;
 use crate::parts::MemberParts;
@@ -33,14 +33,38 @@ const DRAIN: Duration = Duration::from_millis(500);
 /// A learner that is not promoted says so after this many tries, and again after as many.
 const TRIES_TO_WARNING: u32 = 60;
 
+/// What this member tells a peer that asks what it is.
+pub fn standing(parts: &MemberParts) -> Running {
+    let core = &parts.core;
+    let serves = *parts.ready.borrow() && core.status.leader().is_some();
+    Running {
+        founders: parts.record.founders.clone(),
+        promises: core.status.promises.borrow().clone().into_iter().collect(),
+        id: core.own.0,
+        history: core.history.lock().encode(),
+        serves_with: core.reader.view().members().iter().filter(|_| serves).map(|member| member.id.0).collect(),
+        is_damaged: core.stopping.damage().is_some(),
+    }
+}
+
 /// Waits for damage, and leaves once a majority has confirmed that it can repair it. Until then this member serves what
-/// it can, and votes.
+/// it can, and votes. A member that cannot be repaired stops when a read meets the damage.
 pub async fn repair_damage(parts: &MemberParts) {
     let core = &parts.core;
     let reason = core.stopping.until_damage().await;
     core.metrics.mending.is_damaged.set(1);
     tracing::error!(reason, "found damage in the database");
-    while core.config.allows(Due::Repair) {
+    let has_company = || {
+        let voters = core.reader.view().conf_state().voters.clone();
+        voters.len() > 2 || !voters.contains(&core.own.0)
+    };
+    loop {
+        if !core.config.allows(Due::Repair) || !has_company() {
+            match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
+                Ok(reason) => return core.stopping.fail_for(Due::Repair, reason),
+                Err(clock::Elapsed) => continue,
+            }
+        }
         if confirmation(parts).await.is_some() {
             return leave(parts, reason).await;
         }
@@ -113,11 +137,14 @@ async fn disarm(parts: &MemberParts, accused: &[MemberId]) {
 /// The first confirmation of a state that a majority of the others has.
 async fn confirmation(parts: &MemberParts) -> Option<Confirmation> {
     let core = &parts.core;
-    let request = RepairRequest { cluster: core.cluster_id.0, id: core.own.0, wants_state: false, reads_packed: true };
+    let is_damaged = core.stopping.damage().is_some();
+    let request = RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_damaged, ..RepairRequest::default() };
     let peers = ask::peers_of(&core.reader.view(), core.own);
+    let is_own = |confirmation: &Confirmation| repair::judge(&core.history.get(), confirmation).is_ok();
     for url in peers.into_iter().flat_map(|peer| peer.urls) {
         match Answer::to(&core.rt, &core.config, &url, request).await {
-            Ok((confirmation, _)) => return Some(confirmation),
+            Ok((confirmation, _)) if is_own(&confirmation) => return Some(confirmation),
+            Ok(_) => {}
             Err(why) => tracing::debug!(url, reason = %why, "a peer cannot repair this member now"),
         }
     }

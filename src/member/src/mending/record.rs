@@ -26,6 +26,8 @@ pub struct Record {
     pub due: Option<(Due, String)>,
     /// The peer URLs of the other members when that work became due.
     pub peers: Vec<String>,
+    /// The peer URLs of a cluster of another history that has taken this member for one of its own.
+    pub rivals: Vec<String>,
     /// The `--auto-join-instance` with which this member has served last.
     pub instance: String,
     /// When this member was last mended, in seconds since 1970, oldest first.

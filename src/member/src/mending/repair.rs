@@ -16,11 +16,13 @@ use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalErr
 use quorate_runtime::disk::{File, OpenMode, remove_all};
 use quorate_runtime::{Rt, clock, mark};
 use quorate_store::{ImportOutcome, StoreError, import_snapshot};
+use quorate_types::history::History;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
 use sha2::{Digest as _, Sha256};
 
-use super::waiting::{self, Mender, PATIENCE, Rounds};
+use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Confirmation, REPAIR_PATH, Refusal, RepairRequest, Standing};
+use super::{aside, holdings};
 use crate::bootstrap::wal_options;
 use crate::config::MemberConfig;
 use crate::peers::peer_http::PeerConnection;
@@ -36,13 +38,15 @@ pub struct WholeLog {
     pub cluster: u64,
     /// False if the other voters that it names are too few for a majority.
     pub has_company: bool,
+    /// The index of its newest snapshot record.
+    base: u64,
 }
 
 impl WholeLog {
     /// Reads all records, and changes nothing. Blocking.
     pub fn examine(rt: &Rt, config: &MemberConfig) -> Result<Self, WalError> {
         let (mut ids, mut newest, mut commit, mut changes) = (walpb::Metadata::default(), None, 0, Vec::new());
-        wal::visit_records(rt, &config.wal_path(), |record| match record {
+        wal::verify_records(rt, &config.wal_path(), |record| match record {
             LoggedRecord::Metadata(metadata) => ids = metadata,
             LoggedRecord::HardState(state) => commit = state.commit(),
             LoggedRecord::Snapshot(snapshot) => newest = Some(snapshot),
@@ -63,7 +67,12 @@ impl WholeLog {
             }
         }
         let id = ids.node_id();
-        Ok(Self { id, cluster: ids.cluster_id(), has_company: !voters.contains(&id) || voters.len() > 2 })
+        Ok(Self {
+            id,
+            cluster: ids.cluster_id(),
+            base: newest.index(),
+            has_company: !voters.contains(&id) || voters.len() > 2,
+        })
     }
 }
 
@@ -84,6 +93,11 @@ impl<'a> Answer<'a> {
         url: &str,
         request: RepairRequest,
     ) -> Result<(Confirmation, Self), Refusal> {
+        Self::begin(rt, config, url, request).await?.confirmation().await
+    }
+
+    /// Sends `request` to the member at `url`, and waits until that member has begun to answer.
+    pub async fn begin(rt: &'a Rt, config: &MemberConfig, url: &str, request: RepairRequest) -> Result<Self, Refusal> {
         let silence_max = config.request_timeout();
         let asking = async {
             let mut connection = PeerConnection::dial(rt, url, config.peer_dial_timeout()).await?;
@@ -93,16 +107,20 @@ impl<'a> Answer<'a> {
         if status != StatusCode::OK {
             return Err(Refusal::of_status(status));
         }
-        let mut answer = Self { rt, connection, body, arrived: BytesMut::new(), silence_max };
+        Ok(Self { rt, connection, body, arrived: BytesMut::new(), silence_max })
+    }
+
+    /// Waits for the confirmation. The state follows it.
+    pub async fn confirmation(mut self) -> Result<(Confirmation, Self), Refusal> {
         loop {
-            match answer.arrived.iter().position(|byte| *byte == b'\n') {
-                Some(0) => answer.arrived.advance(1),
+            match self.arrived.iter().position(|byte| *byte == b'\n') {
+                Some(0) => self.arrived.advance(1),
                 Some(end) => {
-                    let confirmed: Result<_, Refusal> = wire::decode(&answer.arrived.split_to(end + 1))?;
-                    return Ok((confirmed?, answer));
+                    let confirmed: Result<_, Refusal> = wire::decode(&self.arrived.split_to(end + 1))?;
+                    return Ok((confirmed?, self));
                 }
-                None if answer.arrived.len() > PIECE_BYTES => return Err(Refusal::NotNow("no confirmation".into())),
-                None => answer.wait_for_more().await?,
+                None if self.arrived.len() > PIECE_BYTES => return Err(Refusal::NotNow("no confirmation".into())),
+                None => self.wait_for_more().await?,
             }
         }
     }
@@ -136,12 +154,13 @@ async fn in_time<T, E: ToString>(
 pub async fn repair(mender: &Mender<'_>, log: WholeLog, known: &[String]) -> Result<(), Refusal> {
     let (rt, began_at) = (mender.rt, mender.rt.mono_now());
     mender.lobby.show(Some(Standing::Repairing { id: log.id }));
+    let held = mender.on_disk(holdings::read).await?;
     let mut rounds = Rounds::new(rt, Some(PATIENCE));
     loop {
         let mut refusals = Vec::new();
         for (url, standing) in mender.ask_around(known).await {
             let fetched = match standing {
-                Ok(_) => fetch(mender, &url, log).await,
+                Ok(_) => fetch(mender, &url, log, &held).await,
                 Err(why) => Err(why),
             };
             match fetched {
@@ -167,12 +186,38 @@ fn work_files(config: &MemberConfig) -> [PathBuf; 2] {
     ["repair.snap.db", "incoming-repair.redb"].map(|name| config.snap_dir().join(name))
 }
 
+/// Refuses the state of another history than `held`. Returns true if it is proven to be of that history, and false if a side
+/// has no id yet. The state may be older than `held`, because the WAL stays.
+pub fn judge(held: &History, confirmation: &Confirmation) -> Result<bool, Refusal> {
+    let Some(theirs) = History::decode(&confirmation.history) else { return Ok(false) };
+    if held.conflict(&theirs).is_some() {
+        holdings::prove(held, &theirs)?;
+    }
+    match holdings::prove(&held.up_to(theirs.end().0), &theirs) {
+        Err(_) if held.id() == 0 || theirs.id() == 0 => Ok(false),
+        proven => proven.map(|()| true),
+    }
+}
+
 /// Receives the state of the member at `url`, and builds a database from it.
-async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog) -> Result<ImportOutcome, Refusal> {
-    let request = RepairRequest { cluster: log.cluster, id: log.id, wants_state: true, reads_packed: true };
-    let (Confirmation { len_bytes, .. }, answer) = Answer::to(mender.rt, &mender.config, url, request).await?;
+async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) -> Result<ImportOutcome, Refusal> {
+    let request = RepairRequest {
+        cluster: log.cluster,
+        id: log.id,
+        wants_state: true,
+        reads_packed: true,
+        is_damaged: true,
+        barrier: None,
+    };
+    let (confirmation, answer) = Answer::to(mender.rt, &mender.config, url, request).await?;
+    let (len_bytes, reached) =
+        (confirmation.len_bytes, History::decode(&confirmation.history).map(|theirs| theirs.end().0));
+    let is_proven = judge(held, &confirmation)?;
+    if reached.is_some_and(|index| index < log.base) {
+        return Err(Refusal::NotNow("its state is older than this member's WAL".to_owned()));
+    }
     tracing::info!(from = url, size = %HumanBytes(len_bytes), "fetching a state on which a majority agrees");
-    let received = receive(mender, answer, len_bytes).await;
+    let received = receive(mender, answer, len_bytes, is_proven).await;
     mender
         .on_disk(move |rt, config| {
             let [snapshot, database] = work_files(config);
@@ -195,7 +240,7 @@ fn own_disk(error: io::Error) -> Refusal {
     Refusal::Never(format!("its state cannot be written to this member's volume: {error}"))
 }
 
-async fn receive(mender: &Mender<'_>, mut answer: Answer<'_>, len_bytes: u64) -> Result<(), Refusal> {
+async fn receive(mender: &Mender<'_>, mut answer: Answer<'_>, len_bytes: u64, is_proven: bool) -> Result<(), Refusal> {
     let opened = mender.on_disk(move |rt, config| {
         let files = work_files(config);
         files.iter().try_for_each(|file| remove_all(&**rt, file))?;
@@ -205,10 +250,11 @@ async fn receive(mender: &Mender<'_>, mut answer: Answer<'_>, len_bytes: u64) ->
             let (needed, free) = (HumanBytes(len_bytes), HumanBytes(free_bytes));
             return Err(io::Error::other(format!("the snapshot alone needs {needed}, and {free} are free")));
         }
-        // A majority has the state, so the damaged file may go if the snapshot and the new database need its room.
+        // The damaged file may go for a proven successor, if the snapshot and the new database need its room.
         let needed_bytes = len_bytes.saturating_add(old_bytes.max(len_bytes / 4) * 3 / 2);
-        if free_bytes < needed_bytes {
-            waiting::set_database_aside(rt, config, needed_bytes)?;
+        if free_bytes < needed_bytes && is_proven {
+            aside::move_database(rt, config)?;
+            aside::make_room(rt, config, needed_bytes)?;
         }
         rt.open(&files[0], OpenMode::CreateNew)
     });
@@ -238,16 +284,17 @@ fn install(rt: &Rt, config: &MemberConfig, state: ImportOutcome) -> Result<(), S
     let base = wal::newest_snapshot(rt, &dir, LogIndex(u64::MAX)).map_err(text)?.unwrap_or(SnapshotPosition::START);
     let (mut wal, log) = Wal::open(rt.clone(), &dir, base, LogIndex(0), wal_options(config)).map_err(text)?;
     let (index, term) = (state.index.0, state.term.0);
-    if index < log.hard_state.commit().max(base.index.0) {
+    // If the log has the state's last entry, it must keep those after it: this member may have confirmed them.
+    let is_in_log = log.entries.iter().any(|entry| (entry.index(), entry.term()) == (index, term))
+        || (state.index, state.term) == (base.index, base.term);
+    if !is_in_log && index <= log.hard_state.commit().max(base.index.0) {
         return Err(format!(
             "the majority is at entry {index}, behind this member's log: it was restored or rolled back"
         ));
     }
     let io = |error: io::Error| format!("{}: {error}", config.snap_dir().display());
-    waiting::set_database_aside(rt, config, 0).map_err(io)?;
-    // If the log has the state's last entry, it must keep those after it: this member may have confirmed them.
-    let is_in_log = log.entries.iter().any(|entry| (entry.index(), entry.term()) == (index, term));
-    if !is_in_log && index > base.index.0 {
+    aside::move_database(rt, config).map_err(io)?;
+    if !is_in_log {
         mark!("repair_overtakes_the_log");
         if log.hard_state.term() < term {
             let hard_state = raftpb::HardState { term: Some(term), vote: Some(0), ..log.hard_state };

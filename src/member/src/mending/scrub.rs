@@ -58,7 +58,10 @@ async fn database(parts: &MemberParts, worker: &dyn Worker) -> Result<(), StoreE
         (pass, took) = slice.await.map_err(|_gone| StoreError::Poisoned)??;
         rt.sleep((took * PAUSE_FACTOR).max(PAUSE_MIN)).await;
     }
-    Ok(())
+    // The v2 keys can be checked only as a whole, in one view.
+    let reader = parts.core.reader.clone();
+    let hashed = spawn::run_on(&*parts.hasher.worker, move || reader.view().hash_beside_kv().map(drop));
+    hashed.await.map_err(|_gone| StoreError::Poisoned)?
 }
 
 /// True if the log is whole.
@@ -84,9 +87,11 @@ async fn log(parts: &MemberParts) -> bool {
 /// The place of the first damage in the log, and its description.
 async fn fault_in_log(parts: &MemberParts) -> Option<((PathBuf, u64), String)> {
     let (rt, dir) = (parts.core.rt.clone(), parts.core.config.wal_path());
-    let error = spawn::run_on(&*parts.hasher.worker, move || wal::visit_records(&rt, &dir, drop)).await.ok()?.err()?;
+    let error = spawn::run_on(&*parts.hasher.worker, move || wal::verify_records(&rt, &dir, drop)).await.ok()?.err()?;
     let (place, what) = match &error {
         WalError::Damaged { file, offset_bytes, reason } => ((file.clone(), *offset_bytes), reason.as_str()),
+        WalError::IndexGap { file, offset_bytes, .. } => ((file.clone(), *offset_bytes), "an entry is missing"),
+        WalError::MetadataMismatch { file, offset_bytes } => ((file.clone(), *offset_bytes), "the metadata differ"),
         WalError::ChainBroken { file, .. } => ((file.clone(), 0), "crc mismatch"),
         WalError::MissingSegment { found, .. } => ((found.clone(), 0), "the segment before it is missing"),
         _ => return None,

@@ -6,15 +6,15 @@ use quorate_raft::transport::Carrier;
 use quorate_raft::wal::WalError;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::FileLock;
+use quorate_store::ReadError;
 use quorate_types::MemberId;
 
-use super::join;
+use super::join::{self, Next};
 use super::lobby::Lobby;
 use super::record::Record;
 use super::repair::{self, WholeLog};
 use super::waiting::Mender;
 use super::wire::Refusal;
-use crate::bootstrap::JoinPlan;
 use crate::config::{AutoRepair, MemberConfig};
 use crate::parts::MemberParts;
 use crate::start::data_dir::{self, DataDirError};
@@ -43,25 +43,39 @@ pub async fn start(
         return start(None).await;
     }
     let mender = Mender { rt, config: Arc::new(config.clone()), lobby, worker: rt.worker("mend") };
-    let plan = match mender.on_disk(look).await? {
-        Found::Nothing => None,
-        Found::Empty => Box::pin(mend(&mender, None, None)).await?,
-        Found::Trouble(due, reason) => Box::pin(mend(&mender, Some((due, reason)), None)).await?,
-    };
-    let error = match start(plan).await {
-        Ok(parts) => return Ok(parts),
-        Err(error) => error,
-    };
-    let trouble = match (due_after(config, &error), &error) {
-        (Some(due), _) => (due, error.to_string()),
-        // A peer may have shown that the log has gone back.
-        (None, StartError::Mismatch { .. }) => match mender.on_disk(look).await? {
-            Found::Trouble(due, reason) => (due, reason),
-            Found::Nothing | Found::Empty => return Err(error),
-        },
-        (None, _) => return Err(error),
-    };
-    start(Box::pin(mend(&mender, Some(trouble), Some(error))).await?).await
+    // The error of a start with these files, and what would help. A second error stands.
+    let mut failed = None;
+    loop {
+        let is_second = failed.is_some();
+        let next = match (failed.take(), mender.on_disk(look).await?) {
+            (Some((trouble, error)), _) => Box::pin(mend(&mender, Some(trouble), Some(error))).await?,
+            (None, Found::Nothing) => Next::Start,
+            (None, Found::Empty) => Box::pin(mend(&mender, None, None)).await?,
+            (None, Found::Trouble(due, reason)) => Box::pin(mend(&mender, Some((due, reason)), None)).await?,
+        };
+        let plan = match next {
+            Next::Start => None,
+            Next::Join(plan) => Some(plan),
+            Next::LookAgain => {
+                tracing::info!("the data directory has changed while this member waited; looking at it again");
+                continue;
+            }
+        };
+        let error = match start(plan).await {
+            Err(error) if !is_second => error,
+            started => return started,
+        };
+        let trouble = match (due_after(config, &error), &error) {
+            (Some(due), _) => (due, error.to_string()),
+            // A peer may have shown that the log has gone back.
+            (None, StartError::Mismatch { .. }) => match mender.on_disk(look).await? {
+                Found::Trouble(due, reason) => (due, reason),
+                Found::Nothing | Found::Empty => return Err(error),
+            },
+            (None, _) => return Err(error),
+        };
+        failed = Some((trouble, error));
+    }
 }
 
 enum Found {
@@ -99,10 +113,12 @@ fn is_damage(error: &WalError) -> bool {
 /// What would help after a start that has failed with `error`, if the settings allow it.
 fn due_after(config: &MemberConfig, error: &StartError) -> Option<Due> {
     let due = match error {
-        StartError::Store(error) if error.is_damage() => Due::Repair,
+        StartError::Store(error) | StartError::Unhashed(ReadError::Damaged(error)) if error.is_damage() => Due::Repair,
         StartError::DataDir(DataDirError::Incomplete { present, .. }) if *present == config.wal_path() => Due::Repair,
         // The database is older than the log that was kept for it.
-        StartError::Wal(WalError::StartsLater { .. } | WalError::MarkNotFound { .. }) => Due::Repair,
+        StartError::Wal(WalError::StartsLater { .. } | WalError::MarkNotFound { .. } | WalError::IndexGap { .. }) => {
+            Due::Repair
+        }
         StartError::Inconsistent(_) if config.auto_repair == AutoRepair::Diverged => Due::Repair,
         StartError::Wal(error) if is_damage(error) => Due::Rejoin,
         StartError::DataDir(DataDirError::Incomplete { .. }) | StartError::AlreadyBootstrapped { .. } => Due::Rejoin,
@@ -112,13 +128,13 @@ fn due_after(config: &MemberConfig, error: &StartError) -> Option<Due> {
     config.allows(due).then_some(due)
 }
 
-/// Mends `trouble`, or finds the cluster for an empty directory. Returns how to join, if the member is new.
+/// Mends `trouble`, or finds the cluster for an empty directory.
 /// `error` is that of a start that has just failed, and stands if there is nothing to try.
 async fn mend(
     mender: &Mender<'_>,
     trouble: Option<(Due, String)>,
     error: Option<StartError>,
-) -> Result<Option<JoinPlan>, StartError> {
+) -> Result<Next, StartError> {
     // Only the first sentence: the advice after it is for a member that does not mend itself.
     let trouble = trouble.map(|(due, reason)| (due, reason.split(". ").next().unwrap_or_default().to_owned()));
     let _lock = mender.on_disk(lock).await?;
@@ -128,7 +144,7 @@ async fn mend(
     };
     mender.lobby.show(None);
     let why = match mended {
-        Ok(plan) => return Ok(plan),
+        Ok(next) => return Ok(next),
         Err(why) => why,
     };
     if let (Refusal::NotHere(_), Some(error)) = (&why, error) {
@@ -151,7 +167,7 @@ async fn mend(
     Err(StartError::Mismatch { path: mender.config.data_dir.clone(), what })
 }
 
-async fn mend_files(mender: &Mender<'_>, due: Due, reason: &str) -> Result<Option<JoinPlan>, Refusal> {
+async fn mend_files(mender: &Mender<'_>, due: Due, reason: &str) -> Result<Next, Refusal> {
     let (config, now_secs) = (&mender.config, || mender.rt.wall_now().unix_secs());
     let record = mender.change(|_| {}).await.map_err(Refusal::Never)?;
     let mut due = due;
@@ -171,7 +187,7 @@ async fn mend_files(mender: &Mender<'_>, due: Due, reason: &str) -> Result<Optio
                     Ok(()) => {
                         let now_secs = now_secs();
                         let finished = mender.change(move |record| record.finish(now_secs)).await;
-                        return finished.map(|_| None).map_err(Refusal::Never);
+                        return finished.map(|_| Next::Start).map_err(Refusal::Never);
                     }
                 }
             }

@@ -1,18 +1,16 @@
 //! What `repair` and `join` share: the files, the members to ask, and the pauses between two rounds of asking.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::disk::remove_all;
 use quorate_runtime::spawn::{self, Worker};
 
 use super::lobby::Lobby;
-use super::record::{self, Record};
+use super::record::Record;
 use super::wire::{self, Refusal, Standing};
 use crate::config::MemberConfig;
 
@@ -87,23 +85,4 @@ impl Rounds {
         rt.sleep(ROUND_PAUSE).await;
         Ok(())
     }
-}
-
-/// Takes the database out of its place, durably. It is kept for examination if `needed_bytes` are free beside it.
-pub fn set_database_aside(rt: &Rt, config: &MemberConfig, needed_bytes: u64) -> io::Result<()> {
-    let (database, kept) = (config.database_path(), record::kept_database(config));
-    remove_all(&**rt, &config.snap_dir().join("db"))?;
-    if rt.exists(&database)? {
-        remove_all(&**rt, &kept)?;
-        let has_room =
-            rt.free_space_bytes(&config.snap_dir())? >= needed_bytes.saturating_add(config.wal_segment_bytes);
-        if has_room && rt.rename(&database, &kept).is_ok() {
-            tracing::info!(file = %kept.display(), "the old database is kept aside; remove it when you no longer need it");
-        } else {
-            rt.remove_file(&database)?;
-            tracing::warn!("the old database was removed, because there is no room to keep it");
-        }
-    }
-    rt.sync_dir(&config.snap_dir())?;
-    rt.sync_dir(&config.member_dir())
 }

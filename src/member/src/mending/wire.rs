@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::Error;
+use quorate_types::history::History;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -31,8 +32,29 @@ pub enum Standing {
     Joining { volume: u64, founds: Option<u64> },
     /// It has the log of this member, and waits for a database.
     Repairing { id: u64 },
-    /// It runs as a member. `promises` are those of `promises::Promises`.
-    Running { founders: Vec<u64>, promises: Vec<(u64, (u64, u64))> },
+    /// It runs as a member.
+    Running(Running),
+}
+
+/// What a running member tells of itself. Release 0.3.0 has only the first two fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Running {
+    pub founders: Vec<u64>,
+    /// See `promises::Promises`.
+    pub promises: Vec<(u64, (u64, u64))>,
+    pub id: u64,
+    pub history: String,
+    /// The members of its cluster, if it is ready and has a leader.
+    pub serves_with: Vec<u64>,
+    pub is_damaged: bool,
+}
+
+impl Running {
+    /// `None` for a release that has no history.
+    pub fn history(&self) -> Option<History> {
+        History::decode(&self.history)
+    }
 }
 
 /// Asks to become a learner, in the place of the member with the same peer URL if there is one.
@@ -44,6 +66,9 @@ pub struct JoinRequest {
     pub volume: u64,
     /// Check everything, and change nothing.
     pub is_trial: bool,
+    /// The member will ask for its promotion.
+    #[serde(default)]
+    pub wants_vote: bool,
 }
 
 /// The id for a volume, and the members.
@@ -52,10 +77,12 @@ pub struct Admission {
     pub cluster: u64,
     pub id: u64,
     pub members: Vec<StoredMember>,
+    #[serde(default)]
+    pub history: String,
 }
 
 /// Asks for a state on which a majority agrees.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct RepairRequest {
     pub cluster: u64,
     pub id: u64,
@@ -64,14 +91,24 @@ pub struct RepairRequest {
     /// The state may come as a packed snapshot.
     #[serde(default)]
     pub reads_packed: bool,
+    /// The member that asks knows that its database is damaged, so its state is no opinion.
+    #[serde(default)]
+    pub is_damaged: bool,
+    /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it has begun to answer.
+    #[serde(default)]
+    pub barrier: Option<u64>,
 }
 
-/// A state that a majority of the voters has, without the member that asks.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+/// A state that was verified and compared; see `give`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirmation {
     pub revision: i64,
     pub compact_revision: i64,
     pub hash: u32,
+    #[serde(default)]
+    pub hash_beside_kv: u32,
+    #[serde(default)]
+    pub history: String,
     /// The size of the snapshot; 0 if none follows.
     pub len_bytes: u64,
 }
@@ -131,6 +168,13 @@ pub async fn standing(rt: &Rt, url: &str, limit: Duration) -> Result<Standing, R
     call(rt, url, Method::GET, STANDING_PATH, Bytes::new(), limit).await
 }
 
+/// Asks the processes at `urls` what they are. Returns those that run as members.
+pub async fn running<'a>(rt: &Rt, urls: &'a [String], limit: Duration) -> Vec<(&'a String, Running)> {
+    let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
+    let running = |(url, answer)| if let Ok(Standing::Running(running)) = answer { Some((url, running)) } else { None };
+    urls.iter().zip(answers).filter_map(running).collect()
+}
+
 /// Asks the member at `url` for admission.
 pub async fn join(rt: &Rt, url: &str, request: &JoinRequest, limit: Duration) -> Result<Admission, Refusal> {
     call(rt, url, Method::POST, JOIN_PATH, encode(request), limit).await?
@@ -173,16 +217,29 @@ pub async fn call_back(
 }
 
 /// Asks the members at `urls` whether the member `id` has promised more than its log has: `(term, last index)`. Returns
-/// the reason to believe so.
-pub async fn broken_promise(rt: &Rt, urls: &[String], limit: Duration, id: u64, log: (u64, u64)) -> Option<String> {
-    let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
-    urls.iter().zip(answers).find_map(|(url, answer)| {
-        let Ok(Standing::Running { promises, .. }) = answer else { return None };
-        let (_, (term, index)) = promises.into_iter().find(|(member, promised)| *member == id && *promised > log)?;
-        Some(format!(
+/// the reason to believe so. Only promises in this member's `history` count. The flag is false if the peer may be of
+/// another one.
+pub async fn broken_promise(
+    rt: &Rt,
+    urls: &[String],
+    limit: Duration,
+    id: u64,
+    log: (u64, u64),
+    history: &History,
+) -> Option<(bool, String)> {
+    let accusations = running(rt, urls, limit).await.into_iter().filter_map(|(url, running)| {
+        let theirs = running.history().filter(|_| !quorate_runtime::bug!("replaced-without-a-proof"));
+        let (_, (term, index)) = running.promises.into_iter().find(|(member, promised)| *member == id && *promised > log)?;
+        let reason = format!(
             "this member's log has gone back: it ends in term {} at entry {}, and {url} has heard it in term {term}, up to \
              entry {index}. Was its volume rolled back?",
             log.0, log.1
-        ))
-    })
+        );
+        match theirs {
+            Some(theirs) if history.conflict(&theirs).is_some() => None,
+            Some(theirs) => Some((history.id() != 0 || theirs.contains(history), reason)),
+            None => Some((true, reason)),
+        }
+    });
+    accusations.max()
 }

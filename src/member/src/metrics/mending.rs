@@ -14,6 +14,8 @@ pub struct MendingMetrics {
     pub is_damaged: IntGauge,
     /// When this member's files were last replaced.
     pub mended_at_secs: IntGauge,
+    /// 1 while peers are refused for their history.
+    pub(crate) refuses_history: IntGauge,
     scrubbed_at_secs: IntGauge,
     steps: IntCounterVec,
 }
@@ -38,6 +40,10 @@ impl MendingMetrics {
             scrubbed_at_secs: gauge(
                 "quorate_last_scrub_timestamp_seconds",
                 "When the last whole pass over this member's files ended without damage; 0 before the first.",
+            ),
+            refuses_history: gauge(
+                "quorate_history_conflict",
+                "1 while this member refuses peers whose data are of another history.",
             ),
             steps,
         }

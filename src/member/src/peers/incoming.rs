@@ -155,6 +155,7 @@ pub fn switch(rt: &Rt, config: &MemberConfig, index: LogIndex) -> io::Result<Opt
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
+    quorate_store::second_name::release(&**rt, &config.database_path())?;
     rt.rename(&database_path(&config.snap_dir(), index), &config.database_path())?;
     quorate_store::second_name::follow(&**rt, &config.database_path());
     rt.sync_dir(&config.snap_dir())?;

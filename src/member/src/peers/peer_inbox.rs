@@ -14,7 +14,9 @@ use quorate_runtime::sync::mpsc;
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_store::{StoreOptions, StoreReader};
 use quorate_types::MemberId;
+use quorate_types::history::History;
 
+use crate::history::OwnHistory;
 use crate::metrics::Metrics;
 use crate::peers::incoming::{self, BuildError, SnapshotSlot};
 use crate::stopping::{StopReason, StopSignal};
@@ -61,6 +63,7 @@ pub struct PeerInbox {
     pub worker: Arc<dyn Worker>,
     pub metrics: Metrics,
     pub stopping: Arc<StopSignal>,
+    pub history: Arc<OwnHistory>,
 }
 
 impl Inbox for PeerInbox {
@@ -126,6 +129,14 @@ impl Inbox for PeerInbox {
         // `snapshot_slot` would stay taken, and no other snapshot could ever be received.
         let taken = spawn::spawn_with_result(&*self.rt, taking);
         Box::pin(async move { taken.await.unwrap_or_else(|_dropped| Err("the member stops".to_owned())) })
+    }
+
+    fn history(&self) -> History {
+        self.history.get()
+    }
+
+    fn other_history(&self, urls: &str) {
+        self.history.note_refused(urls);
     }
 
     fn unreachable(&self, peer: MemberId) {

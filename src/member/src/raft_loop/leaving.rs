@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_proto::raftpb;
-use quorate_proto::raftpb::ConfChangeType;
+use quorate_proto::raftpb::{ConfChangeType, MessageType};
 use quorate_raft::node::Node;
 use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
@@ -19,6 +19,7 @@ use quorate_runtime::sync::oneshot;
 use quorate_types::{LogIndex, MemberId};
 
 use super::RaftLoop;
+use crate::history::CHOOSE;
 use crate::raft_loop::held::HeldChange;
 use crate::stopping::{Due, StopReason};
 
@@ -62,8 +63,39 @@ impl RaftLoop {
         }
     }
 
+    /// Stops this member, and returns true, if `message` shows that its own log or its leader's has lost entries.
+    pub(super) fn stops_at(&self, message: &raftpb::Message) -> bool {
+        if let Some(last) = self.node.went_back(message) {
+            self.on_gone_back(message, last);
+            return true;
+        }
+        // Raft takes committed entries for equal without a look. Handshakes miss a fork that begins on open connections.
+        let (applied, term) = self.applied;
+        let is_forked = message.term() > term.0
+            && match message.r#type() {
+                MessageType::MsgApp => {
+                    let entries = message.entries.iter().map(|entry| (entry.index(), entry.term()));
+                    entries
+                        .chain([(message.index(), message.log_term())])
+                        .any(|(index, of)| index <= applied.0 && of > term.0)
+                }
+                // A leader of several voters gives a read index only when it has committed an entry of its own term.
+                MessageType::MsgReadIndexResp => message.index() <= applied.0 && !self.raft_status.is_learner,
+                _ => false,
+            };
+        if !is_forked || bug!("peers-known-by-their-ids-alone") {
+            return false;
+        }
+        self.context.stopping.fail(format!(
+            "the leader {} has another history: it lacks entry {applied} of term {term}, which this member has applied. Was a \
+             majority rolled back? {CHOOSE}",
+            MemberId(message.from())
+        ));
+        true
+    }
+
     /// Stops this member, because `heartbeat` shows that its log has lost what it had confirmed.
-    pub(super) fn on_gone_back(&self, heartbeat: &raftpb::Message, last: LogIndex) {
+    fn on_gone_back(&self, heartbeat: &raftpb::Message, last: LogIndex) {
         let (commit, term) = (heartbeat.commit(), heartbeat.term());
         // The last sentence is etcd's, which operators search for.
         let reason = format!(

@@ -14,6 +14,7 @@
 //! | `v2` | lets v2 keys expire |
 //! | `auto_compaction` | compacts without being asked |
 //! | `mending` | reads all files, leaves for a repair, and asks for this learner's promotion |
+//! | `history` | saves the history, and compares it with the peers' |
 //! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
 //! | `defragment` | defragments once after the start, if the settings say so |
 
@@ -24,6 +25,7 @@ use quorate_runtime::sync::watch;
 use quorate_runtime::{join, select};
 
 use crate::backup::BackupResponder;
+use crate::history::{self, file::HistoryFile};
 use crate::leases::LeaseRevoker;
 use crate::maintenance::auto_compaction::AutoCompactor;
 use crate::maintenance::corruption::CorruptionMonitor;
@@ -150,17 +152,21 @@ pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>) {
 }
 
 /// Spawns the task that finds damage and acts on it. `flush_worker` is the one that writes the database.
-pub fn spawn_mending(parts: &Arc<MemberParts>, flush_worker: Arc<dyn Worker>) {
+pub fn spawn_mending(parts: &Arc<MemberParts>, flush_worker: Arc<dyn Worker>, history_file: Option<HistoryFile>) {
     let (rt, parts) = (&parts.core.rt, Arc::clone(parts));
     parts.core.metrics.mending.mended_at_secs.set(parts.record.mended_at.last().map_or(0, |at| at.cast_signed()));
     rt.spawn(Box::pin(async move {
         let scrubbing = async {
             if let Some(interval) = parts.core.config.scrub_interval {
-                scrub::run(&parts, flush_worker, interval).await;
+                scrub::run(&parts, Arc::clone(&flush_worker), interval).await;
             }
         };
         let (damage, divergence) = (monitor::repair_damage(&parts), monitor::repair_divergence(&parts));
-        let all = Box::pin(async { join!(scrubbing, damage, divergence, monitor::promote_itself(&parts)) });
+        let keeping = Box::pin(history::monitor::keep(&parts.core, history_file, &*flush_worker));
+        let yielding = Box::pin(history::monitor::yield_to_rivals(&parts));
+        let all = Box::pin(async {
+            join!(keeping, yielding, scrubbing, damage, divergence, monitor::promote_itself(&parts))
+        });
         select! {
             biased;
             () = parts.core.stopping.asked() => {}

@@ -13,7 +13,7 @@ use crate::start::data_dir::DataDirError;
 /// The reason why a member cannot start. Nothing was changed, unless a variant says so.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A file that the archive needs cannot be read.
+    /// A file that the archive needs cannot be read, or the archive has data that an empty cluster would hide.
     #[error("--archive: {0}")]
     Archive(String),
     /// The data directory cannot be used.

@@ -147,7 +147,7 @@ impl V2Handler {
             V2ReadError::Refused(error) => error,
             V2ReadError::Store(error) => {
                 if !self.stopping.is_asked() {
-                    self.stopping.fail_in("a read of a v2 key", &error);
+                    self.stopping.read_failed("a read of a v2 key", &error);
                 }
                 v2::Error { code: ErrorCode::RaftInternal, cause: Error::Stopped.to_string(), index: 0 }
             }

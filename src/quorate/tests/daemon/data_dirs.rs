@@ -271,3 +271,23 @@ fn tools_of_other_users_leave_files_that_the_member_can_use_on_a_shared_volume()
         }
     }
 }
+
+#[test]
+fn a_saved_database_that_was_moved_to_db_is_never_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    write_a_key(dir.path());
+    // Such a copy has two equal files in place of the link.
+    sh(dir.path(), "cp data/member/snap/db saved.db; mv data old; cp -r old data");
+    assert_has_the_key(start(dir.path()));
+    sh(dir.path(), "rm -r data");
+    serving(&mut start(dir.path()));
+    sh(dir.path(), "cp saved.db moved.db; mv moved.db data/member/snap/db");
+    assert!(refusal(dir.path(), &[]).contains("is another database"));
+
+    sh(dir.path(), "mv data/member/snap/db moved.db");
+    let mut daemon = start(dir.path());
+    let address = serving(&mut daemon);
+    sh(dir.path(), "mv moved.db data/member/snap/db");
+    assert!(send(&address, "POST", "/v3/maintenance/defragment", "{}").0.starts_with("HTTP/1.1 200"));
+    sh(dir.path(), "cmp saved.db data/member/snap/db.kept");
+}

@@ -103,7 +103,7 @@ fn stream<B>(transport: &Transport, request: &Request<B>, rest: &str) -> Respons
 
 fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<StreamBody, (StatusCode, &'static str)> {
     let local = &transport.local;
-    headers::check_compatible(headers, &local.config).map_err(|text| (StatusCode::PRECONDITION_FAILED, text))?;
+    local.check_sender(headers).map_err(|text| (StatusCode::PRECONDITION_FAILED, text))?;
     let invalid_path = (StatusCode::NOT_FOUND, "invalid path");
     let (kind, from) = rest.split_once('/').ok_or(invalid_path)?;
     let kind = [StreamKind::Message, StreamKind::MsgApp].into_iter().find(|known| known.name() == kind);
@@ -148,8 +148,7 @@ where
     let local = &transport.local;
     let result = async {
         if !bug!("cluster-id-checked-on-streams-only") {
-            headers::check_compatible(request.headers(), &local.config)
-                .map_err(|text| (StatusCode::PRECONDITION_FAILED, text))?;
+            local.check_sender(request.headers()).map_err(|text| (StatusCode::PRECONDITION_FAILED, text))?;
         }
         learn_sender(transport, request.headers());
         let from = headers::text(request.headers(), &headers::FROM).unwrap_or("").to_owned();
@@ -185,7 +184,7 @@ where
     if request.method() != Method::POST {
         return wrong_method("POST");
     }
-    if let Err(text) = headers::check_compatible(request.headers(), &transport.local.config) {
+    if let Err(text) = transport.local.check_sender(request.headers()) {
         return finish_post(transport, Err((StatusCode::PRECONDITION_FAILED, text.to_owned())));
     }
     learn_sender(transport, request.headers());

@@ -30,6 +30,8 @@ pub const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 /// Says that the sender is a member of Quorate.
 pub const QUORATE: HeaderName = HeaderName::from_static("x-quorate");
 
+/// The history of the sender.
+pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-quorate-history");
 /// Says that the reader of a stream also reads packed snapshots.
 pub const READS_PACKED: HeaderName = HeaderName::from_static("x-quorate-reads-packed");
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_proto::raftpb;
 use quorate_runtime::BoxFuture;
 use quorate_types::MemberId;
+use quorate_types::history::History;
 
 /// Raft's queue is full. The message is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,6 +64,16 @@ pub trait Inbox: Send + Sync + 'static {
     fn is_stranger(&self, _id: MemberId) -> bool {
         true
     }
+
+    /// This member's history, which each request to a peer carries.
+    #[doc(hidden)]
+    fn history(&self) -> History {
+        History::default()
+    }
+
+    /// Reports that a process with these peer URLs, separated by commas, was refused for its history.
+    #[doc(hidden)]
+    fn other_history(&self, _urls: &str) {}
 
     /// Reports that a message to `peer` was lost, or may have been.
     fn unreachable(&self, peer: MemberId);

@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use quorate_proto::raftpb;
 use quorate_runtime::Rt;
+use quorate_runtime::bug;
 use quorate_runtime::spawn::Worker;
 use quorate_types::MemberId;
+use quorate_types::history::History;
 
 use super::frames::Carrier;
-use super::headers::OwnHeaders;
+use super::headers::{self, OwnHeaders};
 use super::inbox::{Full, Inbox};
 use super::old_form::unwrap_entries;
 use super::settings::TransportConfig;
@@ -90,6 +92,32 @@ impl LocalMember {
         }
         unwrap_entries(&mut message.entries);
         self.inbox.deliver(message).map_err(|Full| "Raft's queue is full, or the member stops")
+    }
+
+    /// Adds this member's history to a request for a peer.
+    pub(super) fn with_history<B>(&self, mut request: http::Request<B>) -> http::Request<B> {
+        // Simulated members may leave it out, as etcd does.
+        if quorate_runtime::tunable!("history-headers", 1_u64) == 0 {
+            return request;
+        }
+        let history = self.inbox.history().encode().try_into().expect("digits and punctuation are a valid header");
+        request.headers_mut().insert(headers::HISTORY, history);
+        request
+    }
+
+    /// Checks the cluster, the release and the history of a request's sender. The error is the text of the refusal.
+    pub(super) fn check_sender(&self, sent: &http::HeaderMap) -> Result<(), &'static str> {
+        headers::check_compatible(sent, &self.config)?;
+        let Some(theirs) = headers::text(sent, &headers::HISTORY).and_then(History::decode) else { return Ok(()) };
+        let (own, from) =
+            (self.inbox.history(), headers::text(sent, &headers::FROM).and_then(headers::parse_member_id));
+        // A member that a forced start has left behind is refused later, and so learns of its removal.
+        let is_removed = || !own.is_unrelated_to(&theirs) && from.is_some_and(|from| self.inbox.is_removed(from));
+        if own.conflict(&theirs).is_none() || is_removed() || bug!("peers-known-by-their-ids-alone") {
+            return Ok(());
+        }
+        self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
+        Err("another history")
     }
 
     /// Checks that a posted message is for this member, and that its sender was not removed from the cluster.

@@ -88,7 +88,8 @@ async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &mut raftpb::
         let encoded = Bytes::from(message.encode_to_vec());
         let sent_bytes = encoded.len();
         let body = RequestBody::Whole(encoded);
-        let request = peer.local().headers.post(&url, PATH_POST, "application/protobuf", body);
+        let request =
+            peer.local().with_history(peer.local().headers.post(&url, PATH_POST, "application/protobuf", body));
         let answer = connection.call(peer.rt(), request, peer.local().read_limit()).await?;
         check_answer(peer, connection, answer).await?;
         Ok(sent_bytes)

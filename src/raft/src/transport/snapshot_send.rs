@@ -101,7 +101,7 @@ async fn post(peer: &Peer, message: &raftpb::Message, body: Box<dyn SnapshotBody
         let path = if body.is_packed() { PATH_PACKED_SNAPSHOT } else { PATH_SNAPSHOT };
         let upload = Upload::new(head.freeze(), body, local.worker().clone(), progress.clone());
         let body = RequestBody::Upload(Box::new(upload));
-        let request = local.headers.post(&url, path, "application/octet-stream", body);
+        let request = local.with_history(local.headers.post(&url, path, "application/octet-stream", body));
         let answer = select! {
             biased;
             answer = connection.call_patiently(request) => answer?,

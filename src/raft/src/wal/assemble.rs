@@ -90,6 +90,8 @@ pub(super) struct Assembler {
     /// The term of the entry at `from`, if the log has that entry.
     term_at_from: Option<Term>,
     from_found: bool,
+    /// True after the crc record that begins a segment. The metadata must follow.
+    awaits_metadata: bool,
     /// Set if a snapshot beyond `from` has replaced the log since the last entry. The entry after that snapshot does
     /// not continue the entries that were kept.
     replaced_by: Option<SnapshotPosition>,
@@ -119,7 +121,12 @@ impl Assembler {
 
     /// Adds the next record, which was found at `at`. Returns an error if the record breaks a rule of the log.
     pub(super) fn on_record(&mut self, record: Record, at: RecordLocation<'_>) -> Result<(), WalError> {
+        let is_second = std::mem::replace(&mut self.awaits_metadata, record.kind == Some(RecordType::Crc));
         match record.kind {
+            Some(kind) if is_second && kind != RecordType::Metadata => {
+                Err(at.damaged("no metadata follow the crc record"))
+            }
+            Some(RecordType::Crc) if !record.data.is_empty() => Err(at.damaged("a crc record holds data")),
             Some(RecordType::Metadata) => self.on_metadata(record.data, at),
             Some(RecordType::Entry) => self.on_entry(record.data, at),
             Some(RecordType::State) => self.on_state(record.data, at),
@@ -227,7 +234,7 @@ impl Assembler {
         Ok(())
     }
 
-    fn drop_entries_from(&mut self, index: LogIndex) {
+    pub(super) fn drop_entries_from(&mut self, index: LogIndex) {
         let kept = self.entries.partition_point(|entry| index_of(entry) < index);
         self.entries.truncate(kept);
     }

@@ -73,7 +73,7 @@ use quorate_types::{LogIndex, Term};
 
 pub use entries::EntryReader;
 pub use error::WalError;
-pub use recover::{LoggedRecord, exists, newest_snapshot, read_all, visit_records};
+pub use recover::{LoggedRecord, exists, newest_snapshot, read_all, verify_records, visit_records};
 pub use writer::Wal;
 
 #[deprecated(note = "renamed to `FilePosition`")]

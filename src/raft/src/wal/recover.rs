@@ -110,8 +110,27 @@ pub enum LoggedRecord {
 
 /// Gives all records in `dir` to `visit`, in their order. Writes nothing, and keeps nothing in memory. Returns the torn
 /// end of the log, if there is one.
-pub fn visit_records(rt: &Rt, dir: &Path, mut visit: impl FnMut(LoggedRecord)) -> Result<Option<TornTail>, WalError> {
+pub fn visit_records(rt: &Rt, dir: &Path, visit: impl FnMut(LoggedRecord)) -> Result<Option<TornTail>, WalError> {
+    visit_with(rt, dir, None, visit)
+}
+
+/// Visits the records like [`visit_records`], and checks them with the code that [`Wal::open`] uses.
+#[doc(hidden)]
+pub fn verify_records(rt: &Rt, dir: &Path, visit: impl FnMut(LoggedRecord)) -> Result<Option<TornTail>, WalError> {
+    visit_with(rt, dir, Some(Assembler::new(None)), visit)
+}
+
+fn visit_with(
+    rt: &Rt,
+    dir: &Path,
+    mut rules: Option<Assembler>,
+    mut visit: impl FnMut(LoggedRecord),
+) -> Result<Option<TornTail>, WalError> {
     let (mut reader, ending) = walk_all(rt, dir, |record, at| {
+        if let Some(rules) = &mut rules {
+            rules.on_record(Record { data: record.data.clone(), ..record }, at)?;
+            rules.drop_entries_from(LogIndex(0));
+        }
         let Record { kind: Some(kind), data, .. } = record else {
             return Err(at.damaged("the record is of no known type (a newer one?)"));
         };

@@ -26,6 +26,13 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
             Some((start, end)) => say(format!("  from {start}\n  to   {end}"))?,
             None => say("  has no complete snapshot".to_owned())?,
         }
+        let history = archive.history(series.id).await?;
+        match (history.id(), history.parent()) {
+            (0, _) => {}
+            (id, 0) => say(format!("  history {id:x}"))?,
+            (id, parent) => say(format!("  history {id:x}, child of {parent:x}"))?,
+        }
+        series.clock_fault().iter().try_for_each(|fault| say(wrapped(&format!("CLOCK: {fault}"))))?;
         for (first, last) in series.holes() {
             say(format!("  MISSING: the entries {first} to {last}"))?;
         }
@@ -68,6 +75,7 @@ fn series_json(series: &Series) -> Value {
         "from": series.span().map(|(start, _)| moment_json(start)),
         "to": series.span().map(|(_, end)| moment_json(end)),
         "snapshots": series.snapshots.iter().map(|snapshot| moment_json((*snapshot).into())).collect::<Vec<_>>(),
+        "clockFault": series.clock_fault(),
         "pieces": series.pieces.len(),
         "missing": series.holes().iter().map(|(first, last)| json!({ "first": first, "last": last })).collect::<Vec<_>>(),
     })

@@ -113,7 +113,13 @@ impl Replay {
 
     /// Applies the entries up to `point`. An error says what else can be had.
     pub async fn reach(&mut self, series: &Series, point: Point) -> Outcome {
-        let Err(error) = self.advance(point).await? else { return Ok(()) };
+        let Err(error) = self.advance(point).await? else {
+            return if let Point::Time(time_ms) = point {
+                Ok(series.check_time(time_ms, self.reached)?)
+            } else {
+                Ok(())
+            };
+        };
         if !error.is_damage() {
             return Err(error.into());
         }

@@ -5,6 +5,7 @@
 
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
+use quorate_member::offline::begin_restored_history;
 use quorate_runtime::Rt;
 use serde_json::json;
 
@@ -50,6 +51,9 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     let bump = if values.is_given("bump-revision") { options.revision_bump } else { raised.abs_diff(reached.revision) };
     config.initial_cluster_token = format!("{}/{}/{}/{bump}", options.initial_cluster_token, series.id, reached.index);
     let founding = restore::plan(rt, &config).await?;
+    let (owner, parent) = ((founding.own, founding.cluster_id), archive.history(series.id).await?.id());
+    begin_restored_history(rt, &config, owner, parent)
+        .map_err(crate::failure::Failure::io("write in", &config.member_dir()))?;
     let revision = restore::write_member(rt, &config, &founding, new, &exported, bump)?;
 
     let exact =

@@ -31,7 +31,7 @@ struct Verdict {
 pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outcome {
     let (format, age_max) = (values.format()?, values.duration("max-age")?);
     let now_ms = rt.wall_now().unix_millis();
-    let age = |moment: Moment| Duration::from_millis(now_ms.saturating_sub(moment.time_ms));
+    let age = |moment: Moment| Duration::from_millis(now_ms.abs_diff(moment.time_ms));
     let OpenArchive { archive, catalog, word } = OpenArchive::open_with(rt, location, &values.text("identity")).await?;
     let catalog = catalog.only(&values.text("series"))?;
     let flaws = catalog.all_flaws(&archive, None).await?;
@@ -45,18 +45,19 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
     for series in &catalog.series {
         let Verdict { whole, faults } = verify_live(rt, &archive, series).await?;
         fault_count += faults.len();
-        last = last.into_iter().chain(whole.last().map(|(_, end)| *end)).max_by_key(|end| end.time_ms);
+        last = last.into_iter().chain(whole.last().map(|(_, end)| *end)).max_by_key(|end| end.index);
         if format != Format::Json {
             say(format!("Series {} of cluster {}", series.id, series.cluster))?;
             if series.snapshots.is_empty() {
                 say("  has no complete snapshot".to_owned())?;
             }
             whole.iter().try_for_each(|(start, end)| say(format!("  whole from {start}\n          to {end}")))?;
+            series.clock_fault().iter().try_for_each(|fault| say(wrapped(&format!("CLOCK: {fault}"))))?;
             faults.iter().try_for_each(|fault| say(wrapped(&format!("FAULT: {fault}"))))?;
         }
         let whole: Vec<_> =
             whole.into_iter().map(|(from, to)| json!({ "from": moment_json(from), "to": moment_json(to) })).collect();
-        all.push(json!({ "id": series.id.to_string(), "clusterId": series.cluster.to_string(), "whole": whole, "faults": faults, "hasHead": series.head.is_some() }));
+        all.push(json!({ "id": series.id.to_string(), "clusterId": series.cluster.to_string(), "whole": whole, "faults": faults, "clockFault": series.clock_fault(), "hasHead": series.head.is_some() }));
     }
     // A gap stays for the whole retention, and nobody can mend it. A regular job must be able to succeed again.
     let is_old = |flaw: &Flaw| whole_since(&catalog, flaw).zip(age_max).is_some_and(|(since, max)| age(since) > max);

@@ -208,7 +208,7 @@ impl CorruptionMonitor {
             Err(ReadError::Refused(error)) => Err(error),
             Err(ReadError::Closed(_)) => Err(Error::Stopped),
             Err(ReadError::Damaged(damage)) => {
-                self.stopping.fail_in("a hash", &damage);
+                self.stopping.read_failed("a hash", &damage);
                 Err(Error::Stopped)
             }
         }

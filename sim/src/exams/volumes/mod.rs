@@ -1,0 +1,203 @@
+//! Volumes runs: an operator's mishaps strike any number of members while the automation is on. Volumes come late, are
+//! lost, swapped, cloned or rolled back, members are forced or restored, and a second cluster runs nearby.
+//!
+//! Several histories arise here, which the checkers of other runs would report. `ledger` demands that no step of the product
+//! removes the last copy of a write, and that two histories never serve as one cluster. After a harmless mishap the cluster
+//! must heal by itself, and after any other by the commands of docs/data-safety.md.
+
+mod ledger;
+mod site;
+
+use std::sync::Arc;
+
+use quorate_runtime::disk::OpenMode;
+
+use self::site::{HOSTS, NEARBY, Site};
+use super::bench::{PEER_PORT, url};
+use super::verdict::{Verdict, demand};
+use crate::world::World;
+
+/// The name under which a volumes run reports a violation.
+pub const LAST_COPY: &str = "last_copy";
+
+/// The time in which a cluster must heal, and the time after which the operator stops hoping for that.
+const HEALS_SECS: u64 = 60;
+const HOPED_SECS: u64 = 15;
+
+#[derive(Clone, Copy, Debug)]
+enum Mishap {
+    Late,
+    Lost,
+    Swapped,
+    RolledBack,
+    DatabasesVanish,
+    Cloned,
+    Forced,
+    Restored,
+}
+
+/// Plays the volumes run of the world's seed.
+pub async fn play(world: &Arc<World>) -> Verdict {
+    use Mishap::*;
+    let mut site = Site::new(world);
+    HOSTS.into_iter().for_each(|host| site.start(host));
+    demand(site.settles(&HOSTS, HEALS_SECS).await?, "the cluster does not form")?;
+    while site.bucket.as_ref().is_some_and(|bucket| bucket.restorable().is_empty()) {
+        site.pass(1).await?;
+    }
+    site.root = site.bucket.as_ref().and(site.ledger.held[0].first().copied());
+    let (mut backup, mut is_settled) = (back_up(&mut site).await?, true);
+    for is_last in [false, true] {
+        let dice = &mut site.bench.dice;
+        let mishap =
+            *dice.pick(&[Late, Late, Lost, Swapped, RolledBack, RolledBack, DatabasesVanish, Cloned, Forced, Restored]);
+        let mut hosts = HOSTS;
+        hosts.rotate_left(dice.below(3) as usize);
+        let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
+        site.has_faults = dice.percent(60);
+        world.tell(format!("MISHAP {mishap:?} of the hosts {:?}; --auto-join={}", &hosts[..count], site.joins()));
+        let heals = Box::pin(strike(&mut site, mishap, hosts, count, &backup)).await? && is_settled;
+        site.pass(12).await?;
+        is_settled = !overlaps;
+        if !overlaps && !site.settles(&HOSTS, if heals { HEALS_SECS } else { HOPED_SECS }).await? {
+            demand(!heals, &format!("the cluster does not heal after {mishap:?}"))?;
+            Box::pin(recover(&mut site, &backup)).await?;
+        }
+        if !overlaps && !is_last {
+            backup = back_up(&mut site).await?;
+        }
+    }
+    site.audit()
+}
+
+/// Strikes the first `count` of `hosts`. Returns true if the cluster must heal by itself.
+async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize, backup: &[u8]) -> Verdict<bool> {
+    let (struck, spared) = hosts.split_at(count);
+    let (mut volumes, is_one_that_joins) = (Vec::new(), count == 1 && site.joins());
+    match mishap {
+        Mishap::Late | Mishap::Lost => {
+            for host in struck {
+                volumes.push(site.mount(*host, None)?);
+                site.start(*host);
+            }
+            if matches!(mishap, Mishap::Lost) {
+                return Ok(is_one_that_joins);
+            }
+            for (host, volume) in struck.iter().zip(volumes) {
+                site.pass(20).await?;
+                site.mount(*host, Some(volume))?;
+                site.start(*host);
+            }
+            Ok(site.joins())
+        }
+        Mishap::Swapped => {
+            for _ in 0..2 {
+                let first = site.mount(hosts[0], None)?;
+                let second = site.mount(hosts[1], Some(first))?;
+                site.mount(hosts[0], Some(second))?;
+                hosts[..2].iter().for_each(|host| site.start(*host));
+                site.pass(10).await?;
+            }
+            Ok(true)
+        }
+        Mishap::RolledBack => {
+            for host in struck {
+                volumes.push(site.image(*host)?);
+                site.start(*host);
+            }
+            site.pass(12).await?;
+            if count == 2 && site.bench.dice.percent(70) {
+                site.isolate(spared[0]);
+            }
+            for (host, volume) in struck.iter().zip(volumes) {
+                site.mount(*host, Some(volume))?;
+                site.start(*host);
+            }
+            // Behind a partition, one member that has gone back and one that lags are a majority.
+            Ok(is_one_that_joins && !site.has_faults)
+        }
+        Mishap::DatabasesVanish => {
+            site.audit()?;
+            for host in struck.iter().take(2) {
+                site.bench.delete_database(*host).ok();
+                site.ledger.held[*host].clear();
+                site.start(*host);
+            }
+            Ok(true)
+        }
+        Mishap::Cloned => {
+            let clone = site.image(hosts[0])?;
+            site.start(hosts[0]);
+            site.pass(4).await?;
+            site.mount(NEARBY, Some(clone).filter(|_| count > 1))?;
+            // Without `--auto-join` a clone is recognised only while its original answers.
+            let config = &mut site.bench.hosts[NEARBY].settings.config;
+            (config.force_new_cluster, config.auto_join) = (count == 3, true);
+            site.start(NEARBY);
+            Ok(true)
+        }
+        Mishap::Forced => {
+            site.isolate(hosts[0]);
+            site.pass(4).await?;
+            struck.iter().for_each(|host| force(site, *host));
+            Ok(false)
+        }
+        Mishap::Restored => restore(site, struck, backup).await.map(|()| count == HOSTS.len()),
+    }
+}
+
+fn force(site: &mut Site, host: usize) {
+    site.bench.hosts[host].settings.config.force_new_cluster = true;
+    site.start(host);
+    site.bench.hosts[host].settings.config.force_new_cluster = false;
+}
+
+/// Copies the database of a member of a healthy cluster.
+async fn back_up(site: &mut Site) -> Verdict<Vec<u8>> {
+    site.bench.stop(0).await?;
+    let host = &site.bench.hosts[0];
+    let copy = host.machine.disk().content_of(&host.settings.config.database_path());
+    site.start(0);
+    demand(site.settles(&HOSTS, HEALS_SECS).await?, "a restarted member does not serve").map(|()| copy)
+}
+
+/// Restores `hosts` with the ids that they had at the beginning.
+async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8]) -> Verdict {
+    let cluster = HOSTS.map(|host| format!("m{}={}", host + 1, url(host, PEER_PORT))).join(",");
+    for host in hosts {
+        site.mount(*host, None)?;
+        let (rt, config) = (site.shell(*host), &site.bench.hosts[*host].settings.config);
+        rt.open("/backup.db".as_ref(), OpenMode::CreateNew)
+            .and_then(|file| file.write_all_at(backup, 0))
+            .expect("a healthy disk");
+        let command = format!(
+            "snapshot restore /backup.db --skip-hash-check --data-dir {} --name {} --initial-cluster {cluster} \
+             --initial-advertise-peer-urls {}",
+            config.data_dir.display(),
+            config.name,
+            url(*host, PEER_PORT)
+        );
+        Box::pin(quorate_utl::output_on(&rt, &Vec::from_iter(command.split(' ')))).await?;
+    }
+    hosts.iter().for_each(|host| site.start(*host));
+    Ok(())
+}
+
+/// The operator decides: for the member that has served the most writes, or else for the backup.
+async fn recover(site: &mut Site, backup: &[u8]) -> Verdict {
+    site.audit()?;
+    let chosen = HOSTS.into_iter().max_by_key(|host| site.ledger.held[*host].len()).expect("there are hosts");
+    let others = HOSTS.into_iter().filter(|host| *host != chosen);
+    site.bench.world.tell(format!("the operator decides for m{}", chosen + 1));
+    if site.joins() && !site.ledger.held[chosen].is_empty() {
+        others.clone().try_for_each(|host| site.mount(host, None).map(drop))?;
+        force(site, chosen);
+        // A member that knows of its removal cannot be forced.
+        if site.settles(&[chosen], HOPED_SECS).await? {
+            others.for_each(|host| site.start(host));
+            return demand(site.settles(&HOSTS, HEALS_SECS).await?, "nobody joins the forced member");
+        }
+    }
+    restore(site, &HOSTS, backup).await?;
+    demand(site.settles(&HOSTS, HEALS_SECS).await?, "the restored cluster does not serve")
+}

@@ -1,0 +1,216 @@
+//! The machines of a volumes run, with their supervisor, their client, and the small faults that come at any time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_api::Method;
+use quorate_archive::{ArchiveSettings, Location};
+use quorate_proto::etcdserverpb as pb;
+use quorate_runtime::Rt;
+use serde_json::json;
+
+use super::ledger::{self, Ledger, Writes};
+use crate::exams::bench::Bench;
+use crate::exams::verdict::{Verdict, demand, wait, within};
+use crate::exams::wire::base64;
+use crate::world::bucket::SimBucket;
+use crate::world::disk::{Death, VolumeImage};
+use crate::world::{World, clock, settings};
+
+/// The hosts of the cluster, and the one of the cluster nearby.
+pub const HOSTS: [usize; 3] = [0, 1, 2];
+pub const NEARBY: usize = 3;
+
+/// A volume that is not mounted, or an image of one.
+#[derive(Clone)]
+pub struct Volume(VolumeImage, Writes);
+
+pub struct Site {
+    pub bench: Bench,
+    pub bucket: Option<Arc<SimBucket>>,
+    pub has_faults: bool,
+    /// A write that each answer of the cluster must have.
+    pub root: Option<u64>,
+    pub ledger: Ledger,
+    is_supervised: [bool; 4],
+    writes: u64,
+    starts: u64,
+}
+
+impl Site {
+    pub fn new(world: &Arc<World>) -> Self {
+        let mut bench = Bench::new(world, HOSTS.len());
+        let (joins, snapshot_count) = (bench.dice.percent(75), *bench.dice.pick(&[10, 10_000]));
+        bench.configure(|host| {
+            let config = &mut host.config;
+            (config.auto_join, config.auto_promote, config.wal_segment_bytes) = (joins, joins, 16 << 10);
+            (config.snapshot_count, config.snapshot_catchup_entries) = (snapshot_count, snapshot_count / 2);
+        });
+        bench.hosts[NEARBY].settings.config.initial_cluster.drain(..HOSTS.len());
+        let bucket = bench.dice.percent(40).then(|| SimBucket::new(world)).inspect(|bucket| bucket.mend());
+        Self {
+            bench,
+            bucket,
+            has_faults: false,
+            root: None,
+            ledger: Ledger::default(),
+            is_supervised: [false; 4],
+            writes: 0,
+            starts: 0,
+        }
+    }
+
+    pub fn joins(&self) -> bool {
+        self.bench.hosts[0].settings.config.auto_join
+    }
+
+    /// Starts the member on `host`, again and again.
+    pub fn start(&mut self, host: usize) {
+        self.stop(host);
+        self.starts += 1;
+        self.bench.hosts[host].settings.config.archive = self.bucket.as_ref().map(|bucket| ArchiveSettings {
+            location: Location::Given(bucket.for_process((host as u64 + 1, self.starts))),
+            ..settings::archive(Duration::from_secs(4), Duration::from_secs(6), 1 << 20)
+        });
+        self.bench.launch(host);
+        self.is_supervised[host] = true;
+    }
+
+    pub fn stop(&mut self, host: usize) {
+        self.bench.hosts[host].machine.end(Death::Kill);
+        self.is_supervised[host] = false;
+    }
+
+    /// A process for the operator's tools on `host`, in place of its member.
+    pub fn shell(&mut self, host: usize) -> Rt {
+        self.stop(host);
+        let mut shell = None;
+        self.bench.hosts[host].machine.start(|rt| {
+            shell = Some(rt);
+            Box::pin(std::future::pending())
+        });
+        shell.expect("it has started")
+    }
+
+    /// Stops the member on `host`, and copies its volume.
+    pub fn image(&mut self, host: usize) -> Verdict<Volume> {
+        self.stop(host);
+        self.audit()?;
+        Ok(Volume(self.bench.hosts[host].machine.disk().image(), self.ledger.held[host].clone()))
+    }
+
+    /// Stops the member on `host`, and gives it `volume`, or an empty one. Returns the one that it had.
+    pub fn mount(&mut self, host: usize, volume: Option<Volume>) -> Verdict<Volume> {
+        let (old, disk) = (self.image(host)?, self.bench.hosts[host].machine.disk());
+        disk.replace();
+        self.ledger.held[host] = volume.map_or_else(Writes::new, |Volume(image, held)| {
+            disk.put_back(image);
+            held
+        });
+        Ok(old)
+    }
+
+    /// Searches all volumes for the writes. Files that were moved aside do not count.
+    pub fn audit(&mut self) -> Verdict {
+        self.ledger.check_volumes(std::array::from_fn(|host| {
+            let (disk, config) = (self.bench.hosts[host].machine.disk(), &self.bench.hosts[host].settings.config);
+            let mut found = Writes::new();
+            for dir in [config.wal_path(), config.snap_dir()] {
+                for name in disk
+                    .names_in(&dir)
+                    .unwrap_or_default()
+                    .iter()
+                    .filter(|name| name.ends_with(".wal") || name.ends_with(".redb"))
+                {
+                    found.extend(ledger::writes_in(&disk.content_of(&dir.join(name))));
+                }
+            }
+            found
+        }))
+    }
+
+    /// Lets up to `secs_max` seconds pass.
+    pub async fn pass(&mut self, secs_max: u64) -> Verdict {
+        let end = clock::now().plus(Duration::from_millis(self.bench.dice.below(secs_max * 1000)));
+        while clock::now() < end {
+            self.round().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits without faults until `hosts` are voters of one cluster that has no others. False if that takes `secs` seconds.
+    pub async fn settles(&mut self, hosts: &[usize], secs: u64) -> Verdict<bool> {
+        self.has_faults = false;
+        self.bench.world.net.mend_all();
+        let (end, mut good_rounds) = (clock::now().plus(Duration::from_secs(secs)), 0);
+        while good_rounds < 3 && clock::now() < end {
+            let known = self.ledger.held[hosts[0]].clone();
+            let answered = self.round().await?;
+            let mut is_good =
+                hosts.iter().all(|host| answered.contains(host) && self.ledger.held[*host].is_superset(&known));
+            if is_good {
+                let listed =
+                    self.bench.examiner(hosts[0]).call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await;
+                is_good = listed.is_ok_and(|listed| {
+                    listed.members.len() == hosts.len() && listed.members.iter().all(|one| !one.is_learner)
+                });
+            }
+            good_rounds = if is_good { good_rounds + 1 } else { 0 };
+        }
+        Ok(good_rounds == 3)
+    }
+
+    /// Supervises, and writes at each member that is ready. Returns the hosts that have answered.
+    async fn round(&mut self) -> Verdict<Vec<usize>> {
+        let (mut asked, is_supervised) = (Vec::new(), self.is_supervised);
+        for host in (0..=NEARBY).filter(|host| is_supervised[*host]) {
+            let last_words = self.bench.hosts[host].last_words();
+            last_words.iter().for_each(|words| self.bench.world.tell(format!("m{} ends: {words}", host + 1)));
+            if last_words.is_some() || (self.has_faults && self.bench.dice.percent(2)) {
+                self.start(host);
+            } else if self.bench.hosts[host].is_serving() {
+                self.writes += 1;
+                self.ledger.foreign.extend((host == NEARBY).then_some(self.writes));
+                asked.push((host, self.writes));
+            }
+        }
+        if self.has_faults && self.bench.dice.percent(5) {
+            let host = *self.bench.dice.pick(&HOSTS);
+            self.isolate(host);
+        } else if self.has_faults && self.bench.dice.percent(15) {
+            self.bench.world.net.mend_all();
+        }
+        let answers = join_all(asked.iter().map(|&(host, write)| Box::pin(self.write(host, write)))).await;
+        let mut answered = Vec::new();
+        for ((host, _), writes) in asked.into_iter().zip(answers) {
+            let Some(writes) = writes else { continue };
+            let has_root = host == NEARBY || self.root.is_none_or(|root| writes.contains(&root));
+            demand(has_root, "an empty cluster was bootstrapped beside an archive with data")?;
+            self.ledger.answered(host, host == NEARBY, &writes)?;
+            answered.push(host);
+        }
+        self.bucket.iter().try_for_each(|bucket| self.ledger.check_archive(&bucket.objects()))?;
+        wait(self.bench.dice.between(200, 1000)).await;
+        Ok(answered)
+    }
+
+    /// Cuts `host` off from the other members.
+    pub fn isolate(&self, host: usize) {
+        for (own, other) in
+            HOSTS.iter().filter(|other| **other != host).map(|other| (host as u64 + 1, *other as u64 + 1))
+        {
+            self.bench.world.net.cut(own, other);
+            self.bench.world.net.cut(other, own);
+        }
+    }
+
+    async fn write(&self, host: usize, write: u64) -> Option<Vec<u64>> {
+        let all =
+            json!({"key": base64("w"), "range_end": base64("x"), "sort_target": "CREATE", "sort_order": "ASCEND"});
+        let txn = json!({"success": [{"request_put": {"key": base64(ledger::key(write))}}, {"request_range": all}]});
+        let answer: pb::TxnResponse =
+            within(Duration::from_millis(500), self.bench.examiner(host).call(Method::Txn, &txn)).await?.ok()?;
+        Some(ledger::writes_in(&prost::Message::encode_to_vec(&answer)).collect())
+    }
+}

@@ -1,0 +1,75 @@
+//! The file `member/quorate.history`. It is apart from the database, because a repair needs it when that is unreadable.
+//!
+//! It has two copies, which are written in turn through a handle that stays open. So a save survives a crash, needs no
+//! free space, and cannot reach a volume that was mounted over the directory meanwhile.
+
+use std::io;
+use std::path::PathBuf;
+
+use quorate_runtime::Rt;
+use quorate_runtime::disk::{File, OpenMode, read_file};
+use quorate_types::history::History;
+use quorate_types::{ClusterId, MemberId};
+use sha2::{Digest as _, Sha256};
+
+use crate::config::MemberConfig;
+
+/// Enough for the longest history.
+const COPY_BYTES: usize = 12 << 10;
+const FORMAT: &str = "1";
+
+pub fn path(config: &MemberConfig) -> PathBuf {
+    config.member_dir().join("quorate.history")
+}
+
+fn checksum(text: &str) -> String {
+    Sha256::digest(text)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The saved history, with the member whose it is; `None` if the file is missing or damaged. Blocking.
+pub fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Option<((MemberId, ClusterId), History)>> {
+    let content = match read_file(&**rt, &path(config)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    Ok(content.chunks(COPY_BYTES).find_map(|copy| {
+        let (sum, text) = str::from_utf8(copy).ok()?.trim_end().split_once(' ')?;
+        let [FORMAT, member, cluster, history] = Vec::from_iter(text.split(' '))[..] else { return None };
+        let [member, cluster] = [member, cluster].map(|id| u64::from_str_radix(id, 16).ok());
+        (sum == checksum(text)).then_some(((MemberId(member?), ClusterId(cluster?)), History::decode(history)?))
+    }))
+}
+
+/// The open file.
+pub struct HistoryFile {
+    file: Box<dyn File>,
+    owner: (MemberId, ClusterId),
+}
+
+impl HistoryFile {
+    /// Opens or creates the file. Blocking.
+    pub fn open(rt: &Rt, config: &MemberConfig, owner: (MemberId, ClusterId)) -> io::Result<Self> {
+        let file = rt.open(&path(config), OpenMode::OpenOrCreate)?;
+        rt.sync_dir(&config.member_dir())?;
+        Ok(Self { file, owner })
+    }
+
+    /// Writes `history` durably. Blocking.
+    pub fn save(&self, history: &History) -> io::Result<()> {
+        let text = format!("{FORMAT} {} {} {}", self.owner.0, self.owner.1, history.encode());
+        let mut copy = format!("{} {text}\n", checksum(&text)).into_bytes();
+        assert!(copy.len() <= COPY_BYTES, "a history has a limited number of terms");
+        copy.resize(COPY_BYTES, b' ');
+        [0, COPY_BYTES as u64]
+            .into_iter()
+            .try_for_each(|at| self.file.write_all_at(&copy, at).and_then(|()| self.file.sync_data()))
+    }
+}
+
+/// Records that the new member `owner` is restored from the history `parent`. Its first start does the rest. Blocking.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn begin_restored(rt: &Rt, config: &MemberConfig, owner: (MemberId, ClusterId), parent: u64) -> io::Result<()> {
+    HistoryFile::open(rt, config, owner)?.save(&History::begin(0, 0, parent))
+}

@@ -1,0 +1,137 @@
+//! This member's history (`quorate_types::history`). The apply loop extends it, `file` keeps it over a restart, and
+//! `monitor` compares it with those of the peers.
+
+pub(crate) mod file;
+pub(crate) mod monitor;
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quorate_proto::raftpb::{Entry, EntryType};
+use quorate_raft::wal::{self, LoggedRecord, WalError};
+use quorate_runtime::Rt;
+use quorate_runtime::sync::Notify;
+use quorate_types::Url;
+use quorate_types::history::History;
+
+use crate::apply_loop::old_entries::LoggedRequest;
+use crate::config::MemberConfig;
+
+/// What an operator can do if two histories conflict.
+pub const CHOOSE: &str = "Nothing was replaced. If volumes are missing, mount them. To keep this member's data, stop the \
+    other members, move their data away, and start this one once with --force-new-cluster. To keep theirs, move this \
+    member's data away and let it join anew (docs/data-safety.md)";
+
+/// No cluster has more members.
+const REFUSED_MAX: usize = 32;
+
+/// The history of a running member.
+#[derive(Default)]
+pub struct OwnHistory {
+    history: Mutex<History>,
+    /// The peer URLs of processes that were refused for their history since `monitor` last looked.
+    refused: Mutex<BTreeSet<String>>,
+    changed: Notify,
+    has_refused: Notify,
+}
+
+impl OwnHistory {
+    pub fn new(history: History) -> Self {
+        Self { history: Mutex::new(history), ..Self::default() }
+    }
+
+    /// The history. Changes through the guard are saved only with the next [`OwnHistory::change`].
+    pub fn lock(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A copy of the history.
+    pub fn get(&self) -> History {
+        self.lock().clone()
+    }
+
+    /// Changes the history, and has it saved.
+    pub fn change(&self, change: impl FnOnce(&mut History)) {
+        change(&mut self.lock());
+        self.changed.notify_one();
+    }
+
+    /// Notes that a process with these peer URLs, separated by commas, was refused for its history.
+    pub fn note_refused(&self, urls: &str) {
+        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = REFUSED_MAX - refused.len();
+        refused.extend(urls.split(',').filter(|url| Url::parse(url).is_ok()).take(room).map(str::to_owned));
+        self.has_refused.notify_one();
+    }
+
+    fn take_refused(&self) -> Vec<String> {
+        Vec::from_iter(std::mem::take(&mut *self.refused.lock().unwrap_or_else(PoisonError::into_inner)))
+    }
+}
+
+/// The entries of a WAL that matter for its history: those up to the first request of each term, and the last one.
+#[derive(Default)]
+pub struct LogOutline {
+    /// The first and the last index, the term, and the id of the request at the first index.
+    runs: Vec<(u64, u64, u64, u64)>,
+}
+
+impl LogOutline {
+    /// Reads the whole WAL, up to any error. Also returns its commit index. Blocking.
+    pub fn read(rt: &Rt, config: &MemberConfig) -> (Self, u64, Result<(), WalError>) {
+        let (mut outline, mut commit) = (Self::default(), 0);
+        let visited = wal::verify_records(rt, &config.wal_path(), |record| match record {
+            LoggedRecord::Entry(entry) => outline.push(&entry),
+            LoggedRecord::HardState(state) => commit = commit.max(state.commit()),
+            LoggedRecord::Snapshot(snapshot) => outline.push_snapshot(snapshot.index(), snapshot.term(), commit),
+            LoggedRecord::Metadata(_) => {}
+        });
+        (outline, commit, visited.map(drop))
+    }
+
+    /// Adds the next entry of the WAL. It replaces all entries from its index on.
+    pub fn push(&mut self, entry: &Entry) {
+        let (index, term) = (entry.index(), entry.term());
+        self.cut_after(index.saturating_sub(1));
+        match self.runs.last_mut() {
+            Some((_, last, of_term, id)) if *of_term == term && *id != 0 => *last = index,
+            _ => {
+                let data = entry.data.clone().filter(|_| entry.r#type() == EntryType::EntryNormal);
+                let request = data.and_then(|data| LoggedRequest::decode(data).ok());
+                self.runs.push((index, index, term, request.map_or(0, |request| request.id())));
+            }
+        }
+    }
+
+    /// Adds a snapshot record. Unless the WAL has its entry, it replaces the entries after `commit`.
+    fn push_snapshot(&mut self, index: u64, term: u64, commit: u64) {
+        if !self.runs.iter().any(|&(first, last, of_term, _)| of_term == term && (first..=last).contains(&index))
+            && self.runs.first().is_some_and(|(first, ..)| *first <= index)
+        {
+            // The record of a leader's snapshot may follow the commit index that came with it.
+            self.cut_after(if commit < index { commit } else { 0 });
+        }
+    }
+
+    /// Forgets the entries after `index`.
+    pub fn cut_after(&mut self, index: u64) {
+        while self.runs.pop_if(|(first, ..)| *first > index).is_some() {}
+        self.runs.last_mut().into_iter().for_each(|(_, last, ..)| *last = index.min(*last));
+    }
+
+    /// Adds the entries up to `commit` to `history`. Fails if the two conflict.
+    pub fn add_to(mut self, history: &mut History, commit: u64) -> Result<(), String> {
+        self.cut_after(commit);
+        let add = |history: &mut History| {
+            for &(first, last, term, id) in &self.runs {
+                history.note(first, term, id);
+                history.reach(last, term);
+            }
+        };
+        let mut alone = History::default();
+        add(&mut alone);
+        history.conflict(&alone).map_or(Ok(()), Err)?;
+        add(history);
+        Ok(())
+    }
+}
