@@ -6,7 +6,7 @@ from pathlib import Path
 from harness import gotests, install
 from harness.report import Report
 
-TESTS_MIN = 7
+TESTS_MIN = 17
 TIMEOUT_SECS = 1800
 
 

@@ -40,6 +40,8 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(recovery_losses.check_drill, tools)
     report.test(recovery_losses.check_encryption, tools)
     report.test(recovery_losses.check_habits, tools)
+    report.test(recovery_losses.check_policies, tools)
+    report.test(recovery_losses.check_secrecy, tools)
     report.test(recovery_losses.check_requests, tools)
     if report.wants("s3"):
         with seaweedfs(work) as bucket:

@@ -28,6 +28,8 @@ class FussyS3(ThreadingHTTPServer):
         self.busy_answers = 0
         self.refuses_puts = False
         self.drops_puts = False
+        self.is_locked = False
+        self.cold: set[str] = set()
         self.tunnel_port = 0
 
 
@@ -56,6 +58,10 @@ class Handler(BaseHTTPRequestHandler):
             self.refuse(503, "SlowDown", "Please reduce your request rate.")
         elif not key:
             self.list_objects({name: values[0] for name, values in parse_qs(url.query).items()})
+        elif self.command == "GET" and key in bucket.cold:
+            self.refuse(403, "InvalidObjectState")
+        elif self.command != "GET" and bucket.is_locked and key in bucket.objects:
+            self.refuse(403, "RetentionPolicyNotMet")
         elif self.command == "GET":
             found = bucket.objects.get(key)
             self.refuse(404, "NoSuchKey") if found is None else self.answer(200, found)

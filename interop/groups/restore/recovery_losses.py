@@ -281,6 +281,39 @@ def check_habits(report: Report, tools: Tools) -> None:
         report.check("S3: a listing without the pieces that must be there is reported", ended.refuses("the last state before"), ended)
 
 
+def check_policies(report: Report, tools: Tools) -> None:
+    (tools.work / "keys").write_text("aws_access_key_id = a\naws_secret_access_key = b\n")
+    with fussy_s3() as bucket:
+        archive, bucket.is_locked = f"s3://backups/etcd?keys={tools.work}/keys&endpoint={bucket.endpoint}", True
+        with tools.member("policies", "--archive", archive, "--archive-snapshot-interval=1s") as member:
+            tools.await_archived(archive, revision := write(tools, member, 3))
+            time.sleep(8)
+            verified = tools.utl("archive", "verify", archive, "--max-age=5s")
+            report.check("S3: an idle cluster confirms its state in a bucket that replaces no object", verified.status == 0, verified)
+            bucket.cold = {key for key in list(bucket.objects) if "/parts/" in key}
+            until("the member counts the cold snapshots as lost", lambda: metric(member, "quorate_archive_losses_total") > 0)
+            examined = tools.run([tools.server, "quoratectl", "--endpoints", member.endpoint, "doctor"])
+            report.check("S3: doctor names snapshots in cold storage as lost", "archive" in str(examined) and examined.status != 0, examined)
+            revision = write(tools, member, 3)
+            until("a new snapshot can be restored", lambda: restorable(tools, archive) == revision)
+
+
+def check_secrecy(report: Report, tools: Tools) -> None:
+    archive, identity = tools.work / "secret", install.ROOT / "src/utl/fixtures/identity.txt"
+    [key] = [word for word in identity.read_text().split() if word.startswith("age1")]
+    with tools.member("forgetful", "--archive", archive, "--archive-recipients", key) as member:
+        tools.await_archived(archive, write(tools, member, 3))
+        member.stop()
+    for kind in ("with its mark", "of release 0.3.0"):
+        with tools.member("forgetful", "--archive", archive) as member:
+            write(tools, member, 30, "top-secret")
+            until("the member reports its lag", lambda: metric(member, LAG) > 2)
+            member.stop()
+        plain = [file for file in archive.rglob("*") if file.is_file() and b"top-secret" in file.read_bytes()]
+        report.check(f"a member without recipients writes nothing to an encrypted archive {kind}", not plain, plain)
+        shutil.rmtree(archive / "settings", ignore_errors=True)
+
+
 def check_requests(report: Report, tools: Tools) -> None:
     (tools.work / "keys").write_text("aws_access_key_id = a\naws_secret_access_key = b\n")
     with fussy_s3() as bucket:

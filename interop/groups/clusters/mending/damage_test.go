@@ -1,0 +1,203 @@
+package mending
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/interop/harness/cluster"
+)
+
+const pageBytes = 4096
+
+func database(m *cluster.Member) string { return filepath.Join(m.DataDir, "member/snap/quorate.redb") }
+
+func content(c *cluster.Cluster, m *cluster.Member) []byte {
+	found, err := os.ReadFile(database(m))
+	c.Must(err)
+	return found
+}
+
+// v2 returns the body of any answer but a failure of the server.
+func v2(m *cluster.Member, method, path string) (string, error) {
+	request, err := http.NewRequest(method, m.ClientURL+"/v2/keys/"+path, nil)
+	if err != nil {
+		return "", err
+	}
+	answer, err := m.HTTP().Do(request)
+	if err != nil {
+		return "", err
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode >= 500 {
+		return "", fmt.Errorf("status %s", answer.Status)
+	}
+	body, err := io.ReadAll(answer.Body)
+	return string(body), err
+}
+
+func putV2(c *cluster.Cluster, value string) {
+	for number := range keyCount {
+		_, err := v2(c.Members[0], "PUT", fmt.Sprintf("lock-%d?value=%s", number, value))
+		c.Must(err)
+	}
+}
+
+// answers reads all data of the member. It fails the test at the first answer that differs from `wanted`.
+func answers(t *testing.T, c *cluster.Cluster, m *cluster.Member, wanted []string) (all []string) {
+	ask := func(question func(context.Context) (string, error)) {
+		var answer string
+		await(t, c, "an answer of "+m.Name, func(ctx context.Context) (err error) {
+			mustRun(c, m)
+			answer, err = question(ctx)
+			return err
+		})
+		if wanted != nil && answer != wanted[len(all)] {
+			t.Fatalf("answer %d of %s is wrong: %.300s", len(all), m, answer)
+		}
+		all = append(all, answer)
+	}
+	for number := range keyCount {
+		ask(func(context.Context) (string, error) { return v2(m, "GET", fmt.Sprint("lock-", number)) })
+	}
+	ask(func(context.Context) (string, error) { return v2(m, "GET", "?sorted=true") })
+	ask(func(ctx context.Context) (string, error) {
+		found, err := m.Client().Get(ctx, "", clientv3.WithPrefix())
+		if err != nil {
+			return "", err
+		}
+		var text strings.Builder
+		for _, pair := range found.Kvs {
+			fmt.Fprintf(&text, "%s %d %s\n", pair.Key, pair.ModRevision, pair.Value)
+		}
+		return text.String(), nil
+	})
+	return all
+}
+
+// The full form makes 500 damages, half of them with the initial corruption check.
+func TestRandomDamage(t *testing.T) {
+	t.Parallel()
+	rounds := 10
+	if os.Getenv("QUORATE_INTEROP_FULL") != "" {
+		rounds = 250
+	}
+	for seed, checks := range []string{"true", "false"} {
+		t.Run(checks, func(t *testing.T) {
+			c := filled(t, "--feature-gates=InitialCorruptCheck="+checks, "--scrub-interval=0")
+			m, dice := c.Members[2], rand.New(rand.NewPCG(uint64(seed), 0))
+			putV2(c, strings.Repeat("v", 200))
+			for number := range keyCount {
+				_, err := m.Client().Put(t.Context(), fmt.Sprint("large/", number), string(random(number*40)))
+				c.Must(err)
+			}
+			wanted := answers(t, c, m, nil)
+			c.Must(m.Stop())
+			intact := content(c, m)
+			place := func() int {
+				for {
+					if at := dice.IntN(len(intact)); intact[at] != 0 && intact[at] != 0xff {
+						return at
+					}
+				}
+			}
+			for round := range rounds {
+				damaged, at, kind := bytes.Clone(intact), place(), dice.IntN(8)
+				page := damaged[at-at%pageBytes:][:pageBytes]
+				switch kind {
+				case 0:
+					clear(page)
+				case 1:
+					copy(page, intact[place()/pageBytes*pageBytes:])
+				case 2:
+					damaged = damaged[:at]
+				case 3, 4:
+					page[dice.IntN(64)] ^= 1 << dice.IntN(8)
+				default:
+					damaged[at] ^= byte(1 + dice.IntN(255))
+				}
+				t.Logf("round %d: damage %d at %d", round, kind, at)
+				c.Must(os.WriteFile(database(m), damaged, 0o600))
+				// The file counts the repairs, of which three a day are allowed.
+				c.Must(os.RemoveAll(filepath.Join(m.DataDir, "member/quorate.mending")))
+				c.Must(m.Spawn())
+				answers(t, c, m, wanted)
+				c.Must(m.Kill())
+			}
+			t.Logf("%d damages, %d repairs", rounds, strings.Count(m.Log(), "repaired the database"))
+		})
+	}
+}
+
+func TestOutdatedPageOfV2KeysDoesNotSpread(t *testing.T) {
+	c := filled(t)
+	donor, lost := c.Members[0], c.Members[1]
+	// In a page of v2_node the keys follow each other, and each begins with a zero.
+	pagesWith := func(value string) (file []byte, pages [][]byte) {
+		putV2(c, value)
+		c.Must(donor.Stop())
+		file = content(c, donor)
+		for at := 0; at+pageBytes <= len(file); at += pageBytes {
+			if page := file[at : at+pageBytes]; bytes.Count(page, []byte(value)) == keyCount && bytes.Contains(page, []byte("/1/lock-0\x00")) {
+				pages = append(pages, page)
+			}
+		}
+		if len(pages) == 0 {
+			t.Fatal("no page has all v2 keys")
+		}
+		return file, pages
+	}
+	_, old := pagesWith("old-owner")
+	c.Must(donor.Spawn())
+	awaitSound(t, c)
+	file, pages := pagesWith("new-owner")
+	for _, page := range pages {
+		copy(page, old[0])
+	}
+	wanted := answers(t, c, c.Members[2], nil)
+	c.Must(os.WriteFile(database(donor), file, 0o600))
+	c.Must(lost.Kill())
+	c.Must(os.Truncate(database(lost), 0))
+	each(c, c.Members[:2], (*cluster.Member).Spawn)
+	answers(t, c, lost, wanted)
+	answers(t, c, donor, wanted)
+}
+
+func TestTwoDamagedMembersKeepTheirVotes(t *testing.T) {
+	c := filled(t, "--scrub-interval=0")
+	victim, healthy := storePods(t, c, 400), c.Members[2]
+	for _, m := range c.Members[:2] {
+		flip(t, c, m, victim)
+		c.Must(m.Stop())
+		c.Must(m.Spawn())
+		awaitSound(t, c)
+	}
+	for _, m := range c.Members[:2] {
+		go m.Client().Get(t.Context(), victimKey)
+	}
+	var longest time.Duration
+	last := time.Now()
+	await(t, c, "both are repaired", func(ctx context.Context) error {
+		if _, err := healthy.Client().Put(ctx, "meanwhile", ""); err != nil {
+			return err
+		}
+		longest, last = max(longest, time.Since(last)), time.Now()
+		if !c.Members[0].HasLogged("repaired the database") || !c.Members[1].HasLogged("repaired the database") {
+			return os.ErrNotExist
+		}
+		return nil
+	})
+	t.Logf("the longest time between two writes: %s", longest)
+	awaitSound(t, c)
+	equalHashes(t, c)
+}
