@@ -144,6 +144,7 @@ impl Default for LogConfig {
 
 impl LogConfig {
     /// Returns the configuration with the level `debug`.
+    #[cfg(feature = "tools")]
     pub fn with_details(self) -> LogConfig {
         LogConfig { least: Severity::Debug, ..self }
     }

@@ -40,7 +40,9 @@ use lifecycle::ExitReason;
 use log::{LogConfig, RunningLog, fatal};
 use quorate_api::{Process, Profiler};
 use quorate_runtime_tokio::TokioRuntime;
-use quorate_settings::{config, data_dir, descriptors, flags, launch, process, server_metrics, version};
+#[cfg(feature = "tools")]
+use quorate_settings::server_metrics;
+use quorate_settings::{config, data_dir, descriptors, flags, launch, process, version};
 
 fn main() -> ExitCode {
     if let Some(status) = tools::run(std::env::args_os().collect()) {
