@@ -208,6 +208,10 @@ async fn compare_with_others(core: &Core, hasher: &Hasher) -> Result<(), StartEr
     let limit = core.config.request_timeout();
     let compared =
         corruption::initial_check(&core.rt, (core.own, core.cluster_id), &view, hasher, &own_hash, limit).await;
+    if compared.is_err() {
+        // Rows that a damaged page hides also change the hash, and damage is repaired.
+        spawn::run_on(&*hasher.worker, move || view.check_row_count()).await.unwrap_or(Ok(()))?;
+    }
     compared.map_err(StartError::Inconsistent)
 }
 
