@@ -33,6 +33,9 @@ impl Disk for TokioRuntime {
             OpenMode::OpenOrCreate => _ = options.write(true).create(true).truncate(false),
             OpenMode::CreateNew => _ = options.write(true).create_new(true),
         }
+        if mode != OpenMode::ReadOnly {
+            self.pins.check(path)?;
+        }
         Ok(Box::new(RealFile { file: options.open(path)? }))
     }
 
@@ -68,10 +71,12 @@ impl Disk for TokioRuntime {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.pins.check(to)?;
         fs::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.pins.check(path)?;
         fs::remove_file(path)
     }
 
@@ -108,7 +113,7 @@ impl Disk for TokioRuntime {
     }
 
     fn pin_dir(&self, path: &Path) -> io::Result<Option<Box<dyn PinnedDir>>> {
-        Ok(Some(Box::new(RealPinnedDir { open: fs::File::open(path)?, path: path.to_path_buf() })))
+        self.pins.add(path).map(Some)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -159,21 +164,6 @@ struct RealLock {
 }
 
 impl FileLock for RealLock {}
-
-/// As long as a directory is open, no other one gets its inode number.
-struct RealPinnedDir {
-    open: fs::File,
-    path: PathBuf,
-}
-
-impl PinnedDir for RealPinnedDir {
-    fn is_replaced(&self) -> bool {
-        match (self.open.metadata(), fs::metadata(&self.path)) {
-            (Ok(pinned), Ok(found)) => (pinned.dev(), pinned.ino()) != (found.dev(), found.ino()),
-            _ => false,
-        }
-    }
-}
 
 struct RealFile {
     file: fs::File,

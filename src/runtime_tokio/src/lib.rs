@@ -19,6 +19,7 @@ mod disk;
 pub mod dns;
 mod joined_writes;
 mod net;
+mod pins;
 mod random;
 mod spawn;
 
@@ -49,6 +50,7 @@ pub struct TokioRuntime {
     random: Mutex<ChaCha8Rng>,
     reactors: Vec<Handle>,
     workers: Workers,
+    pins: pins::Pins,
     source: Option<IpAddr>,
     tls_client: OnceLock<Arc<dyn TlsClient>>,
 }
@@ -95,6 +97,7 @@ impl TokioRuntime {
             random: Mutex::new(random::seeded()?),
             reactors: loops.iter().map(|one| one.handle().clone()).collect(),
             workers: Workers::default(),
+            pins: pins::Pins::default(),
             source: options.source,
             tls_client: OnceLock::new(),
         });

@@ -156,3 +156,21 @@ fn a_file_is_shared_while_it_has_a_name_or_another_reader() {
         assert!(!file.is_shared());
     });
 }
+
+#[test]
+fn nothing_is_changed_in_a_directory_that_has_replaced_a_pinned_one() {
+    let root = tempfile::tempdir().unwrap();
+    let [dir, file, other] = ["wal", "wal/0.wal", "wal/1.wal"].map(|name| root.path().join(name));
+    TokioRuntime::run(1, async |rt| {
+        rt.create_dir_all(&dir).unwrap();
+        let pin = rt.pin_dir(&dir).unwrap();
+        rt.open(&file, OpenMode::CreateNew).unwrap();
+        rt.rename(&dir, &root.path().join("hidden")).unwrap();
+        rt.create_dir_all(&dir).unwrap();
+        std::fs::write(&file, "real").unwrap();
+        assert!(rt.remove_file(&file).is_err() && rt.rename(&file, &other).is_err());
+        assert!(rt.open(&file, OpenMode::ReadWrite).is_err() && rt.open(&other, OpenMode::CreateNew).is_err());
+        drop(pin);
+        rt.remove_file(&file).unwrap();
+    });
+}
