@@ -61,7 +61,7 @@ use crate::metrics::{AlarmMetrics, Metrics, Operation};
 use crate::peers::incoming;
 use crate::readers::WorkerPool;
 use crate::status::PublishedStatus;
-use crate::stopping::{Due, StopReason, StopSignal};
+use crate::stopping::{StopReason, StopSignal};
 use crate::v2::V2Clock;
 use crate::versions::version::SERVER_VERSION;
 use crate::watches::WatchHubs;
@@ -167,11 +167,28 @@ impl ApplyLoop {
             };
             tracing::error!(error = %error, "{what}");
             if error.is_damage() {
-                self.context.stopping.fail_for(Due::Repair, error.to_string());
+                self.context.stopping.fail_in("applying entries", &error);
+                self.refuse_until_stop(&mut waiters).await;
             }
             self.context.stopping.ask(StopReason::Failed(error.to_string()));
         }
         waiters.fail_all();
+    }
+
+    /// Fails the callers and drops the entries, while the raft loop still votes.
+    async fn refuse_until_stop(&mut self, waiters: &mut Waiters) {
+        loop {
+            waiters.fail_all();
+            select! {
+                biased;
+                () = self.context.stopping.asked() => return,
+                message = self.inbox.messages.recv() => match message {
+                    Some(RaftToApply::Proposed(new, bound_to)) => waiters.add(new, bound_to),
+                    Some(RaftToApply::Committed(_) | RaftToApply::Tick) => {}
+                    Some(RaftToApply::Install { .. }) | None => return,
+                },
+            }
+        }
     }
 
     async fn turns(&mut self, waiters: &mut Waiters) -> Result<(), StoreError> {

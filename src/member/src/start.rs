@@ -29,6 +29,7 @@ use crate::config::MemberConfig;
 use crate::history::OwnHistory;
 use crate::maintenance::corruption;
 use crate::maintenance::disk_room::volume;
+use crate::maintenance::files_guard::PinnedDirs;
 use crate::maintenance::hasher::Hasher;
 use crate::membership::follow::MembershipFollower;
 use crate::membership::report::MembershipReporter;
@@ -78,6 +79,7 @@ pub async fn start(
         history,
         history_file,
         record,
+        pinned,
         lock,
     } = bootstrap::open(&rt, &config, &flush_worker, admitted).await?;
     let applied = store.applied();
@@ -94,7 +96,7 @@ pub async fn start(
         rt,
     };
     let hasher = Hasher::new(&core.rt, core.reader.clone(), core.metrics.keys.clone());
-    Box::pin(belonging::check(&core, &record, &members)).await?;
+    Box::pin(belonging::check(&core, &record, &members, &hasher)).await?;
     check_promises(&core, (node.status().term.0, wal.last_index().0), &flush_worker).await?;
     compare_with_others(&core, &hasher).await?;
 
@@ -150,8 +152,10 @@ pub async fn start(
     let apply_loop = ApplyLoop::new(apply_context, apply_inbox, store, membership, replaced);
 
     // Run everything.
-    run_loops(&parts, raft_loop, apply_loop.run(), archiver_ended, transport, lock);
-    background::spawn(&parts, ready);
+    let guarded = Arc::downgrade(&pinned);
+    let files = HeldFiles { flush_worker: Arc::clone(&flush_worker), _pinned: pinned, _lock: lock };
+    run_loops(&parts, raft_loop, apply_loop.run(), archiver_ended, transport, files);
+    background::spawn(&parts, ready, guarded);
     background::spawn_mending(&parts, flush_worker, history_file);
     Ok(parts)
 }
@@ -355,6 +359,13 @@ fn follow_membership(
     }
 }
 
+/// A member's hold on its data directory.
+struct HeldFiles {
+    flush_worker: Arc<dyn Worker>,
+    _pinned: Arc<PinnedDirs>,
+    _lock: Box<dyn FileLock>,
+}
+
 /// Spawns both loops, and a task that closes the member when they have ended.
 fn run_loops(
     parts: &MemberParts,
@@ -362,7 +373,7 @@ fn run_loops(
     apply_loop: impl Future<Output = ()> + Send + 'static,
     archiver_ended: Option<oneshot::Receiver<()>>,
     transport: Arc<Transport>,
-    lock: Box<dyn FileLock>,
+    files: HeldFiles,
 ) {
     // One worker makes all changes of the record, so that no two overlap.
     let (core, record_worker) = (&parts.core, Arc::clone(&parts.hasher.worker));
@@ -379,8 +390,10 @@ fn run_loops(
             let _ = ended.await;
         }
         Box::pin(leave_word(&core, record_worker)).await;
+        // An apply loop that has failed may have left a job, which closes the database when it ends.
+        let _ = spawn::run_on(&*files.flush_worker, || ()).await;
         // Another process may take the directory only now: nothing of this member can write to it any more.
-        drop(lock);
+        drop(files);
         stopping.set_ended();
     }));
 }

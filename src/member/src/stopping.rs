@@ -77,10 +77,16 @@ impl StopSignal {
         self.fail(reason);
     }
 
-    /// Stops the member because `doing` has met `error` in the database.
+    /// Stops the member because `doing` has met `error` in the database, and cannot go on. After damage its clients are sent
+    /// away at once, and it stops when the quorum can spare its vote; see `monitor::vote_while_needed`.
     pub fn fail_in(&self, doing: &str, error: &StoreError) {
         let reason = format!("{doing} found damage: {error}");
-        if error.is_damage() { self.fail_for(Due::Repair, reason) } else { self.fail(reason) }
+        if !error.is_damage() || self.is_asked() {
+            return self.fail(reason);
+        }
+        self.due.get_or_init(|| (Due::Repair, reason));
+        self.note_damage(error);
+        self.set_leaving();
     }
 
     /// Stops the member like [`StopSignal::fail`]. Its process starts it again, and that start looks at the files anew.

@@ -46,6 +46,7 @@ use crate::history::LogOutline;
 use crate::history::file::{self as history_file, HistoryFile};
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::etcd_db;
+use crate::maintenance::files_guard::{self, PinnedDirs};
 use crate::mending::record::Record;
 use crate::peers::incoming;
 use crate::start::data_dir::{self, DataDirError, DirContent};
@@ -78,6 +79,7 @@ pub struct MemberData {
     pub history_file: Option<HistoryFile>,
     /// What the member remembers of its founding and its repairs.
     pub record: Record,
+    pub pinned: Arc<PinnedDirs>,
     /// Keeps other processes from using the directory.
     pub lock: Box<dyn FileLock>,
 }
@@ -429,6 +431,7 @@ fn assemble(
         history: History::default(),
         history_file: None,
         record: Record::default(),
+        pinned: Arc::new(files_guard::pin(rt, config).unwrap_or_default()),
         lock,
     })
 }

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_runtime::disk::PinnedDir;
@@ -19,17 +19,19 @@ use crate::stopping::{Due, StopSignal};
 /// Time between two looks at the files.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-type PinnedDirs = Vec<(PathBuf, Box<dyn PinnedDir>)>;
+/// While these exist, the runtime changes nothing in a volume that is mounted over the member's directories.
+pub type PinnedDirs = Vec<(PathBuf, Box<dyn PinnedDir>)>;
 
 /// Runs until the member stops. The files are looked at on the worker of `room`.
-pub async fn guard(room: DiskRoom, stopping: Arc<StopSignal>) {
+pub async fn guard(room: DiskRoom, pinned: Weak<PinnedDirs>, stopping: Arc<StopSignal>) {
     let looking = async {
-        let pinned = Arc::new(room.on_worker(pin).await.unwrap_or_default());
         loop {
             room.rt.sleep(LOOK_INTERVAL).await;
-            let pinned = Arc::clone(&pinned);
+            let pinned = Weak::clone(&pinned);
             // An error of the disk is no proof of a loss, and the next write will report it.
-            if let Ok(Some(path)) = room.on_worker(move |rt, config| Ok(lost(rt, config, &pinned))).await
+            if let Ok(Some(path)) = room
+                .on_worker(move |rt, config| Ok(pinned.upgrade().and_then(|pinned| lost(rt, config, &pinned))))
+                .await
                 && !bug!("removed-files-unnoticed")
             {
                 return path;
@@ -59,9 +61,10 @@ pub async fn guard(room: DiskRoom, stopping: Arc<StopSignal>) {
     }
 }
 
-fn pin(rt: &Rt, config: &MemberConfig) -> io::Result<PinnedDirs> {
+/// Blocking.
+pub fn pin(rt: &Rt, config: &MemberConfig) -> io::Result<PinnedDirs> {
     let mut pinned = Vec::new();
-    for dir in [config.snap_dir(), config.wal_path()] {
+    for dir in [config.snap_dir(), config.wal_path(), config.member_dir()] {
         pinned.extend(rt.pin_dir(&dir)?.map(|pin| (dir, pin)));
     }
     Ok(pinned)

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -14,7 +15,7 @@ use quorate_types::{MemberId, Revision};
 use super::give::hashing_time;
 use super::record::Record;
 use super::repair::{self, Answer};
-use super::wire::{Confirmation, OWN_PROMOTION, RepairRequest, Running};
+use super::wire::{self, Confirmation, OWN_PROMOTION, Refusal, RepairRequest, Running, Standing};
 use crate::config::AutoRepair;
 use crate::maintenance::corruption::ask;
 use crate::parts::MemberParts;
@@ -54,12 +55,8 @@ pub async fn repair_damage(parts: &MemberParts) {
     let reason = core.stopping.until_damage().await;
     core.metrics.mending.is_damaged.set(1);
     tracing::error!(reason, "found damage in the database");
-    let has_company = || {
-        let voters = core.reader.view().conf_state().voters.clone();
-        voters.len() > 2 || !voters.contains(&core.own.0)
-    };
     loop {
-        if !core.config.allows(Due::Repair) || !has_company() {
+        if !can_be_repaired(parts) {
             match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
                 Ok(reason) => return core.stopping.fail_for(Due::Repair, reason),
                 Err(clock::Elapsed) => continue,
@@ -70,6 +67,40 @@ pub async fn repair_damage(parts: &MemberParts) {
         }
         core.rt.sleep(ASK_PAUSE + hashing_time(&core.reader.view())).await;
     }
+}
+
+fn can_be_repaired(MemberParts { core, .. }: &MemberParts) -> bool {
+    let voters = core.reader.view().conf_state().voters.clone();
+    core.config.allows(Due::Repair) && (voters.len() > 2 || !voters.contains(&core.own.0))
+}
+
+/// Stops a member that damage keeps from applying entries or serving watches. One compaction can show the damage of several
+/// members, so it votes for as long as the quorum needs it during the repair of another one.
+pub async fn vote_while_needed(parts: &MemberParts) {
+    let core = &parts.core;
+    core.stopping.leaving().await;
+    let Some((Due::Repair, reason)) = core.stopping.due() else { return };
+    let (voters, mut peers) =
+        (core.reader.view().conf_state().voters.clone(), ask::peers_of(&core.reader.view(), core.own));
+    peers.retain(|peer| voters.contains(&peer.id.0));
+    let (limit, mut repair_seen_at) = (core.config.election_timeout(), core.rt.mono_now());
+    // A peer is silent for a moment before and after its repair.
+    while can_be_repaired(parts) && core.rt.mono_now() - repair_seen_at < ASK_PAUSE {
+        let (urls, mut staying) = (Vec::from_iter(peers.iter().filter_map(|peer| peer.urls.first().cloned())), 0);
+        for standing in join_all(urls.iter().map(|url| wire::standing(&core.rt, url, limit))).await {
+            match standing {
+                Ok(Standing::Repairing { .. }) => repair_seen_at = core.rt.mono_now(),
+                Ok(Standing::Running(its)) if !its.is_damaged || its.id > core.own.0 => staying += 1,
+                Err(Refusal::NotHere(_)) => staying += 1,
+                _ => {}
+            }
+        }
+        if staying > voters.len() / 2 {
+            break;
+        }
+        core.rt.sleep(LOOK_INTERVAL).await;
+    }
+    core.stopping.fail(reason);
 }
 
 /// While a CORRUPT alarm stands: leaves if this member differs from a majority. The leader takes the alarm back once all

@@ -18,7 +18,7 @@
 //! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
 //! | `defragment` | defragments once after the start, if the settings say so |
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use quorate_runtime::spawn::Worker;
 use quorate_runtime::sync::watch;
@@ -40,7 +40,7 @@ use crate::v2::ExpiryProposer;
 use crate::versions::cluster_version::VersionMonitor;
 
 /// Spawns all tasks. `ready` is set once the member may serve.
-pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>) {
+pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>, pinned: Weak<files_guard::PinnedDirs>) {
     let Core { rt, config, metrics, .. } = &parts.core;
     let (own, cluster_id) = (parts.core.own, parts.core.cluster_id);
     let (status, stopping) = (|| Arc::clone(&parts.core.status), || Arc::clone(&parts.core.stopping));
@@ -108,7 +108,7 @@ pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>) {
     };
     rt.spawn(Box::pin(disk_room_monitor.run()));
     let room = DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: rt.worker("files-guard") };
-    rt.spawn(Box::pin(files_guard::guard(room, stopping())));
+    rt.spawn(Box::pin(files_guard::guard(room, pinned, stopping())));
     let lease_revoker = LeaseRevoker {
         rt: rt.clone(),
         lessor: Arc::clone(&parts.leases.lessor),
@@ -162,10 +162,11 @@ pub fn spawn_mending(parts: &Arc<MemberParts>, flush_worker: Arc<dyn Worker>, hi
             }
         };
         let (damage, divergence) = (monitor::repair_damage(&parts), monitor::repair_divergence(&parts));
+        let breakdown = Box::pin(monitor::vote_while_needed(&parts));
         let keeping = Box::pin(history::monitor::keep(&parts.core, history_file, &*flush_worker));
         let yielding = Box::pin(history::monitor::yield_to_rivals(&parts));
         let all = Box::pin(async {
-            join!(keeping, yielding, scrubbing, damage, divergence, monitor::promote_itself(&parts))
+            join!(keeping, yielding, scrubbing, damage, breakdown, divergence, monitor::promote_itself(&parts))
         });
         select! {
             biased;

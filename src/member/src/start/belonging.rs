@@ -4,16 +4,21 @@
 use futures_util::future::join_all;
 use quorate_runtime::bug;
 use quorate_store::Member as StoredMember;
+use quorate_types::Revision;
+use quorate_types::history::History;
 
 use super::start_error::StartError;
 use crate::bootstrap::others;
+use crate::history::CHOOSE;
 use crate::history::monitor::rival;
+use crate::maintenance::corruption::{ask, initial_check};
+use crate::maintenance::hasher::Hasher;
 use crate::mending::record::Record;
 use crate::mending::wire;
 use crate::parts::Core;
 
 /// Fails if the files are those of a member elsewhere, or if the cluster to which this member has yielded still serves.
-pub async fn check(core: &Core, record: &Record, members: &[StoredMember]) -> Result<(), StartError> {
+pub async fn check(core: &Core, record: &Record, members: &[StoredMember], hasher: &Hasher) -> Result<(), StartError> {
     if core.config.force_new_cluster {
         return Ok(());
     }
@@ -21,7 +26,30 @@ pub async fn check(core: &Core, record: &Record, members: &[StoredMember]) -> Re
         Some((_, reason)) => Some(reason),
         None => elsewhere(core, members).await.filter(|_| !bug!("clone-taken-for-its-original")),
     };
+    let what = if what.is_none() { beside_a_later_bootstrap(core, hasher).await } else { what };
     what.map_or(Ok(()), |what| Err(StartError::Mismatch { path: core.config.data_dir.clone(), what }))
+}
+
+/// A directory of release 0.3.0 may have lost the start of its WAL, and with it all that tells it from a later bootstrap. So its
+/// data are compared with peers that have an id and no request in common with it.
+async fn beside_a_later_bootstrap(core: &Core, hasher: &Hasher) -> Option<String> {
+    let (own, view) = (core.history.get(), core.reader.view());
+    if own.id() != 0 || view.revision() <= Revision(1) {
+        return None;
+    }
+    let urls = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().flat_map(|peer| peer.urls));
+    let running = wire::running(&core.rt, &urls, core.config.election_timeout() / 2).await;
+    let serving = running.iter().filter(|(_, its)| !its.serves_with.is_empty()).filter_map(|(_, its)| its.history());
+    let is_in_doubt =
+        |theirs: &History| theirs.id() != 0 && own.common_end(theirs).is_none() && own.conflict(theirs).is_none();
+    let doubted = Vec::from_iter(serving.filter(is_in_doubt));
+    let theirs = doubted.first()?;
+    let are_all_behind = doubted.len() == urls.len() && doubted.iter().all(|theirs| theirs.end() < own.end());
+    let (hash, limit) = (hasher.hash_kv(Revision(0)).await.ok()?, core.config.request_timeout());
+    let differs = are_all_behind
+        || initial_check(&core.rt, (core.own, core.cluster_id), &view, hasher, &hash, limit).await.is_err();
+    differs
+        .then(|| format!("the peers serve another history: they have {theirs}, and lack this member's data. {CHOOSE}"))
 }
 
 async fn elsewhere(core: &Core, members: &[StoredMember]) -> Option<String> {
