@@ -92,7 +92,8 @@ async fn enable(client: &GrpcClient, options: &GlobalOptions) -> Result<(), Fail
         AuthUserAddRequest { name: RESCUER.into(), password: password.clone(), ..AuthUserAddRequest::default() };
     client.write(async |link| link.auth().user_add(request.clone()).await).await?;
     grant(client, RESCUER, ROOT).await?;
-    // The password is only in this process, which therefore must not end halfway.
+    // The password is only in this process, and is worthless once the command has ended.
+    eprintln!("If this command is killed now and root cannot log in, run `auth disable --user {RESCUER}:{password}`");
     let _interrupt = Interrupt::catch().map_err(|error| Failure::error(format!("cannot catch signals: {error}")))?;
     let enabling = async {
         client.write(async |link| link.auth().auth_enable(AuthEnableRequest {}).await).await?;

@@ -100,8 +100,10 @@ pub fn apply(
 
     let (mut shadowed, mut invalid) = (None, None);
     for (name, flag) in flags {
-        let Some(value) = variables.get(&name).filter(|value| !value.is_empty()) else { continue };
         let is_given = settings.is_given(flag.name);
+        // An empty key must not mean an archive in plain text.
+        let counts = |value: &&String| !value.is_empty() || (flag.name == "archive-recipients" && !is_given);
+        let Some(value) = variables.get(&name).filter(counts) else { continue };
         match flag.kind.parse(value) {
             Ok(parsed) if is_given && parsed == settings.get(flag.name).0 => {
                 notices.push(VariableNotice::Repeated { name: name.clone() });
