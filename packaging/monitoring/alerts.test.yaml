@@ -257,7 +257,16 @@ tests:
         values: _ 1 1
       - series: quorate_mending{job="etcd", instance="b", step="repairing"}
         values: _ _ 1
+      - series: quorate_history_conflict{job="etcd", instance="a"}
+        values: 1x30
     alert_rule_test:
+      - alertname: QuorateHistoryConflict
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd, instance: a}
+            exp_annotations:
+              summary: a refuses peers that have another history.
+              description: A volume may be missing or rolled back. The member's log output names the command that decides.
       - alertname: QuorateDatabaseDamaged
         eval_time: 10m
         exp_alerts:

@@ -135,6 +135,15 @@ groups:
           summary: Some states of {{ $labels.job }} cannot be restored from the archive.
           description: "`quorateutl archive verify` names them. The members have begun a new series."
 
+      - alert: QuorateHistoryConflict
+        expr: quorate_history_conflict == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} refuses peers that have another history."
+          description: A volume may be missing or rolled back. The member's log output names the command that decides.
+
       - alert: QuorateLearnerWaits
         expr: etcd_server_is_learner == 1
         for: 1h
