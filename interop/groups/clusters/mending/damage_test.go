@@ -174,6 +174,26 @@ func TestOutdatedPageOfV2KeysDoesNotSpread(t *testing.T) {
 }
 
 func TestTwoDamagedMembersKeepTheirVotes(t *testing.T) {
+	twoDamaged(t, func(m *cluster.Member) { m.Client().Get(t.Context(), victimKey) })
+}
+
+// Both members meet their damage while they apply the same entry.
+func TestTwoMembersThatCannotApplyKeepAQuorum(t *testing.T) {
+	twoDamaged(t, func(m *cluster.Member) {
+		m.Client().Txn(t.Context()).If(clientv3.Compare(clientv3.Value(victimKey), "=", "")).Then(clientv3.OpPut("a", "")).Commit()
+	})
+}
+
+func TestDatabaseThatWasOverwrittenUnderEtcdsNameIsRepaired(t *testing.T) {
+	c := filled(t)
+	m := c.Members[0]
+	c.Must(m.Stop())
+	c.Must(os.WriteFile(filepath.Join(m.DataDir, "member/snap/db"), random(1<<16), 0o600))
+	c.Must(m.Spawn())
+	hasKeys(t, c, "real/", m)
+}
+
+func twoDamaged(t *testing.T, meetDamage func(*cluster.Member)) {
 	c := filled(t, "--scrub-interval=0")
 	victim, healthy := storePods(t, c, 400), c.Members[2]
 	for _, m := range c.Members[:2] {
@@ -183,7 +203,7 @@ func TestTwoDamagedMembersKeepTheirVotes(t *testing.T) {
 		awaitSound(t, c)
 	}
 	for _, m := range c.Members[:2] {
-		go m.Client().Get(t.Context(), victimKey)
+		go meetDamage(m)
 	}
 	var longest time.Duration
 	last := time.Now()

@@ -197,3 +197,49 @@ func TestVoterRejoinsBesideAStandingLearner(t *testing.T) {
 		t.Errorf("it has kept %v, and its status is %v", kept, status)
 	}
 }
+
+// Like a directory of release 0.3.0 whose first WAL segments are gone, a converted one has no record of its bootstrap.
+func TestVolumeWithoutAHistoryStaysOutOfALaterBootstrap(t *testing.T) {
+	t.Parallel()
+	for name, rounds := range map[string]int{"shorter": 0, "longer": 2} {
+		t.Run(name, func(t *testing.T) {
+			c := filled(t)
+			m := c.Members[0]
+			each(c, c.Members, (*cluster.Member).Stop)
+			for _, to := range []string{"etcd", "quorate"} {
+				if said, err := exec.Command(os.Getenv("QUORATE_SERVER_UTL"), "convert", "--to", to, "--data-dir", m.DataDir).CombinedOutput(); err != nil {
+					t.Fatalf("%s", said)
+				}
+			}
+			each(c, c.Members, unmount)
+			c.Start()
+			for range rounds {
+				putKeys(t, c, m, "other/")
+			}
+			c.Must(m.Stop())
+			c.Must(mount(m))
+			c.Must(m.Spawn())
+			c.Eventually("the member refuses its peers", func(context.Context) error {
+				if !m.HasLogged("another history") {
+					return os.ErrNotExist
+				}
+				return nil
+			})
+		})
+	}
+}
+
+func TestForcedCloneLeavesProductionAlone(t *testing.T) {
+	c := filled(t, flags...)
+	staging := cluster.New(t, flags, q, q, q)
+	each(c, c.Members, (*cluster.Member).Stop)
+	c.Must(exec.Command("cp", "--recursive", "--no-target-directory", c.Members[0].DataDir, staging.Members[0].DataDir).Run())
+	c.Start()
+	staging.Members[0].Flags = []string{"--auto-join", "--force-new-cluster"}
+	each(staging, staging.Members, (*cluster.Member).Spawn)
+	hasKeys(t, staging, "real/", staging.Members[0])
+	_, err := staging.Members[0].Client().Delete(t.Context(), "real/", clientv3.WithPrefix())
+	c.Must(err)
+	awaitLine(t, staging, staging.Members[1], time.Time{}, "waiting for a majority of the cluster, or for all founders")
+	hasKeys(t, c, "real/", c.Members...)
+}

@@ -73,3 +73,19 @@ impl HistoryFile {
 pub fn begin_restored(rt: &Rt, config: &MemberConfig, owner: (MemberId, ClusterId), parent: u64) -> io::Result<()> {
     HistoryFile::open(rt, config, owner)?.save(&History::begin(0, 0, parent))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_format_1_is_read() {
+        let config = MemberConfig::single("default", concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures").as_ref(), "", "");
+        let (owner, history) =
+            quorate_runtime_tokio::TokioRuntime::run(1, async |rt| read(&rt, &config)).unwrap().unwrap();
+        assert_eq!(
+            format!("{} {} {:x}", owner.0, owner.1, history.id()),
+            "8e9e05c52164694d cdf818194e3a8c32 694d28d9b1ffa855"
+        );
+    }
+}

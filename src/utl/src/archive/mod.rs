@@ -84,7 +84,11 @@ mod tests {
         let fixture = |name: &str| format!("{}/fixtures/{name}", env!("CARGO_MANIFEST_DIR"));
         let (dir, identity) = (tempfile::tempdir().unwrap(), format!("--identity={}", fixture("identity.txt")));
         testing::run(async |rt| {
-            for (name, keys) in [("archive-format-1", "--identity="), ("archive-format-2", &identity)] {
+            for (name, keys) in [
+                ("archive-format-1", "--identity="),
+                ("archive-format-2", &identity),
+                ("archive-with-history", &identity),
+            ] {
                 let (archive, new) = (fixture(name), dir.path().join(name).display().to_string());
                 let verified = output_on(&rt, &["archive", "verify", &archive, keys]).await.unwrap();
                 assert!(verified.contains("The archive is whole"), "{verified}");
@@ -92,6 +96,8 @@ mod tests {
                 let restored = output_on(&rt, &restore).await.unwrap();
                 assert!(restored.starts_with("Restored revision 4 at"), "{restored}");
             }
+            let listed = output_on(&rt, &["archive", "list", &fixture("archive-with-history")]).await.unwrap();
+            assert!(listed.contains("history 694d28d9b1ffa855"), "{listed}");
             let refusal = output_on(&rt, &["archive", "verify", &fixture("archive-format-2")]).await.unwrap_err();
             assert!(refusal.contains("is encrypted: give the file"), "{refusal}");
         });
