@@ -41,6 +41,7 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(recovery_losses.check_encryption, tools)
     report.test(recovery_losses.check_habits, tools)
     report.test(recovery_losses.check_policies, tools)
+    report.test(recovery_losses.check_web_identity, tools)
     report.test(recovery_losses.check_secrecy, tools)
     report.test(recovery_losses.check_requests, tools)
     if report.wants("s3"):

@@ -5,6 +5,7 @@ import hashlib
 import select
 import socket
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -13,6 +14,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 # The keys that a page of a listing covers, also those of removed objects.
 PAGE_KEYS = 1000
+ROLE, SESSION_SECS = "arn:aws:iam::123456789012:role/a+b", 6
 
 
 class FussyS3(ThreadingHTTPServer):
@@ -31,6 +33,9 @@ class FussyS3(ThreadingHTTPServer):
         self.is_locked = False
         self.cold: set[str] = set()
         self.tunnel_port = 0
+        # If this is set, POST gives keys for that token, and they end soon.
+        self.web_token = ""
+        self.sessions: dict[str, float] = {}
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -56,6 +61,8 @@ class Handler(BaseHTTPRequestHandler):
         if bucket.busy_answers > 0:
             bucket.busy_answers -= 1
             self.refuse(503, "SlowDown", "Please reduce your request rate.")
+        elif bucket.web_token and bucket.sessions.get(parse_qs(url.query).get("X-Amz-Security-Token", [""])[0], 0) < time.time():
+            self.refuse(403, "ExpiredToken")
         elif not key:
             self.list_objects({name: values[0] for name, values in parse_qs(url.query).items()})
         elif self.command == "GET" and key in bucket.cold:
@@ -76,6 +83,17 @@ class Handler(BaseHTTPRequestHandler):
             self.answer(200)
 
     do_GET = do_PUT = do_DELETE = handle_object
+
+    def do_POST(self) -> None:
+        form = {name: value for name, [value] in parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode()).items()}
+        wanted = {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "RoleArn": ROLE, "RoleSessionName": "quorate"}
+        if form != {**wanted, "WebIdentityToken": self.server.web_token}:
+            self.refuse(400, "InvalidIdentityToken", str(form))
+            return
+        session, ends = f"a+b/{time.time()}=", time.time() + SESSION_SECS
+        self.server.sessions[session] = ends
+        fields = {"AccessKeyId": "id", "SecretAccessKey": "key", "SessionToken": session, "Expiration": time.strftime("%FT%TZ", time.gmtime(ends))}
+        self.answer(200, f"<Credentials>{''.join(f'<{tag}>{text}</{tag}>' for tag, text in fields.items())}</Credentials>".encode())
 
     def list_objects(self, query: dict[str, str]) -> None:
         objects, after = dict(self.server.objects), query.get("continuation-token", query.get("start-after", ""))

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from groups.restore.recovery_fussy_s3 import fussy_s3
+from groups.restore.recovery_fussy_s3 import ROLE, SESSION_SECS, fussy_s3
 from groups.restore.recovery_tools import Bucket, Ended, Three, Tools, Word, metric, put, until
 from harness import install
 from harness.report import Problem, Report
@@ -296,6 +296,27 @@ def check_policies(report: Report, tools: Tools) -> None:
             report.check("S3: doctor names snapshots in cold storage as lost", "archive" in str(examined) and examined.status != 0, examined)
             revision = write(tools, member, 3)
             until("a new snapshot can be restored", lambda: restorable(tools, archive) == revision)
+
+
+def check_web_identity(report: Report, tools: Tools) -> None:
+    token, archive = tools.work / "token", "s3://backups/etcd"
+    with fussy_s3() as bucket:
+        variables = {"AWS_ENDPOINT_URL": bucket.endpoint, "AWS_ROLE_ARN": ROLE, "AWS_WEB_IDENTITY_TOKEN_FILE": str(token)}
+        prefix = ["env", "--ignore-environment", *(f"{name}={value}" for name, value in variables.items()), "timeout", "300"]
+        bucket.web_token = "first"
+        token.write_text("first\n")
+        with Server(tools.server, tools.work / "role", free_ports(2), ["--archive", archive], prefix) as member:
+            write(tools, member.start(), 10)
+            bucket.web_token = "second"
+            token.write_text("second")
+            revision = write(tools, member, 15 * SESSION_SECS)
+            report.check("S3: a web identity outlasts its keys and its token", metric(member, "quorate_archive_failures_total") == 0, member.log_text())
+            member.stop()
+        ended = restore(tools, archive, "-w=json", **variables)
+        report.check("S3: the tools take a web identity", ended.status == 0 and ended.json()["revision"] == revision, ended)
+        token.write_text("outdated")
+        ended = restore(tools, archive, **variables)
+        report.check("S3: a refused token is reported, and not shown", ended.status != 0 and "InvalidIdentityToken" in ended.error and "outdated" not in ended.error, ended)
 
 
 def check_secrecy(report: Report, tools: Tools) -> None:

@@ -30,6 +30,19 @@ pub struct S3Location {
     /// `None` if they are in `keys_file`.
     pub(crate) keys: Option<Keys>,
     pub(crate) proxy: Option<Intercept>,
+    /// Gives the keys, if neither variables nor a file do.
+    pub(crate) web_identity: Option<Box<WebIdentity>>,
+}
+
+/// A role that is assumed with a token from a file, as on EKS.
+#[derive(Clone, Debug)]
+pub(crate) struct WebIdentity {
+    pub token_file: String,
+    pub role: String,
+    pub session: String,
+    /// The URL of the token service.
+    pub endpoint: String,
+    pub proxy: Option<Intercept>,
 }
 
 impl S3Location {
@@ -55,6 +68,7 @@ impl S3Location {
             profile: String::new(),
             keys: None,
             proxy: None,
+            web_identity: None,
         };
         for option in options.split('&').filter(|option| !option.is_empty()) {
             match option.split_once('=').unwrap_or((option, "")) {
@@ -75,15 +89,17 @@ impl S3Location {
                 }
             }
         }
-        let server = location.bucket()?.base_url().as_str().parse::<http::Uri>().map_err(|why| why.to_string())?;
-        if let Some(proxy) = first_of(&["HTTPS_PROXY", "https_proxy"])
-            && server.scheme_str() == Some("https")
-            && !is_direct(&server, &first_of(&["NO_PROXY", "no_proxy"]).unwrap_or_default())
-        {
+        let proxy_to = |url: &str| -> Result<_, String> {
+            let server = url.parse::<http::Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+            let server = server.ok_or("an endpoint must be like https://HOST:PORT")?;
+            let is_proxied = server.scheme_str() == Some("https")
+                && !is_direct(&server, &first_of(&["NO_PROXY", "no_proxy"]).unwrap_or_default());
+            let Some(proxy) = first_of(&["HTTPS_PROXY", "https_proxy"]).filter(|_| is_proxied) else { return Ok(None) };
             let proxy = Matcher::builder().https(proxy).build().intercept(&server);
             let proxy = proxy.filter(|proxy| matches!(proxy.uri().scheme_str(), Some("http" | "https")));
-            location.proxy = Some(proxy.ok_or("HTTPS_PROXY must be like http://HOST:PORT")?);
-        }
+            Ok(Some(proxy.ok_or("HTTPS_PROXY must be like http://HOST:PORT")?))
+        };
+        location.proxy = proxy_to(location.bucket()?.base_url().as_str())?;
         // As in AWS's tools, keys in variables come before AWS_PROFILE.
         if location.keys_file.is_empty() && location.profile.is_empty() {
             location.keys = Keys::of(variable);
@@ -94,6 +110,20 @@ impl S3Location {
         if location.keys_file.is_empty() && location.keys.is_none() {
             let at_home = first_of(&["HOME"]).filter(|_| !location.profile.is_empty());
             let file = first_of(&["AWS_SHARED_CREDENTIALS_FILE"]).or(at_home.map(|home| home + "/.aws/credentials"));
+            if let Some(token_file) = first_of(&["AWS_WEB_IDENTITY_TOKEN_FILE"]).filter(|_| file.is_none()) {
+                let role = first_of(&["AWS_ROLE_ARN"]).ok_or("AWS_WEB_IDENTITY_TOKEN_FILE needs AWS_ROLE_ARN")?;
+                let session = first_of(&["AWS_ROLE_SESSION_NAME"]).unwrap_or_else(|| "quorate".to_owned());
+                // The token for another server must not go to AWS.
+                let of_aws = (location.endpoint.is_empty()
+                    || location.endpoint.trim_end_matches('/').ends_with(".amazonaws.com"))
+                .then(|| format!("https://sts.{}.amazonaws.com", location.region));
+                let endpoint = first_of(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"]).or(of_aws);
+                let endpoint =
+                    endpoint.ok_or("a web identity for a server other than AWS needs AWS_ENDPOINT_URL_STS")?;
+                location.web_identity =
+                    Some(Box::new(WebIdentity { proxy: proxy_to(&endpoint)?, token_file, role, session, endpoint }));
+                return Ok(location);
+            }
             let missing = "S3 needs keys: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add the option keys=FILE";
             location.keys_file = file.ok_or(missing)?;
         }
@@ -197,6 +227,21 @@ mod tests {
         assert!(with("b", &[("HOME", "/h")]).is_err());
         let named = with("b", &[("HOME", "/h"), ("AWS_PROFILE", "backup")]).unwrap();
         assert_eq!((&*named.keys_file, &*named.profile), ("/h/.aws/credentials", "backup"));
+    }
+
+    #[test]
+    fn a_web_identity_is_the_last_choice_and_goes_only_to_its_own_service() {
+        let service = |text: &str, more: (&str, &str)| {
+            let variables = [more, ("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"), ("AWS_ROLE_ARN", "role")];
+            let variable = |name: &str| variables.iter().find(|one| one.0 == name).map(|one| one.1.to_owned());
+            S3Location::parse(text, &variable)
+                .map(|location| location.web_identity.map(|its| its.endpoint).unwrap_or_default())
+        };
+        assert_eq!(service("b", ("AWS_REGION", "r")).unwrap(), "https://sts.r.amazonaws.com");
+        assert_eq!(service("b", ("AWS_ENDPOINT_URL_STS", "http://sts.test")).unwrap(), "http://sts.test");
+        assert_eq!(service("b", ("AWS_SHARED_CREDENTIALS_FILE", "/keys")).unwrap(), "");
+        assert!(service("b", ("AWS_ROLE_ARN", "")).unwrap_err().contains("AWS_ROLE_ARN"));
+        assert!(service("b?endpoint=http://s3.test", ("", "")).unwrap_err().contains("AWS_ENDPOINT_URL_STS"));
     }
 
     #[test]

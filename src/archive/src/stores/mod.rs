@@ -4,6 +4,8 @@ pub(crate) mod dir;
 #[cfg(feature = "s3")]
 mod http;
 #[cfg(feature = "s3")]
+mod key_source;
+#[cfg(feature = "s3")]
 pub(crate) mod s3;
 
 use std::fmt::Debug;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -10,22 +10,18 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use md5::{Digest as _, Md5};
-use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
-use quorate_runtime::{BoxFuture, Rt, disk};
-use quorate_types::{Quoted, io_error_text};
+use quorate_runtime::{BoxFuture, Rt};
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action};
 
 use super::http::HttpClient;
+use super::key_source::KeySource;
 use super::{COLD, ObjectStore, Page};
-use crate::keys::Keys;
 use crate::location::S3Location;
 
 /// How long a signature is valid. It also bounds how far this machine's clock may be behind.
 const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
-/// A file of keys is read again after this time, because keys that expire are replaced there.
-const KEYS_KEPT: Duration = Duration::from_secs(10);
 
 pub(crate) struct S3Store {
     rt: Rt,
@@ -33,7 +29,7 @@ pub(crate) struct S3Store {
     bucket: Bucket,
     client: HttpClient,
     worker: Arc<dyn Worker>,
-    keys: Mutex<(Keys, MonoTime)>,
+    keys: KeySource,
 }
 
 impl fmt::Debug for S3Store {
@@ -45,34 +41,22 @@ impl fmt::Debug for S3Store {
 impl S3Store {
     /// Reads the files that `location` names. Nothing is sent yet.
     pub fn new(rt: &Rt, location: &S3Location) -> Result<Self, String> {
-        let keys = match &location.keys {
-            Some(keys) => keys.clone(),
-            None => read_keys(rt, location)?,
-        };
         Ok(Self {
             rt: rt.clone(),
             bucket: location.bucket()?,
             client: HttpClient::new(rt, &location.ca_file, location.proxy.clone())?,
             worker: rt.worker("archive-keys"),
-            keys: Mutex::new((keys, rt.mono_now())),
+            keys: KeySource::new(rt, location)?,
             location: location.clone(),
         })
     }
 
-    async fn credentials(&self) -> Credentials {
-        let (mut keys, read_at) = self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if self.location.keys.is_none() && self.rt.mono_now() - read_at >= KEYS_KEPT {
-            let (rt, location) = (self.rt.clone(), self.location.clone());
-            // The file may be missing for a moment while it is replaced. The old keys stay until then.
-            if let Ok(Ok(new)) = spawn::run_on(&*self.worker, move || read_keys(&rt, &location)).await {
-                keys = new;
-            }
-            *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = (keys.clone(), self.rt.mono_now());
-        }
-        match keys.token {
+    async fn credentials(&self) -> io::Result<Credentials> {
+        let keys = Box::pin(self.keys.get(&self.rt, &*self.worker, &self.location)).await?;
+        Ok(match keys.token {
             Some(token) => Credentials::new_with_token(keys.id, keys.secret, token),
             None => Credentials::new(keys.id, keys.secret),
-        }
+        })
     }
 
     fn key(&self, path: &str) -> String {
@@ -97,7 +81,7 @@ impl ObjectStore for S3Store {
             let summed = object.clone();
             let sum = spawn::run_on(&*self.worker, move || BASE64_STANDARD.encode(Md5::digest(summed))).await;
             let sum = sum.map_err(|_gone| io::Error::other("the process is stopping"))?;
-            let (credentials, key) = (self.credentials().await, self.key(&path));
+            let (credentials, key) = (self.credentials().await?, self.key(&path));
             let mut action = self.bucket.put_object(Some(&credentials), &key);
             action.headers_mut().insert("content-md5", sum.clone());
             self.send(Method::PUT, self.sign(&action), &[("content-md5", &sum)], object).await.map(drop)
@@ -106,7 +90,7 @@ impl ObjectStore for S3Store {
 
     fn get(&self, path: String) -> BoxFuture<'_, io::Result<Bytes>> {
         Box::pin(async move {
-            let credentials = self.credentials().await;
+            let credentials = self.credentials().await?;
             let url = self.sign(&self.bucket.get_object(Some(&credentials), &self.key(&path)));
             self.send(Method::GET, url, &[], Bytes::new()).await
         })
@@ -114,7 +98,7 @@ impl ObjectStore for S3Store {
 
     fn is_cold(&self, path: String) -> BoxFuture<'_, io::Result<bool>> {
         Box::pin(async move {
-            let credentials = self.credentials().await;
+            let credentials = self.credentials().await?;
             let url = self.sign(&self.bucket.get_object(Some(&credentials), &self.key(&path)));
             match self.send(Method::GET, url, &[("range", "bytes=0-0")], Bytes::new()).await {
                 Err(error) if matches!(error.kind(), COLD | ErrorKind::NotFound) => Ok(error.kind() == COLD),
@@ -125,7 +109,7 @@ impl ObjectStore for S3Store {
 
     fn page(&self, folder: String, after: String, token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {
         Box::pin(async move {
-            let (credentials, prefix) = (self.credentials().await, self.key(&folder) + "/");
+            let (credentials, prefix) = (self.credentials().await?, self.key(&folder) + "/");
             let mut action = self.bucket.list_objects_v2(Some(&credentials));
             action.with_prefix(prefix.clone());
             match token {
@@ -142,7 +126,7 @@ impl ObjectStore for S3Store {
 
     fn folders(&self, token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {
         Box::pin(async move {
-            let (credentials, prefix) = (self.credentials().await, self.key(""));
+            let (credentials, prefix) = (self.credentials().await?, self.key(""));
             let mut action = self.bucket.list_objects_v2(Some(&credentials));
             action.with_prefix(prefix.clone());
             action.query_mut().insert("delimiter", "/");
@@ -158,7 +142,7 @@ impl ObjectStore for S3Store {
 
     fn delete(&self, path: String) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            let credentials = self.credentials().await;
+            let credentials = self.credentials().await?;
             let url = self.sign(&self.bucket.delete_object(Some(&credentials), &self.key(&path)));
             match self.send(Method::DELETE, url, &[], Bytes::new()).await {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -166,12 +150,6 @@ impl ObjectStore for S3Store {
             }
         })
     }
-}
-
-fn read_keys(rt: &Rt, S3Location { keys_file, profile, .. }: &S3Location) -> Result<Keys, String> {
-    let failed = |why: String| format!("cannot read the keys for S3 from {}: {why}", Quoted(keys_file));
-    let content = disk::read_file(&**rt, keys_file.as_ref()).map_err(|error| failed(io_error_text(&error)))?;
-    Keys::of_profile(&String::from_utf8_lossy(&content), profile).map_err(failed)
 }
 
 /// Reads a listing of the keys that begin with `prefix`.

@@ -1,0 +1,119 @@
+//! Keeps the keys for S3 fresh: those in a file, and those that a token service gives for a web identity.
+
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use http::Method;
+use jiff::Timestamp;
+use quorate_runtime::clock::{self, MonoTime};
+use quorate_runtime::spawn::{self, Worker};
+use quorate_runtime::{Rt, disk};
+use quorate_types::{Quoted, io_error_text};
+
+use super::http::HttpClient;
+use crate::keys::Keys;
+use crate::location::S3Location;
+
+/// A file of keys is read again after this time, because keys that expire are replaced there.
+const KEYS_KEPT: Duration = Duration::from_secs(10);
+/// A role's keys last for at least twice this time at AWS, whatever this machine's clock says.
+const ROLE_KEPT_MAX: Duration = Duration::from_secs(450);
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+
+pub(super) struct KeySource {
+    /// The keys, and when to renew them.
+    known: Mutex<Option<(Keys, MonoTime)>>,
+    token_service: Option<HttpClient>,
+}
+
+impl KeySource {
+    /// Reads the files that `location` names. Nothing is sent yet.
+    pub fn new(rt: &Rt, location: &S3Location) -> Result<Self, String> {
+        let (mut known, mut token_service) = (None, None);
+        if let Some(identity) = &location.web_identity {
+            read_token(rt, &identity.token_file)?;
+            token_service = Some(HttpClient::new(rt, &location.ca_file, identity.proxy.clone())?);
+        } else if location.keys.is_none() {
+            known = Some((read_keys(rt, location)?, rt.mono_now() + KEYS_KEPT));
+        }
+        Ok(Self { known: Mutex::new(known), token_service })
+    }
+
+    pub async fn get(&self, rt: &Rt, worker: &dyn Worker, location: &S3Location) -> io::Result<Keys> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let fresh = known.as_ref().filter(|(_, until)| rt.mono_now() < *until).map(|(keys, _)| keys);
+        if let Some(keys) = location.keys.as_ref().or(fresh) {
+            return Ok(keys.clone());
+        }
+        let (keys, kept) = match (self.renew(rt, worker, location).await, known) {
+            (Ok(new), _) => new,
+            (Err(why), None) => return Err(io::Error::other(why)),
+            (Err(why), Some((old, _))) => {
+                tracing::warn!(why, "cannot renew the keys for S3; the old ones stay");
+                (old, KEYS_KEPT)
+            }
+        };
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some((keys.clone(), rt.mono_now() + kept));
+        Ok(keys)
+    }
+
+    /// New keys, and how long to keep them.
+    async fn renew(&self, rt: &Rt, worker: &dyn Worker, location: &S3Location) -> Result<(Keys, Duration), String> {
+        let (job_rt, gone) = (rt.clone(), |_gone| "the process is stopping");
+        let Some((service, identity)) = self.token_service.as_ref().zip(location.web_identity.as_ref()) else {
+            let location = location.clone();
+            return Ok((spawn::run_on(worker, move || read_keys(&job_rt, &location)).await.map_err(gone)??, KEYS_KEPT));
+        };
+        let file = identity.token_file.clone();
+        let token = spawn::run_on(worker, move || read_token(&job_rt, &file)).await.map_err(gone)??;
+        let form = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs([("Action", "AssumeRoleWithWebIdentity"), ("Version", "2011-06-15")])
+            .extend_pairs([
+                ("RoleArn", &identity.role),
+                ("RoleSessionName", &identity.session),
+                ("WebIdentityToken", &token),
+            ])
+            .finish();
+        let failed = |why: String| format!("cannot assume the role {}: {why}", Quoted(&identity.role));
+        let asking = service.send(
+            Method::POST,
+            &identity.endpoint,
+            &[("content-type", "application/x-www-form-urlencoded")],
+            form.into(),
+        );
+        let answer =
+            clock::timeout(&**rt, ANSWER_LIMIT, asking).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let (status, body) = answer.map_err(|error| failed(error.to_string()))?;
+        let body = String::from_utf8_lossy(&body);
+        let field = |tag: &str| Some(body.split_once(tag)?.1.split_once('<')?.0.trim().to_owned());
+        let (Some(id), Some(secret)) = (field("<AccessKeyId>"), field("<SecretAccessKey>")) else {
+            // The rest of the answer may repeat the token.
+            let code =
+                field("<Code>").filter(|code| code.bytes().all(|byte| byte.is_ascii_alphabetic())).unwrap_or_default();
+            return Err(failed(format!(
+                "the token service answers {} {code}: check the role's trust policy",
+                status.as_u16()
+            )));
+        };
+        let expires_secs = field("<Expiration>")
+            .and_then(|text| text.parse::<Timestamp>().ok())
+            .map_or(u64::MAX, |at| at.as_second().cast_unsigned());
+        let half_life = Duration::from_secs(expires_secs.saturating_sub(rt.wall_now().unix_secs()) / 2);
+        Ok((
+            Keys { id, secret, token: field("<SessionToken>") },
+            half_life.clamp(Duration::from_secs(1), ROLE_KEPT_MAX),
+        ))
+    }
+}
+
+fn read_token(rt: &Rt, file: &str) -> Result<String, String> {
+    let failed = |error| format!("cannot read AWS_WEB_IDENTITY_TOKEN_FILE {}: {}", Quoted(file), io_error_text(&error));
+    Ok(String::from_utf8_lossy(&disk::read_file(&**rt, file.as_ref()).map_err(failed)?).trim().to_owned())
+}
+
+fn read_keys(rt: &Rt, S3Location { keys_file, profile, .. }: &S3Location) -> Result<Keys, String> {
+    let failed = |why: String| format!("cannot read the keys for S3 from {}: {why}", Quoted(keys_file));
+    let content = disk::read_file(&**rt, keys_file.as_ref()).map_err(|error| failed(io_error_text(&error)))?;
+    Keys::of_profile(&String::from_utf8_lossy(&content), profile).map_err(failed)
+}
