@@ -79,6 +79,11 @@ impl Host {
         *self.life.borrow() == Life::Serving
     }
 
+    /// Sends SIGTERM.
+    pub fn ask_to_stop(&self) {
+        self.stop.send_replace(true);
+    }
+
     /// Why the process has ended by itself, if it has.
     pub fn last_words(&self) -> Option<String> {
         if let Life::Ended(reason) = &*self.life.borrow() { Some(reason.clone()) } else { None }
@@ -183,7 +188,7 @@ impl Bench {
 
     /// Sends SIGTERM to the member on `host`, and waits for its end.
     pub async fn stop(&mut self, host: usize) -> Verdict {
-        self.hosts[host].stop.send_replace(true);
+        self.hosts[host].ask_to_stop();
         same("the reason of the stop", self.ends(host).await?, "Asked")
     }
 

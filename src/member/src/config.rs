@@ -1,7 +1,10 @@
 //! The settings with which a member starts. The program (`quorate`) makes them from its flags; the offline tools and
 //! the simulator make their own.
 
+pub(crate) mod desired;
+
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_archive::ArchiveSettings;
@@ -103,6 +106,9 @@ pub struct MemberConfig {
     pub auto_join: bool,
     /// A member that an operator has removed joins again if this differs from when it last served. Empty for never.
     pub auto_join_instance: String,
+    /// The source of the members, users and recovery steps that a platform wants. It needs `auto_join`.
+    #[doc(hidden)]
+    pub desired: Option<Arc<dyn desired::DesiredSource>>,
     /// As a learner, ask to be promoted. As the leader, grant that without a login.
     pub auto_promote: bool,
     /// Which databases are replaced by a peer's state.
@@ -220,6 +226,7 @@ impl MemberConfig {
             force_new_cluster: false,
             auto_join: false,
             auto_join_instance: String::new(),
+            desired: None,
             auto_promote: false,
             auto_repair: AutoRepair::Damaged,
             scrub_interval: Some(Duration::from_secs(3600)),

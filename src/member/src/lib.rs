@@ -32,6 +32,7 @@ pub mod backup;
 mod bootstrap;
 mod calls;
 mod config;
+mod desired;
 mod history;
 pub mod ids;
 mod leases;
@@ -68,6 +69,8 @@ pub use auth::{Credentials, TokenClaims, TokenKind, TokenSigner};
 #[cfg(feature = "testing")]
 pub use auth::{SimpleTokens, TokenChange, simple_token};
 pub use calls::trace;
+#[doc(hidden)]
+pub use config::desired::{DesiredSource, DesiredState};
 pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, REVISION_INTERVAL};
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
 pub use maintenance::disk_room::others::{NO_ROOM, ROOM_HEADER};
@@ -154,6 +157,18 @@ impl Member {
     /// True once the member belongs to a working cluster; see [`Member::ready`].
     pub fn is_ready(&self) -> bool {
         *self.parts.ready.borrow()
+    }
+
+    /// With a desired state: why the platform must not count on this member yet, or any more.
+    #[doc(hidden)]
+    pub fn unavailable(&self) -> Option<&'static str> {
+        desired::presence::unavailable(&self.parts)
+    }
+
+    /// With a desired state: tells the peers that this member is to stop, and waits until the quorum can spare it.
+    #[doc(hidden)]
+    pub async fn until_spared(&self) {
+        Box::pin(desired::presence::until_spared(&self.parts)).await;
     }
 
     /// Waits until the member is ready or stops, or until an election would have ended and it still has no leader.

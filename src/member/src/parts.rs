@@ -1,7 +1,7 @@
 //! Connects the parts that serve the calls of `Member`. The start of a member (`start`) makes them once, and all clones
 //! of `Member` share them.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use quorate_raft::transport::Transport;
 use quorate_runtime::sync::{mpsc, watch};
@@ -14,6 +14,7 @@ use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::calls::timed_out::TimeoutCauses;
 use crate::config::MemberConfig;
+use crate::config::desired::DesiredState;
 use crate::history::OwnHistory;
 use crate::ids::RequestIds;
 use crate::leases::{LeaderClient, LeaderConnections, LeaseHandler, Lessor};
@@ -26,6 +27,7 @@ use crate::maintenance::leadership::LeadershipTransfer;
 use crate::membership::Reconfigurer;
 use crate::mending::barriers::Barriers;
 use crate::mending::record::Record;
+use crate::mending::wire::Intent;
 use crate::messages::{ApplyCommand, Proposal, RaftCommand, ReadWaiter};
 use crate::metrics::Metrics;
 use crate::readers::Readers;
@@ -83,6 +85,11 @@ pub struct MemberParts {
     pub eraser: Eraser,
     /// The record of founding and repairs, as it was at the start.
     pub record: Record,
+    /// The desired state that was read last.
+    pub desired: watch::Sender<Option<DesiredState>>,
+    pub intent: watch::Sender<Intent>,
+    /// Set once all peers that this member reaches have reached it.
+    pub was_reached: OnceLock<()>,
     /// The revision up to which compaction has removed rows.
     pub compacted: watch::Receiver<Revision>,
     /// True once the member may serve.
@@ -200,6 +207,14 @@ impl MemberParts {
             },
             eraser: Eraser { defragmenter: defragmenter.clone(), proposer: Arc::clone(&proposer), raft_commands },
             defragmenter,
+            desired: watch::Sender::default(),
+            // Until its file is read, a member agrees with nobody.
+            intent: watch::Sender::new(Intent {
+                digest: config.desired.is_some().into(),
+                continued: record.continued.clone(),
+                ..Intent::default()
+            }),
+            was_reached: OnceLock::new(),
             record,
             watches: WatchHubs::new(rt, config.watch_limits, metrics),
             transport: Arc::clone(transport),

@@ -4,6 +4,8 @@
 //! First come etcd's checks, in etcd's order and with etcd's texts. Then each setting that has no effect here gets a
 //! warning.
 
+#[doc(hidden)]
+pub mod desired;
 mod discovery;
 mod features;
 pub mod proxy;
@@ -190,6 +192,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     member.force_new_cluster = settings.bool("force-new-cluster");
     member.auto_join = settings.bool("auto-join");
     settings.text("auto-join-instance").clone_into(&mut member.auto_join_instance);
+    member.desired = desired::source(settings)?;
     member.auto_promote =
         if settings.is_given("auto-promote") { settings.bool("auto-promote") } else { member.auto_join };
     let is_named = |repair: &AutoRepair| repair.name() == settings.text("auto-repair");

@@ -168,7 +168,8 @@ fn check_no_half_restore(data_dir: &Path, wal_dir: Option<&Path>, has_run: bool)
     if has_checksum && is_bbolt(&copy).map_err(|error| cannot_read(&copy, &error))? {
         let why = format!(
             "{} is a snapshot, but this member's data are in {DATABASE_FILE} and its log. Move the snapshot out of the \
-             directory. To restore it, also move `member` away, and run `quorateutl snapshot restore`",
+             directory. To restore it, also move `member` away, and run `quorateutl snapshot restore`. If it was copied over \
+             that name, it has replaced the database too, which only peers can repair",
             copy.display()
         );
         return Err(UnusableDataDir { why });

@@ -66,7 +66,7 @@ fn main() -> ExitCode {
 }
 
 fn daemon() -> ExitReason {
-    let words = match words() {
+    let mut words = match words() {
         Ok(words) => words,
         Err(sentence) => return wrong_usage(&sentence),
     };
@@ -83,8 +83,15 @@ fn daemon() -> ExitReason {
     if let Some(ending) = proxies::run(&words) {
         return ending;
     }
+    let mut action = flags::read(words.get(1..).unwrap_or_default());
+    if let Ok(ServerAction::Run(settings)) = &action
+        && settings.is_given("desired-state-file")
+    {
+        words.extend(config::desired::flags(settings));
+        action = flags::read(&words[1..]);
+    }
     let shown_words = flags::secrets::shown_words(&words);
-    match flags::read(words.get(1..).unwrap_or_default()) {
+    match action {
         Ok(ServerAction::Help) => {
             eprintln!("{}", flags::USAGE);
             // The reader may be `head`.

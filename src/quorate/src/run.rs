@@ -69,7 +69,7 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
     };
     let member = server.member().clone();
     match server.serve(asked, notify_ready).await {
-        _ if member.starts_again() => {
+        _ if member.starts_again() && received.is_none() => {
             tracing::info!("starting again, to mend this member");
             ExitReason::Again
         }

@@ -45,7 +45,7 @@ impl Server {
         let member = self.member.clone();
         let is_asked = select! {
             biased;
-            () = asked => true,
+            () = async { asked.await; member.until_spared().await } => true,
             () = member.stopping() => false,
             never = self.serve_clients(on_ready) => match never {},
         };

@@ -6,13 +6,14 @@
 //! must heal by itself, and after any other by the commands of docs/data-safety.md.
 
 mod ledger;
+mod platform;
 mod site;
 
 use std::sync::Arc;
 
 use quorate_runtime::disk::OpenMode;
 
-use self::site::{HOSTS, NEARBY, Site};
+use self::site::{HEALS_SECS, HOSTS, NEARBY, Site};
 use super::bench::{PEER_PORT, url};
 use super::verdict::{Verdict, demand};
 use crate::world::World;
@@ -20,8 +21,7 @@ use crate::world::World;
 /// The name under which a volumes run reports a violation.
 pub const LAST_COPY: &str = "last_copy";
 
-/// The time in which a cluster must heal, and the time after which the operator stops hoping for that.
-const HEALS_SECS: u64 = 60;
+/// The time after which the operator stops hoping that a cluster heals.
 const HOPED_SECS: u64 = 15;
 
 #[derive(Clone, Copy, Debug)]
@@ -40,13 +40,16 @@ enum Mishap {
 pub async fn play(world: &Arc<World>) -> Verdict {
     use Mishap::*;
     let mut site = Site::new(world);
+    if site.joins() && world.dice("platform").percent(30) {
+        return Box::pin(platform::play(site)).await;
+    }
     HOSTS.into_iter().for_each(|host| site.start(host));
     demand(site.settles(&HOSTS, HEALS_SECS).await?, "the cluster does not form")?;
     while site.bucket.as_ref().is_some_and(|bucket| bucket.restorable().is_empty()) {
         site.pass(1).await?;
     }
     site.root = site.bucket.as_ref().and(site.ledger.held[0].first().copied());
-    let (mut backup, mut is_settled) = (back_up(&mut site).await?, true);
+    let (mut backup, mut is_settled) = (site.back_up().await?, true);
     for is_last in [false, true] {
         let dice = &mut site.bench.dice;
         let mishap =
@@ -64,7 +67,7 @@ pub async fn play(world: &Arc<World>) -> Verdict {
             Box::pin(recover(&mut site, &backup)).await?;
         }
         if !overlaps && !is_last {
-            backup = back_up(&mut site).await?;
+            backup = site.back_up().await?;
         }
     }
     site.audit()
@@ -150,15 +153,6 @@ fn force(site: &mut Site, host: usize) {
     site.bench.hosts[host].settings.config.force_new_cluster = true;
     site.start(host);
     site.bench.hosts[host].settings.config.force_new_cluster = false;
-}
-
-/// Copies the database of a member of a healthy cluster.
-async fn back_up(site: &mut Site) -> Verdict<Vec<u8>> {
-    site.bench.stop(0).await?;
-    let host = &site.bench.hosts[0];
-    let copy = host.machine.disk().content_of(&host.settings.config.database_path());
-    site.start(0);
-    demand(site.settles(&HOSTS, HEALS_SECS).await?, "a restarted member does not serve").map(|()| copy)
 }
 
 /// Restores `hosts` with the ids that they had at the beginning.

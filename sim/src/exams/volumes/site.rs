@@ -13,7 +13,7 @@ use serde_json::json;
 use super::ledger::{self, Ledger, Writes};
 use crate::exams::bench::Bench;
 use crate::exams::verdict::{Verdict, demand, wait, within};
-use crate::exams::wire::base64;
+use crate::exams::wire::{Examiner, base64};
 use crate::world::bucket::SimBucket;
 use crate::world::disk::{Death, VolumeImage};
 use crate::world::{World, clock, settings};
@@ -21,6 +21,13 @@ use crate::world::{World, clock, settings};
 /// The hosts of the cluster, and the one of the cluster nearby.
 pub const HOSTS: [usize; 3] = [0, 1, 2];
 pub const NEARBY: usize = 3;
+
+/// The time in which a cluster must heal.
+pub const HEALS_SECS: u64 = 60;
+
+/// The login of the client, if the cluster has users.
+pub const USER: &str = "writer";
+pub const PASSWORD: &str = "secret";
 
 /// A volume that is not mounted, or an image of one.
 #[derive(Clone)]
@@ -33,6 +40,10 @@ pub struct Site {
     /// A write that each answer of the cluster must have.
     pub root: Option<u64>,
     pub ledger: Ledger,
+    pub has_logins: bool,
+    pub acknowledged: Writes,
+    /// How often a supervised member has ended because it was removed.
+    pub removals: usize,
     is_supervised: [bool; 4],
     writes: u64,
     starts: u64,
@@ -55,6 +66,9 @@ impl Site {
             has_faults: false,
             root: None,
             ledger: Ledger::default(),
+            has_logins: false,
+            acknowledged: Writes::new(),
+            removals: 0,
             is_supervised: [false; 4],
             writes: 0,
             starts: 0,
@@ -79,6 +93,12 @@ impl Site {
 
     pub fn stop(&mut self, host: usize) {
         self.bench.hosts[host].machine.end(Death::Kill);
+        self.is_supervised[host] = false;
+    }
+
+    /// Sends SIGTERM to the member on `host`, and does not start it again.
+    pub fn terminate(&mut self, host: usize) {
+        self.bench.hosts[host].ask_to_stop();
         self.is_supervised[host] = false;
     }
 
@@ -130,6 +150,15 @@ impl Site {
         }))
     }
 
+    /// Copies the database of a member of a healthy cluster.
+    pub async fn back_up(&mut self) -> Verdict<Vec<u8>> {
+        self.bench.stop(0).await?;
+        let host = &self.bench.hosts[0];
+        let copy = host.machine.disk().content_of(&host.settings.config.database_path());
+        self.start(0);
+        demand(self.settles(&HOSTS, HEALS_SECS).await?, "a restarted member does not serve").map(|()| copy)
+    }
+
     /// Lets up to `secs_max` seconds pass.
     pub async fn pass(&mut self, secs_max: u64) -> Verdict {
         let end = clock::now().plus(Duration::from_millis(self.bench.dice.below(secs_max * 1000)));
@@ -150,8 +179,8 @@ impl Site {
             let mut is_good =
                 hosts.iter().all(|host| answered.contains(host) && self.ledger.held[*host].is_superset(&known));
             if is_good {
-                let listed =
-                    self.bench.examiner(hosts[0]).call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await;
+                let client = self.client(hosts[0]).await.unwrap_or_else(|| self.bench.examiner(hosts[0]));
+                let listed = client.call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await;
                 is_good = listed.is_ok_and(|listed| {
                     listed.members.len() == hosts.len() && listed.members.iter().all(|one| !one.is_learner)
                 });
@@ -167,9 +196,13 @@ impl Site {
         for host in (0..=NEARBY).filter(|host| is_supervised[*host]) {
             let last_words = self.bench.hosts[host].last_words();
             last_words.iter().for_each(|words| self.bench.world.tell(format!("m{} ends: {words}", host + 1)));
+            self.removals += usize::from(last_words.as_deref() == Some("Removed"));
             if last_words.is_some() || (self.has_faults && self.bench.dice.percent(2)) {
                 self.start(host);
             } else if self.bench.hosts[host].is_serving() {
+                let any_key = json!({"key": base64("w"), "serializable": true});
+                let is_open = self.has_logins && self.bench.examiner(host).ask(Method::Range, &any_key).await.is_ok();
+                demand(!is_open, "a client reads without a login")?;
                 self.writes += 1;
                 self.ledger.foreign.extend((host == NEARBY).then_some(self.writes));
                 asked.push((host, self.writes));
@@ -183,11 +216,12 @@ impl Site {
         }
         let answers = join_all(asked.iter().map(|&(host, write)| Box::pin(self.write(host, write)))).await;
         let mut answered = Vec::new();
-        for ((host, _), writes) in asked.into_iter().zip(answers) {
+        for ((host, write), writes) in asked.into_iter().zip(answers) {
             let Some(writes) = writes else { continue };
             let has_root = host == NEARBY || self.root.is_none_or(|root| writes.contains(&root));
             demand(has_root, "an empty cluster was bootstrapped beside an archive with data")?;
             self.ledger.answered(host, host == NEARBY, &writes)?;
+            self.acknowledged.insert(write);
             answered.push(host);
         }
         self.bucket.iter().try_for_each(|bucket| self.ledger.check_archive(&bucket.objects()))?;
@@ -205,12 +239,23 @@ impl Site {
         }
     }
 
+    /// A client that has logged in, if that is needed. A write without a login would reach the archive, and no database.
+    async fn client(&self, host: usize) -> Option<Examiner> {
+        let (client, login) = (self.bench.examiner(host), json!({"name": USER, "password": PASSWORD}));
+        if !self.has_logins {
+            return Some(client);
+        }
+        let pb::AuthenticateResponse { token, .. } =
+            within(Duration::from_millis(500), client.call(Method::Authenticate, &login)).await?.ok()?;
+        Some(client.with("token", &token))
+    }
+
     async fn write(&self, host: usize, write: u64) -> Option<Vec<u64>> {
         let all =
             json!({"key": base64("w"), "range_end": base64("x"), "sort_target": "CREATE", "sort_order": "ASCEND"});
         let txn = json!({"success": [{"request_put": {"key": base64(ledger::key(write))}}, {"request_range": all}]});
         let answer: pb::TxnResponse =
-            within(Duration::from_millis(500), self.bench.examiner(host).call(Method::Txn, &txn)).await?.ok()?;
+            within(Duration::from_millis(500), self.client(host).await?.call(Method::Txn, &txn)).await?.ok()?;
         Some(ledger::writes_in(&prost::Message::encode_to_vec(&answer)).collect())
     }
 }

@@ -27,6 +27,8 @@ enum Check {
     NonLearner,
     /// etcd has no such check, so it is listed only while it fails.
     DiskSpace,
+    /// Listed like `DiskSpace`.
+    DesiredState,
 }
 
 impl Check {
@@ -37,6 +39,7 @@ impl Check {
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
             Check::DiskSpace => "disk_space",
+            Check::DesiredState => "desired_state",
         }
     }
 
@@ -51,6 +54,7 @@ impl Check {
             Check::LinearizableRead => read(api, false).await,
             Check::NonLearner if api.member.raft_status().is_learner => Err("not supported for learner".to_owned()),
             Check::NonLearner => Ok(()),
+            Check::DesiredState => api.member.unavailable().map_or(Ok(()), |why| Err(why.to_owned())),
             Check::DiskSpace => api.member.stepped_aside().map_or(Ok(()), |why| Err(why.to_owned())),
         }
     }
@@ -76,6 +80,7 @@ const PROBES: [Probe; 2] = [
             Check::LinearizableRead,
             Check::NonLearner,
             Check::DiskSpace,
+            Check::DesiredState,
         ],
     },
 ];
@@ -111,7 +116,7 @@ async fn run(api: &Api, probe: &'static str, checks: &[Check], uri: &Uri) -> Res
     let (mut told, mut is_good) = (String::new(), true);
     for check in checks {
         let result = check.run(api).await;
-        if *check == Check::DiskSpace && result.is_ok() {
+        if matches!(check, Check::DiskSpace | Check::DesiredState) && result.is_ok() {
             continue;
         }
         api.metrics.probes.count(probe, check.name(), result.is_ok());

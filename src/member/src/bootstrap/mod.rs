@@ -147,7 +147,13 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, S
         }
     }?;
     // The log may make promises from now on, so no founder may take this volume for an empty one any more.
-    let started = Record::change(rt, config, |record| (record.volume, record.due) = (None, None));
+    let started = Record::change(rt, config, |record| {
+        (record.volume, record.due) = (None, None);
+        if let Some(token) = record.forces.take().filter(|_| config.force_new_cluster) {
+            record.continued.tokens.push(token);
+            record.continued.forced += 1;
+        }
+    });
     data.record = started.map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
     data.history.note_founders(&data.record.founders);
     // A full disk must not keep a member from starting. The next start tries again.

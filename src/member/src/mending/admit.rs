@@ -15,8 +15,13 @@ use crate::parts::MemberParts;
 pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refusal> {
     let (core, request) = (&parts.core, wire::decode::<JoinRequest>(body)?);
     let (config, JoinRequest { name, peer_urls, volume, .. }) = (&core.config, &request);
-    let admission =
-        |id: u64, members| Admission { cluster: core.cluster_id.0, id, members, history: core.history.lock().encode() };
+    let admission = |id: u64, members| Admission {
+        cluster: core.cluster_id.0,
+        id,
+        members,
+        continued: parts.intent.borrow().continued.clone(),
+        history: core.history.lock().encode(),
+    };
     let is_here = |member: &&StoredMember| member.peer_urls.iter().any(|url| peer_urls.contains(url));
     let members = core.reader.view().members().to_vec();
     if let Some(added) = members.iter().find(is_here).filter(|added| is_awaited(parts, &members, added)) {
@@ -27,6 +32,10 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
     }
     if request.cluster_token != config.initial_cluster_token {
         return Err(Refusal::NotHere("it has another --initial-cluster-token".to_owned()));
+    }
+    let is_desired = parts.desired.borrow().as_ref().is_some_and(|state| state.members.contains(name));
+    if config.desired.is_some() && !(is_desired && parts.intent.borrow().presence == wire::Presence::Stays) {
+        return Err(Refusal::NotNow("its desired state does not list this member, or it is stopping".to_owned()));
     }
     if let Some(error) = peer_urls.iter().find_map(|url| Url::parse(url).err()) {
         return Err(Refusal::Never(format!("a peer URL is not valid: {error}")));

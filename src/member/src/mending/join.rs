@@ -9,12 +9,14 @@ use quorate_runtime::{Rt, bug, mark, witness};
 use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId};
 
-use super::record::Record;
+use super::record::{Continued, Record};
+use super::restore;
 use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use super::{aside, holdings};
 use crate::archiving;
 use crate::bootstrap::{self, FoundingPlan, JoinPlan};
+use crate::config::desired::{DesiredState, Restore};
 use crate::config::{ClusterState, MemberConfig};
 use crate::start::data_dir;
 use crate::stopping::Due;
@@ -46,26 +48,49 @@ pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result
     let (rt, config) = (mender.rt, &mender.config);
     let may_found = trouble.is_none() && config.initial_cluster_state == ClusterState::New;
     let founding = FoundingPlan::of(config).ok().filter(|_| may_found);
-    let mut rounds = Rounds::new(rt, trouble.as_ref().map(|_| PATIENCE));
+    // The peers may get a desired state with this member much later.
+    let mut rounds = Rounds::new(rt, Some(PATIENCE).filter(|_| trouble.is_some() && config.desired.is_none()));
     let (mut trouble, mut record) = (trouble, with_a_volume(mender, false).await?);
     let had_log = trouble.is_some() && mender.on_disk(volume_now).await.is_some_and(|(_, has_log)| has_log);
     let held = if trouble.is_some() { mender.on_disk(holdings::read).await? } else { History::default() };
+    if config.desired.is_some() && trouble.is_none() {
+        mender.on_disk(restore::clear).await.map_err(|error| Refusal::Never(error.to_string()))?;
+    }
     let (began_at, mut archive_looked) = (rt.mono_now(), None);
     loop {
         let volume = record.volume.expect("it was drawn");
         let has_changed = async || mender.on_disk(volume_now).await != Some((Some(volume), had_log));
-        mender.lobby.show(Some(Standing::Joining { volume, founds: founding.as_ref().map(|plan| plan.cluster_id.0) }));
+        let desired = mender.desired().await.map_err(Refusal::Never)?.unwrap_or_default();
+        // A member that is to restore does not count for one with an outdated desired state, which would begin empty.
+        let founds = founding.as_ref().map(|plan| plan.cluster_id.0 ^ u64::from(names_a_backup(&desired)));
+        mender.lobby.show(Some(Standing::Joining { volume, founds }));
         let standings = mender.ask_around(&record.peers).await;
         let last_call = mender.lobby.callers().into_values().fold(began_at, Ord::max);
         let is_uncalled = rt.mono_now() - last_call >= LISTENS_FOR * config.election_timeout();
-        let founders = founding.as_ref().and_then(|plan| founders(config, plan, volume, &standings, is_uncalled));
+        let founders = founds.and_then(|cluster| founders(config, cluster, volume, &standings, is_uncalled));
+        // A new cluster has no earlier loss of a quorum to continue from.
+        let continued =
+            Continued { tokens: desired.continue_from.iter().map(|wish| wish.token.clone()).collect(), forced: 0 };
         let mut refusals = Vec::new();
         // A founder that runs has looked at the archive before, and may have written to it since.
         if founders.is_some() && !standings.iter().any(|(_, standing)| matches!(standing, Ok(Standing::Running(_)))) {
             archive_looked.take_if(|(at, _)| rt.mono_now() - *at >= ARCHIVE_PAUSE);
             if archive_looked.is_none() {
-                let found = Box::pin(archiving::has_data(rt, config, None)).await;
-                let why = found.map_or_else(Some, |has_data| has_data.then(|| archiving::HAS_DATA.to_owned()));
+                let why = match Box::pin(backup_to_restore(mender, desired)).await {
+                    Ok(Some(_)) if has_changed().await => return Ok(Next::LookAgain),
+                    Ok(Some(from)) => {
+                        let continued = continued.clone();
+                        mender
+                            .change(|record| (record.founders, record.continued) = (Vec::new(), continued))
+                            .await
+                            .map_err(Refusal::Never)?;
+                        match Box::pin(restore::restore(mender, from, volume)).await {
+                            Ok(()) => return Ok(Next::Start),
+                            Err(why) => Some(format!("the restore has failed: {why}")),
+                        }
+                    }
+                    other => other.err(),
+                };
                 archive_looked = why.map(|why| (rt.mono_now(), Refusal::NotNow(why)));
             }
             refusals.extend(archive_looked.iter().map(|(_, why)| ("--archive".to_owned(), why.clone())));
@@ -74,7 +99,10 @@ pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result
             return Ok(Next::LookAgain);
         }
         if let Some((plan, founders)) = founding.as_ref().zip(founders).filter(|_| refusals.is_empty()) {
-            mender.change(|record| record.founders = founders).await.map_err(Refusal::Never)?;
+            mender
+                .change(|record| (record.founders, record.continued) = (founders, continued))
+                .await
+                .map_err(Refusal::Never)?;
             witness::recovers(plan.own.0, 1, 0, 0);
             mark!("founded_with_all");
             tracing::info!(founders = config.initial_cluster.len(), "founding the cluster: no founder had any data");
@@ -82,13 +110,15 @@ pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result
         }
         for (url, standing) in standings {
             let admitted = match standing {
-                Ok(Standing::Running { .. }) => ask(mender, &url, volume, &held, &mut trouble).await,
+                Ok(Standing::Running { .. }) => {
+                    ask(mender, &url, volume, (&held, &record.continued), &mut trouble).await
+                }
                 Ok(_) => Err(Refusal::NotNow("it waits to join or for a repair itself".to_owned())),
                 Err(why) => Err(why),
             };
             match admitted {
                 Ok(Some(_)) if has_changed().await => return Ok(Next::LookAgain),
-                Ok(Some(admission)) => return enter(mender, admission, trouble.is_some()).await.map(Next::Join),
+                Ok(Some(admission)) => return enter(mender, admission, trouble.map(|_| &held)).await.map(Next::Join),
                 Ok(None) => return Err(Refusal::Removed),
                 // The id of this volume is used up.
                 Err(Refusal::Removed) => {
@@ -102,6 +132,29 @@ pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result
     }
 }
 
+fn names_a_backup(desired: &DesiredState) -> bool {
+    desired.restore.as_ref().is_some_and(|from| from.archive.is_some() || from.snapshot.is_some())
+}
+
+/// When all founders are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
+async fn backup_to_restore(mender: &Mender<'_>, desired: DesiredState) -> Result<Option<Restore>, String> {
+    if !names_a_backup(&desired) && !archiving::has_data(mender.rt, &mender.config, None).await? {
+        return Ok(None);
+    }
+    // All founders have the same list, in any order.
+    let first = mender.config.initial_cluster.iter().map(|(name, _)| name).min().expect("this member is listed");
+    match desired.restore {
+        Some(from) if *first == mender.config.name => Ok(Some(from)),
+        Some(_) => Err(format!("{first} restores the cluster; see its log output")),
+        None if mender.config.desired.is_some() => {
+            Err("the archive has data, and all volumes are empty. Mount the volumes, or \
+            add `restore` to the desired state (Helm: restore.enabled=true). To begin empty, give another archive"
+                .to_owned())
+        }
+        None => Err(archiving::HAS_DATA.to_owned()),
+    }
+}
+
 async fn with_a_volume(mender: &Mender<'_>, is_new: bool) -> Result<Record, Refusal> {
     let drawn = mender.rt.random_u64();
     let draw = move |record: &mut Record| record.volume = record.volume.filter(|_| !is_new).or(Some(drawn));
@@ -112,7 +165,7 @@ async fn with_a_volume(mender: &Mender<'_>, is_new: bool) -> Result<Record, Refu
 /// founders are empty and no member of a cluster calls.
 fn founders(
     config: &MemberConfig,
-    plan: &FoundingPlan,
+    cluster: u64,
     volume: u64,
     standings: &Standings,
     is_uncalled: bool,
@@ -122,7 +175,7 @@ fn founders(
     for standing in standings.iter().filter_map(|(_, standing)| standing.as_ref().ok()) {
         match standing {
             Standing::Running(its) if its.founders.contains(&volume) => return Some(its.founders.clone()),
-            Standing::Joining { volume, founds } if *founds == Some(plan.cluster_id.0) => drop(empty.insert(*volume)),
+            Standing::Joining { volume, founds } if *founds == Some(cluster) => drop(empty.insert(*volume)),
             Standing::Joining { .. } => {}
             Standing::Running { .. } | Standing::Repairing { .. } => is_any_used = true,
         }
@@ -136,7 +189,7 @@ async fn ask(
     mender: &Mender<'_>,
     url: &str,
     volume: u64,
-    held: &History,
+    (held, continued): (&History, &Continued),
     trouble: &mut Option<(Due, String)>,
 ) -> Result<Option<Admission>, Refusal> {
     let (rt, config) = (mender.rt, &mender.config);
@@ -145,7 +198,10 @@ async fn ask(
     let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true, wants_vote: config.auto_promote };
     let limit: Duration = 2 * config.request_timeout();
     let is_here = |urls: &[String]| urls.iter().any(|url| trial.peer_urls.contains(url));
-    let prove = |admission: &Admission| holdings::prove(held, &History::decode(&admission.history).unwrap_or_default());
+    let prove = |admission: &Admission| match admission.continued.supersedes(&admission.history, continued, held) {
+        true if config.desired.is_some() => Ok(()),
+        _ => holdings::prove(held, &History::decode(&admission.history).unwrap_or_default()),
+    };
     let offer = wire::join(rt, url, &trial, limit).await?;
     let is_known_here = offer.members.iter().any(|member| is_here(&member.peer_urls));
     if let Some((due, reason)) = trouble {
@@ -176,14 +232,16 @@ async fn ask(
 }
 
 /// Makes the directory empty for the new member.
-async fn enter(mender: &Mender<'_>, admission: Admission, has_files: bool) -> Result<JoinPlan, Refusal> {
-    let Admission { cluster, id, mut members, history } = admission;
-    if has_files {
-        let cleared = mender.on_disk(clear).await;
+async fn enter(mender: &Mender<'_>, admission: Admission, held: Option<&History>) -> Result<JoinPlan, Refusal> {
+    let Admission { cluster, id, mut members, history, continued } = admission;
+    if let Some(held) = held {
+        let is_proven = History::decode(&history).unwrap_or_default().contains(held);
+        let cleared = mender.on_disk(move |rt, config| clear(rt, config, is_proven)).await;
         cleared.map_err(|error| Refusal::Never(format!("the old files cannot be moved aside: {error}")))?;
         let now_secs = mender.rt.wall_now().unix_secs();
         mender.change(move |record| record.finish(now_secs)).await.map_err(Refusal::Never)?;
     }
+    mender.change(|record| record.continued = continued).await.map_err(Refusal::Never)?;
     witness::recovers(id, 0, 0, 0);
     tracing::info!(local_member_id = %MemberId(id), "joining the cluster as a learner with a new id");
     members.retain(|member| member.id.0 != id);
@@ -191,9 +249,9 @@ async fn enter(mender: &Mender<'_>, admission: Admission, has_files: bool) -> Re
     Ok(JoinPlan { own: MemberId(id), cluster_id: ClusterId(cluster), others: members, history })
 }
 
-fn clear(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
+fn clear(rt: &Rt, config: &MemberConfig, is_proven: bool) -> io::Result<()> {
     // A snapshot and the new database will be about this large, if the values are not compressed.
     let old_bytes = rt.metadata(&config.database_path()).map_or(0, |file| file.len_bytes);
     aside::move_member(rt, config)?;
-    aside::make_room(rt, config, 2 * old_bytes)
+    if is_proven { aside::make_room(rt, config, 2 * old_bytes) } else { Ok(()) }
 }

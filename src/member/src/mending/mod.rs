@@ -13,6 +13,7 @@
 //! | `repair`, `give` | a starting member, a running one | replace a database beside a whole log |
 //! | `join`, `admit` | a starting member, a running one | found a cluster, or replace a member that has no log |
 //! | `holdings`, `aside` | a starting member | find out what its files hold, and move them aside for a successor |
+//! | `continuing`, `restore` | a starting member | follow the desired state after the loss of a quorum, or of all volumes |
 //! | `barriers` | running members | let members compare their states at one index |
 //! | `lobby`, `wire` | both | what a starting member answers, and the requests between members |
 //! | `record` | both | the file that carries all this over a restart |
@@ -20,6 +21,7 @@
 pub(crate) mod admit;
 pub(crate) mod aside;
 pub(crate) mod barriers;
+mod continuing;
 pub(crate) mod give;
 mod holdings;
 mod join;
@@ -28,6 +30,7 @@ pub(crate) mod monitor;
 pub(crate) mod promises;
 pub(crate) mod record;
 mod repair;
+mod restore;
 pub(crate) mod scrub;
 pub(crate) mod start;
 mod waiting;

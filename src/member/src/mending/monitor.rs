@@ -45,6 +45,7 @@ pub fn standing(parts: &MemberParts) -> Running {
         history: core.history.lock().encode(),
         serves_with: core.reader.view().members().iter().filter(|_| serves).map(|member| member.id.0).collect(),
         is_damaged: core.stopping.damage().is_some(),
+        intent: parts.intent.borrow().clone(),
     }
 }
 

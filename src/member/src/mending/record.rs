@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file, remove_all};
+use quorate_types::history::History;
 use serde::{Deserialize, Serialize};
 
 use crate::config::MemberConfig;
@@ -32,6 +33,29 @@ pub struct Record {
     pub instance: String,
     /// When this member was last mended, in seconds since 1970, oldest first.
     pub mended_at: Vec<u64>,
+    pub continued: Continued,
+    /// The token of `continueFrom` for which the next start forces a new cluster.
+    pub forces: Option<String>,
+}
+
+/// What a cluster has done about `continueFrom`. A member that joins gets it with its admission.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Continued {
+    pub tokens: Vec<String>,
+    /// How many of them have forced a new cluster.
+    pub forced: u64,
+}
+
+impl Continued {
+    pub fn has_used(&self, token: &String) -> bool {
+        self.tokens.contains(token) && !quorate_runtime::bug!("continued-at-each-lost-quorum")
+    }
+
+    /// True if an operator has chosen this cluster, whose history is `encoded`, over the data `held` of a member with `own`.
+    pub fn supersedes(&self, encoded: &str, own: &Self, held: &History) -> bool {
+        self.forced > own.forced && History::decode(encoded).is_some_and(|theirs| !theirs.is_unrelated_to(held))
+    }
 }
 
 fn path(config: &MemberConfig) -> PathBuf {

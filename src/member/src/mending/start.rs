@@ -47,6 +47,12 @@ pub async fn start(
     let mut failed = None;
     loop {
         let is_second = failed.is_some();
+        let forces = Box::pin(super::continuing::decide(&mender)).await;
+        lobby.show(None);
+        if forces.map_err(|what| StartError::Mismatch { path: config.data_dir.clone(), what })? {
+            let forced = MemberConfig { force_new_cluster: true, ..config.clone() };
+            return Box::pin(crate::start::start(rt.clone(), forced, carrier.clone(), None)).await;
+        }
         let next = match (failed.take(), mender.on_disk(look).await?) {
             (Some((trouble, error)), _) => Box::pin(mend(&mender, Some(trouble), Some(error))).await?,
             (None, Found::Nothing) => Next::Start,
@@ -195,7 +201,11 @@ async fn mend_files(mender: &Mender<'_>, due: Due, reason: &str) -> Result<Next,
             Err(error) => return Err(Refusal::Never(error.to_string())),
         }
     }
-    if due == Due::AskIfRemoved && config.auto_join && ![&record.instance, ""].contains(&&*config.auto_join_instance) {
+    let is_wanted_back = match mender.desired().await.map_err(Refusal::Never)? {
+        Some(state) => state.members.contains(&config.name),
+        None => ![&record.instance, ""].contains(&&*config.auto_join_instance),
+    };
+    if due == Due::AskIfRemoved && config.auto_join && is_wanted_back {
         due = Due::Rejoin;
     }
     match due {

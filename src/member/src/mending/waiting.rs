@@ -13,6 +13,7 @@ use super::lobby::Lobby;
 use super::record::Record;
 use super::wire::{self, Refusal, Standing};
 use crate::config::MemberConfig;
+use crate::config::desired::DesiredState;
 
 /// A member with old files waits this long for a majority. Then it ends as it would without mending.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -34,6 +35,12 @@ impl Mender<'_> {
         let (rt, config) = (self.rt.clone(), Arc::clone(&self.config));
         let done = spawn::run_on(&*self.worker, move || call(&rt, &config)).await;
         done.unwrap_or_else(|_gone| unreachable!("the caller holds the worker"))
+    }
+
+    /// The desired state, if the member has one.
+    pub async fn desired(&self) -> Result<Option<DesiredState>, String> {
+        let Some(source) = self.config.desired.clone() else { return Ok(None) };
+        self.on_disk(move |_, _| source.read()).await.map(Some)
     }
 
     /// Changes the record.

@@ -12,6 +12,7 @@ use quorate_types::history::History;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::record::Continued;
 use crate::peers::peer_http;
 
 /// `GET`: answers a `Standing`.
@@ -48,6 +49,28 @@ pub struct Running {
     /// The members of its cluster, if it is ready and has a leader.
     pub serves_with: Vec<u64>,
     pub is_damaged: bool,
+    pub intent: Intent,
+}
+
+/// What a member tells of its desired state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Intent {
+    /// Stands for the members and users that it wants; 0 if it has no desired state.
+    pub digest: u64,
+    pub presence: Presence,
+    pub continued: Continued,
+}
+
+/// Whether a member was asked to stop.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Presence {
+    #[default]
+    Stays,
+    /// It stops when the quorum can spare it.
+    Waits,
+    Goes,
 }
 
 impl Running {
@@ -77,6 +100,8 @@ pub struct Admission {
     pub cluster: u64,
     pub id: u64,
     pub members: Vec<StoredMember>,
+    #[serde(default)]
+    pub continued: Continued,
     #[serde(default)]
     pub history: String,
 }

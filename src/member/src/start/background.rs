@@ -15,6 +15,7 @@
 //! | `auto_compaction` | compacts without being asked |
 //! | `mending` | reads all files, leaves for a repair, and asks for this learner's promotion |
 //! | `history` | saves the history, and compares it with the peers' |
+//! | `desired` | brings members and users to the desired state |
 //! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
 //! | `defragment` | defragments once after the start, if the settings say so |
 
@@ -40,7 +41,7 @@ use crate::v2::ExpiryProposer;
 use crate::versions::cluster_version::VersionMonitor;
 
 /// Spawns all tasks. `ready` is set once the member may serve.
-pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>, pinned: Weak<files_guard::PinnedDirs>) {
+pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<files_guard::PinnedDirs>) {
     let Core { rt, config, metrics, .. } = &parts.core;
     let (own, cluster_id) = (parts.core.own, parts.core.cluster_id);
     let (status, stopping) = (|| Arc::clone(&parts.core.status), || Arc::clone(&parts.core.stopping));
@@ -56,7 +57,7 @@ pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>, pinned: Weak<files
         client_urls: config.advertise_client_urls.clone(),
         proposer: proposer(),
         stopping: stopping(),
-        ready,
+        ready: if config.desired.is_some() { spawn_desired(Arc::clone(parts), ready) } else { ready },
     };
     rt.spawn(Box::pin(publisher.run()));
     let version_monitor = VersionMonitor {
@@ -149,6 +150,19 @@ pub fn spawn(parts: &MemberParts, ready: watch::Sender<bool>, pinned: Weak<files
     if let Some(threshold_bytes) = config.bootstrap_defrag_threshold_bytes {
         rt.spawn(Box::pin(defragment::at_start(parts.defragmenter.clone(), threshold_bytes)));
     }
+}
+
+/// Spawns the task that sets `ready` for a member with a desired state. Returns what the publisher sets instead.
+fn spawn_desired(parts: Arc<MemberParts>, ready: watch::Sender<bool>) -> watch::Sender<bool> {
+    let (publishes, published) = watch::channel(false);
+    parts.core.rt.clone().spawn(Box::pin(async move {
+        select! {
+            biased;
+            () = parts.core.stopping.asked() => {}
+            () = crate::desired::pursue(&parts, published, ready) => {}
+        }
+    }));
+    publishes
 }
 
 /// Spawns the task that finds damage and acts on it. `flush_worker` is the one that writes the database.

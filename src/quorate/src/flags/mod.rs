@@ -287,7 +287,7 @@ impl Settings {
         FEATURE_GATES.into_iter().map(move |gate| (gate, given(&gate).unwrap_or(gate.default)))
     }
 
-    fn get(&self, name: &str) -> &(FlagValue, Origin) {
+    pub(crate) fn get(&self, name: &str) -> &(FlagValue, Origin) {
         self.values.get(name).unwrap_or_else(|| panic!("--{name} is not in the table"))
     }
 }

@@ -273,6 +273,7 @@ const MENDING: &[Flag] = &[
     flag("auto-repair", OneOf(&["off", "damaged", "diverged"]), "damaged", "Replace the database by a majority's if it is 'damaged', or also if it has 'diverged'; or 'off'."),
     flag("auto-join", Bool, "false", "Without a whole log, found the cluster with all founders or join through a majority. Let others join so."),
     flag("auto-join-instance", Text, "", "A member that was removed joins again once this text changes, such as the uid of its pod."),
+    flag("desired-state-file", Text, "", "JSON file with the members, the users and the recovery steps that are wanted. It is read again while the member runs."),
     flag("auto-promote", Bool, "false", "As a learner, become a voter once the data is here. If it is not set, it is as --auto-join."),
 ];
 

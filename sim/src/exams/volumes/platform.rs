@@ -1,0 +1,177 @@
+//! Volumes runs on a platform such as Kubernetes. The operator changes only the desired state, which reaches each member at
+//! another time. The cluster must reach that state, and keep each acknowledged write that the operator has not given up.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_member::{DesiredSource, DesiredState};
+use quorate_runtime::disk::OpenMode;
+use quorate_runtime::{BoxFuture, Rt};
+use serde_json::{Value, json};
+
+use super::site::{HEALS_SECS, HOSTS, PASSWORD, Site, USER};
+use crate::exams::verdict::{Verdict, demand};
+use crate::world::clock::{self, SimTime};
+use crate::world::disk::Death;
+use crate::world::lock;
+
+/// What one member is given.
+#[derive(Debug, Default)]
+struct Projection {
+    /// The desired states, each with the time at which it arrives.
+    states: Mutex<Vec<(SimTime, Value)>>,
+    backup: Mutex<Vec<u8>>,
+}
+
+impl DesiredSource for Projection {
+    fn read(&self) -> Result<DesiredState, String> {
+        let states = lock(&self.states);
+        let (_, json) = states.iter().rfind(|(at, _)| *at <= clock::now()).expect("a pod begins with a state");
+        let mut state = DesiredState::parse(&json.to_string())?;
+        state.passwords.insert(USER.to_owned(), PASSWORD.to_owned());
+        Ok(state)
+    }
+
+    fn archive(&self) -> String {
+        String::new()
+    }
+
+    fn run_tool(&self, rt: &Rt, words: Vec<String>) -> BoxFuture<'static, Result<String, String>> {
+        let (rt, backup) = (rt.clone(), lock(&self.backup).clone());
+        let tool = madsim::task::spawn_local(async move {
+            let written =
+                rt.open("/backup.db".as_ref(), OpenMode::OpenOrCreate).and_then(|file| file.write_all_at(&backup, 0));
+            written.map_err(|error| error.to_string())?;
+            Box::pin(quorate_utl::output_on(&rt, &Vec::from_iter(words.iter().map(String::as_str)))).await
+        });
+        Box::pin(async { tool.await.map_err(|error| error.to_string())? })
+    }
+}
+
+struct Platform {
+    site: Site,
+    state: Value,
+    projections: [Arc<Projection>; 3],
+}
+
+/// Plays two changes or disasters.
+pub async fn play(mut site: Site) -> Verdict {
+    let projections = HOSTS.map(|_| Arc::<Projection>::default());
+    for (host, projection) in site.bench.hosts.iter_mut().zip(&projections) {
+        host.settings.config.desired = Some(projection.clone());
+    }
+    site.has_logins = site.bench.dice.percent(50);
+    let users = site.has_logins.then(|| json!({USER: {"w": "readwrite"}}));
+    let mut platform = Platform { site, state: json!({"members": names(3), "users": users}), projections };
+    HOSTS.into_iter().for_each(|host| platform.start_pod(host));
+    platform.settles(&HOSTS, "the installation").await?;
+    platform.site.root = platform.site.ledger.held[0].first().copied();
+    for round in 0..2 {
+        match platform.site.bench.dice.below(3) {
+            0 => Box::pin(platform.shrink_and_grow()).await?,
+            1 => Box::pin(platform.lose_two(round)).await?,
+            _ => Box::pin(platform.lose_all()).await?,
+        }
+    }
+    platform.site.audit()
+}
+
+fn names(count: usize) -> Value {
+    (1..=count).map(|number| format!("m{number}")).collect()
+}
+
+impl Platform {
+    /// Changes a field. The pods of `hosts` get it within 15 seconds.
+    fn change(&mut self, field: &str, value: Value, hosts: &[usize]) {
+        self.site.bench.world.tell(format!("DESIRED {field} = {value}"));
+        self.state[field] = value;
+        for host in hosts {
+            let at = clock::now().plus(Duration::from_millis(self.site.bench.dice.below(15_000)));
+            lock(&self.projections[*host].states).push((at, self.state.clone()));
+        }
+    }
+
+    fn start_pod(&mut self, host: usize) {
+        lock(&self.projections[host].states).push((clock::now(), self.state.clone()));
+        self.site.start(host);
+    }
+
+    async fn settles(&mut self, hosts: &[usize], after: &str) -> Verdict {
+        let acknowledged = self.site.acknowledged.clone();
+        demand(
+            self.site.settles(hosts, HEALS_SECS).await?,
+            &format!("the desired state is not reached after {after}"),
+        )?;
+        let lost = &acknowledged - &self.site.ledger.held[0];
+        demand(lost.is_empty(), &format!("the acknowledged writes {lost:?} are lost after {after}"))
+    }
+
+    async fn shrink_and_grow(&mut self) -> Verdict {
+        let (kept, others) = HOSTS.split_at(self.site.bench.dice.between(1, 2) as usize);
+        self.change("continueFrom", Value::Null, &[]);
+        self.change("members", names(kept.len()), kept);
+        others.iter().for_each(|host| self.site.terminate(*host));
+        self.settles(kept, "shrinking").await?;
+        self.change("members", names(3), kept);
+        let (is_emptied, removals) = (self.site.bench.dice.percent(60), self.site.removals);
+        for host in others {
+            if is_emptied {
+                self.site.mount(*host, None)?;
+            }
+            self.start_pod(*host);
+        }
+        self.site.has_faults = !is_emptied;
+        self.site.pass(20).await?;
+        self.settles(&HOSTS, "growing").await?;
+        demand(!is_emptied || self.site.removals == removals, "a member that is desired was removed")
+    }
+
+    async fn lose_two(&mut self, round: u32) -> Verdict {
+        let survivor = *self.site.bench.dice.pick(&HOSTS);
+        let others = HOSTS.into_iter().filter(|host| *host != survivor);
+        for host in others.clone() {
+            self.site.stop(host);
+            if self.site.bench.dice.percent(25) {
+                self.site.mount(host, None)?;
+            }
+            self.site.ledger.held[host].clear();
+        }
+        self.site.acknowledged.clone_from(&self.site.ledger.held[survivor]);
+        self.change(
+            "continueFrom",
+            json!({"member": format!("m{}", survivor + 1), "token": round.to_string()}),
+            &[survivor],
+        );
+        self.site.has_faults = self.site.bench.dice.percent(50);
+        self.site.pass(45).await?;
+        self.site.isolate(survivor);
+        others.for_each(|host| self.start_pod(host));
+        self.site.pass(30).await?;
+        self.settles(&HOSTS, "continueFrom").await?;
+        // The instruction stays, and must not take a partition for another disaster.
+        self.site.isolate(survivor);
+        self.site.pass(25).await?;
+        self.settles(&HOSTS, "a later partition").await
+    }
+
+    async fn lose_all(&mut self) -> Verdict {
+        let saved = self.site.ledger.held[0].clone();
+        *lock(&self.projections[0].backup) = self.site.back_up().await?;
+        self.site.acknowledged = saved;
+        self.change("restore", json!({"snapshot": "/backup.db", "flags": ["--skip-hash-check"]}), &[]);
+        HOSTS.into_iter().try_for_each(|host| self.site.mount(host, None).map(drop))?;
+        HOSTS.into_iter().for_each(|host| self.start_pod(host));
+        // The power fails at any call of the restore.
+        let (machine, dice) = (&self.site.bench.hosts[0].machine, &mut self.site.bench.dice);
+        machine.disk().light_fuse(dice.below(700));
+        let end = clock::now().plus(Duration::from_secs(4));
+        while !machine.disk().is_fuse_blown() && clock::now() < end {
+            clock::sleep(Duration::from_millis(1)).await;
+        }
+        machine.end(*dice.pick(&[Death::Kill, Death::PowerFailure]));
+        self.site.start(0);
+        self.site.has_faults = true;
+        self.site.pass(20).await?;
+        self.settles(&HOSTS, "the restore").await
+    }
+}

@@ -1,0 +1,123 @@
+//! Makes users and roles as desired, and enables authentication. It owns the same roles as `quoratectl auth apply`.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::authpb::{Permission, permission};
+use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use quorate_store::Auth;
+
+use crate::auth::root_header;
+use crate::config::desired::{Access, DesiredState};
+use crate::parts::MemberParts;
+
+const ROOT: &str = "root";
+const OWN_ROLES: &str = "applied/";
+/// After this many changes the peers are asked again.
+const STEPS_MAX: usize = 100;
+
+macro_rules! request {
+    ($field:ident, $value:expr) => {
+        Some(InternalRaftRequest { $field: Some($value), ..InternalRaftRequest::default() })
+    };
+}
+
+/// The passwords that were seen in force. None is set a second time, so an outdated file cannot undo a change.
+#[derive(Default)]
+pub struct Users(BTreeMap<String, String>);
+
+impl Users {
+    /// Proposes the changes that are needed.
+    pub async fn apply(&mut self, parts: &MemberParts, state: &DesiredState) -> Result<(), String> {
+        for _ in 0..STEPS_MAX {
+            let header = root_header(&parts.core.reader);
+            let Some(step) = self.next_step(parts, state).await? else { break };
+            parts.proposer.propose(InternalRaftRequest { header, ..step }).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// The next change; `None` if all is as desired.
+    pub async fn next_step(
+        &mut self,
+        parts: &MemberParts,
+        state: &DesiredState,
+    ) -> Result<Option<InternalRaftRequest>, String> {
+        let (auth, Some(users)) = (parts.core.reader.auth(), &state.users) else { return Ok(None) };
+        if let Some(step) = change_of_rights(&auth, users) {
+            return Ok(Some(step));
+        }
+        let mut outcome = Ok(None);
+        for (name, password) in &state.passwords {
+            let Some(user) = auth.users().get(name).filter(|_| self.0.get(name) != Some(password)) else { continue };
+            if user.options.is_some_and(|options| options.no_password) {
+                outcome = Err(format!(
+                    "the user {name:?} was added with --no-password. Delete it, and it is added anew. For root, first take the \
+                     users out of the desired state, and disable authentication"
+                ));
+            } else if parts.logins.fits_password(password.clone(), &String::from_utf8_lossy(&user.password)).await {
+                self.0.insert(name.clone(), password.clone());
+            } else {
+                let hashed_password =
+                    parts.logins.hash_password(password.clone()).await.map_err(|error| error.to_string())?;
+                let change =
+                    pb::AuthUserChangePasswordRequest { name: name.clone(), hashed_password, password: String::new() };
+                return Ok(request!(auth_user_change_password, change));
+            }
+        }
+        // A user who was deleted and added anew has lost its password.
+        self.0.retain(|name, _| auth.users().get(name).is_some_and(|user| !user.password.is_empty()));
+        if auth.is_enabled() { outcome } else { Ok(request!(auth_enable, pb::AuthEnableRequest {})) }
+    }
+}
+
+fn change_of_rights(auth: &Auth, users: &BTreeMap<String, BTreeMap<String, Access>>) -> Option<InternalRaftRequest> {
+    let is_surplus = |role: &&String| role.strip_prefix(OWN_ROLES).is_some_and(|user| !users.contains_key(user));
+    if let Some(role) = auth.roles().keys().find(is_surplus) {
+        return request!(auth_role_delete, pb::AuthRoleDeleteRequest { role: role.clone() });
+    }
+    change_of_user(auth, ROOT, ROOT).or_else(|| {
+        users.iter().find_map(|(user, prefixes)| {
+            let role = format!("{OWN_ROLES}{user}");
+            change_of_user(auth, user, &role).or_else(|| change_of_role(auth, role, prefixes))
+        })
+    })
+}
+
+fn change_of_user(auth: &Auth, name: &str, role: &str) -> Option<InternalRaftRequest> {
+    match auth.users().get(name) {
+        _ if !auth.roles().contains_key(role) => request!(auth_role_add, pb::AuthRoleAddRequest { name: role.into() }),
+        // No password fits an empty hash. Unlike with `no_password`, one can be set later.
+        None => request!(auth_user_add, pb::AuthUserAddRequest { name: name.into(), ..Default::default() }),
+        Some(user) if user.roles.iter().any(|granted| granted == role) => None,
+        Some(_) => {
+            request!(auth_user_grant_role, pb::AuthUserGrantRoleRequest { user: name.into(), role: role.into() })
+        }
+    }
+}
+
+/// Grants first and revokes afterwards, so a key in an old and a new prefix is never refused.
+fn change_of_role(auth: &Auth, role: String, prefixes: &BTreeMap<String, Access>) -> Option<InternalRaftRequest> {
+    let (present, wanted) = (&auth.roles()[&role].key_permission, Vec::from_iter(prefixes.iter().map(permission_of)));
+    if let Some(missing) = wanted.iter().find(|permission| !present.contains(permission)) {
+        return request!(
+            auth_role_grant_permission,
+            pb::AuthRoleGrantPermissionRequest { name: role, perm: Some(missing.clone()) }
+        );
+    }
+    let Permission { key, range_end, .. } = present.iter().find(|permission| !wanted.contains(permission))?.clone();
+    request!(auth_role_revoke_permission, pb::AuthRoleRevokePermissionRequest { role, key, range_end })
+}
+
+fn permission_of((prefix, access): (&String, &Access)) -> Permission {
+    let kind = match access {
+        Access::Read => permission::Type::Read,
+        Access::Write => permission::Type::Write,
+        Access::ReadWrite => permission::Type::Readwrite,
+    };
+    // No byte of UTF-8 is 255.
+    let (key, end) = match prefix.as_bytes().split_last() {
+        Some((last, start)) => (prefix.clone().into_bytes(), [start, &[last + 1]].concat()),
+        None => (vec![0], vec![0]),
+    };
+    Permission { perm_type: kind.into(), key: key.into(), range_end: end.into() }
+}

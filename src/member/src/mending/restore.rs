@@ -1,0 +1,88 @@
+//! Restores a cluster of one member in the place of a bootstrap. The others join it, so all get the same state.
+//!
+//! The tool writes beside the member's own files. The WAL moves in last, so a crash leaves an empty volume or a whole member.
+
+use std::io;
+
+use quorate_runtime::Rt;
+use quorate_runtime::disk::remove_all;
+
+use super::waiting::Mender;
+use crate::config::MemberConfig;
+use crate::config::desired::Restore;
+use crate::history;
+use crate::start::data_dir;
+
+/// Where the tool writes.
+fn staged(config: &MemberConfig) -> MemberConfig {
+    let (data_dir, wal_dir) = (config.snap_dir().join("restoring"), Some(config.wal_path().join("restoring")));
+    MemberConfig { data_dir, wal_dir, ..config.clone() }
+}
+
+/// Makes the empty volume with the number `volume` a restored member.
+pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<(), String> {
+    let (config, staged) = (&mender.config, staged(&mender.config));
+    let (source, urls) = (config.desired.as_ref().expect("it has asked for the restore"), &config.advertise_peer_urls);
+    let io = |error: io::Error| format!("{}: {error}", config.member_dir().display());
+    let mut words = vec![
+        "snapshot".to_owned(),
+        "restore".to_owned(),
+        format!("--name={}", config.name),
+        format!("--data-dir={}", staged.data_dir.display()),
+        format!("--wal-dir={}", staged.wal_path().display()),
+        format!("--initial-advertise-peer-urls={}", urls.join(",")),
+        format!(
+            "--initial-cluster={}",
+            Vec::from_iter(urls.iter().map(|url| format!("{}={url}", config.name))).join(",")
+        ),
+        // New ids keep out the members of every earlier cluster.
+        format!("--initial-cluster-token={volume}"),
+    ];
+    match from.snapshot {
+        // Clients must not take their caches for current.
+        Some(file) => words.extend([file, "--bump-revision=1000000000".to_owned(), "--mark-compacted".to_owned()]),
+        None => words.push(format!("--archive={}", from.archive.unwrap_or_else(|| source.archive()))),
+    }
+    words.extend(from.identity.map(|file| format!("--identity={file}")).into_iter().chain(from.flags));
+    mender
+        .on_disk(|rt, config| clear(rt, config).and_then(|()| rt.create_dir_all(&config.wal_path())))
+        .await
+        .map_err(io)?;
+    tracing::info!("all volumes are empty; restoring the cluster");
+    let said = source.run_tool(mender.rt, words).await?;
+    mender.on_disk(move_in).await.map_err(io)?;
+    tracing::info!(result = said.split("Then start").next(), "restored the cluster; the other members will join");
+    Ok(())
+}
+
+/// Removes what an interrupted restore has left. Blocking.
+pub fn clear(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
+    let (staged, has_log) =
+        (staged(config), |of: &MemberConfig| data_dir::has_log(rt, &of.wal_path()).map_err(io::Error::other));
+    if has_log(&staged)? && !has_log(config)? {
+        remove_all(&**rt, &config.database_path())?;
+        rt.sync_dir(&config.snap_dir())?;
+    }
+    remove_all(&**rt, &staged.data_dir)?;
+    remove_all(&**rt, &staged.wal_path())
+}
+
+fn move_in(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
+    let staged = staged(config);
+    if data_dir::has_log(rt, &config.wal_path()).map_err(io::Error::other)? {
+        return Err(io::Error::other("a volume with data has appeared"));
+    }
+    rt.sync_dir(&config.wal_path())?;
+    if rt.exists(&history::file::path(&staged))? {
+        rt.rename(&history::file::path(&staged), &history::file::path(config))?;
+    }
+    rt.sync_dir(&config.member_dir())?;
+    rt.rename(&staged.database_path(), &config.database_path())?;
+    remove_all(&**rt, &staged.data_dir)?;
+    rt.sync_dir(&config.snap_dir())?;
+    let segments = Vec::from_iter(rt.list_dir(&staged.wal_path())?.into_iter().filter(|name| name.ends_with(".wal")));
+    let [segment] = &segments[..] else { return Err(io::Error::other("a restored WAL must have one segment")) };
+    rt.rename(&staged.wal_path().join(segment), &config.wal_path().join(segment))?;
+    rt.sync_dir(&config.wal_path())?;
+    remove_all(&**rt, &staged.wal_path())
+}
