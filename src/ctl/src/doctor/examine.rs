@@ -93,7 +93,8 @@ async fn list_members<'a>(
     (lists.into_iter().next().unwrap_or_default(), None, urls)
 }
 
-/// Finds the answers of a listed member: at one of the user's endpoints, or else at its own URLs.
+/// Finds the answers of a listed member: at its own URLs, or else at one of the user's endpoints. Those may be load balancers,
+/// which mix the answers of several members.
 async fn find(
     asker: &Asker<'_>,
     listed: &Member,
@@ -108,9 +109,8 @@ async fn find(
         let look = glance.look.clone().and_then(|look| if is_it(&look) { Ok(look) } else { Err(Absence::Foreign) });
         with_certificate(MemberFacts::new(listed.clone(), url.to_owned(), look), glance)
     };
-    if let Some((url, glance)) = given.iter().find(|(_, glance)| glance.look.as_ref().is_ok_and(&is_it)) {
-        return facts(url, glance);
-    }
+    let at_given =
+        given.iter().find(|(_, glance)| glance.look.as_ref().is_ok_and(&is_it)).map(|(url, glance)| facts(url, glance));
     let facts = &facts;
     let tried = join_all(listed.client_ur_ls.iter().map(|url| async move {
         match given.iter().find(|(known, _)| *known == url) {
@@ -118,7 +118,7 @@ async fn find(
             None => facts(url, &asker.glance(url).await),
         }
     }));
-    let best = tried.await.into_iter().min_by_key(|member| member.looks.is_err());
+    let best = tried.await.into_iter().chain(at_given).min_by_key(|member| member.looks.is_err());
     best.unwrap_or_else(|| MemberFacts::new(listed.clone(), String::new(), Err(Absence::NotStarted)))
 }
 

@@ -94,6 +94,10 @@ struct ListedMember {
     client: Result<GrpcClient, Trouble>,
 }
 
+async fn id_at(client: &Result<GrpcClient, Trouble>) -> Option<u64> {
+    Some(crate::commands::endpoint::status_of(client.as_ref().ok()?).await.ok()?.header?.member_id)
+}
+
 impl<'a> Members<'a> {
     /// Logs in, and reads the list of members.
     pub async fn find(rt: &Rt, options: &'a GlobalOptions) -> Result<Self, Failure> {
@@ -122,12 +126,11 @@ impl<'a> Members<'a> {
             Ok(list) => {
                 let asked = list.header.unwrap_or_default().member_id;
                 for member in list.members.into_iter().filter(|member| !member.client_ur_ls.is_empty()) {
-                    // The user's connection works even if the advertised URL does not, for example through a tunnel.
-                    let client = if member.id == asked {
-                        Ok(self.cluster.clone())
-                    } else {
-                        client_of(&member.client_ur_ls).await
-                    };
+                    let mut client = client_of(&member.client_ur_ls).await;
+                    // The user's endpoint may be a load balancer. But it works even if the advertised URL does not.
+                    if member.id == asked && id_at(&client).await != Some(asked) {
+                        client = Ok(self.cluster.clone());
+                    }
                     members.push(ListedMember { name: member.name, id: Some(member.id), client });
                 }
             }
