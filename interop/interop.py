@@ -94,7 +94,7 @@ GROUPS = {
     "take-over": ("the packages on a machine that has etcd", take_over.check),
     "upgrade": ("the package of the previous release is upgraded with its data", upgrade.check),
     "packages": ("packages, container image, Kubernetes, monitoring", packages.check),
-    "chart": ("the Helm chart on a kube-apiserver: install, grow, shrink, lose a claim, upgrade", chart.check),
+    "chart": ("the Helm chart and docs/kubernetes.md on a real Kubernetes node", chart.check),
     "chaos": ("clusters under faults", chaos.check),
 }
 # The parts of `make nightly`.
@@ -111,7 +111,8 @@ PARTS = {
     "outages": ["outages"],
     "simulator": ["browser", "sim-manual", "soak-job", "player", "real"],
     "incidents": ["incidents", "cures", "programs"],
-    "packages": ["packages", "upgrade", "take-over", "chart"],
+    "packages": ["packages", "upgrade", "take-over"],
+    "kubernetes": ["chart"],
 }
 assert sorted(chain(*PARTS.values())) == sorted(GROUPS), "each group is in one part"
 # Each of these is one story, whose checks need those before them. So --test cannot divide it.

@@ -215,7 +215,8 @@ def write_image(kind: Kind, binary: Path, out: Path, version: str, seconds: int)
     manifest_type = "application/vnd.oci.image.manifest.v1+json"
     manifest = layout.add_json({"schemaVersion": 2, "mediaType": manifest_type, "config": config, "layers": layers}, manifest_type)
     manifest["platform"] = {"architecture": architecture, "os": "linux"}
-    manifest["annotations"] = {"org.opencontainers.image.ref.name": f"{name}:{tag}"}
+    # A kubelet looks for a short name in this qualified form.
+    manifest["annotations"] = {"org.opencontainers.image.ref.name": f"{name}:{tag}", "io.containerd.image.name": f"docker.io/library/{name}:{tag}"}
     layout.files["oci-layout"] = b'{"imageLayoutVersion": "1.0.0"}'
     layout.files["index.json"] = json.dumps({"schemaVersion": 2, "manifests": [manifest]}, indent=1).encode()
     # Docker before version 25 reads this file instead of index.json.

@@ -246,28 +246,28 @@ def cargo():
     return found
 
 
-def previous_sources() -> Path:
+def previous_sources(commit: str = PREVIOUS_RELEASE) -> Path:
     """Returns a folder with the files of the previous release, which are taken from the history of this repository."""
-    folder = cache_dir() / f"quorate-{PREVIOUS_RELEASE[:7]}" / "sources"
+    folder = cache_dir() / f"quorate-{commit[:7]}" / "sources"
     with alone:
         if not folder.exists():
             unfinished = folder.with_suffix(".new")
             shutil.rmtree(unfinished, ignore_errors=True)
             unfinished.mkdir(parents=True)
             what = "reading the previous release (a shallow clone needs `git fetch --unshallow`)"
-            run(["git", "archive", "--output", str(folder.with_suffix(".tar")), PREVIOUS_RELEASE], what, cwd=ROOT)
+            run(["git", "archive", "--output", str(folder.with_suffix(".tar")), commit], what, cwd=ROOT)
             run(["tar", "--extract", "--file", str(folder.with_suffix(".tar"))], "unpacking the previous release", cwd=unfinished)
             unfinished.rename(folder)
     return folder
 
 
-def previous_quorate() -> Path:
+def previous_quorate(commit: str = PREVIOUS_RELEASE) -> Path:
     """Installs the previous release with `cargo install --git`, without optimisation, and returns its path."""
-    root = cache_dir() / f"quorate-{PREVIOUS_RELEASE[:7]}"
+    root = cache_dir() / f"quorate-{commit[:7]}"
     program = root / "bin" / "quorate"
     if not program.exists():
-        print(f"-- building quorate {PREVIOUS_RELEASE[:7]}", flush=True)
-        source = ["--git", ROOT.as_uri(), "--rev", PREVIOUS_RELEASE, "quorate"]
+        print(f"-- building quorate {commit[:7]}", flush=True)
+        source = ["--git", ROOT.as_uri(), "--rev", commit, "quorate"]
         quickly = [f"--config=profile.release.{setting}" for setting in ("opt-level=0", "lto=false", "debug=false", "codegen-units=16")]
         command = [cargo(), "install", "--locked", *source, *quickly, "--root", str(root)]
         run(command, "installing the previous release", env={**os.environ, "CARGO_TARGET_DIR": str(cache_dir() / "cargo")})

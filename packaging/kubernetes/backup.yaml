@@ -1,6 +1,6 @@
 # Saves a snapshot of the cluster in cluster.yaml each hour, checks it, and removes those that are older than a week. If the
 # volume is too small for a week, the oldest go earlier. A week needs 260 times the size of a snapshot.
-# docs/recovery.md explains how to restore one.
+# It also fits a release of the Helm chart whose Service is named quorate. docs/kubernetes.md explains how to restore one.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -63,14 +63,22 @@ spec:
             - name: save
               image: quorate:0.3.0
               # The name of the pod contains the time.
-              command: [quoratectl, --endpoints=http://quorate:2379, snapshot, save, /backup/$(NAME).db]
+              command: [quoratectl, --endpoints=quorate:2379, snapshot, save, /backup/$(NAME).db]
               env: &name
                 - name: NAME
                   valueFrom:
                     fieldRef:
                       fieldPath: metadata.name
+                - name: ETCDCTL_PASSWORD
+                  valueFrom:
+                    secretKeyRef: {name: quorate-passwords, key: root, optional: true}
+              # The chart's settings for TLS and for the login.
+              envFrom:
+                - configMapRef: {name: quorate-client, optional: true}
               securityContext: *restricted
-              volumeMounts: *backup
+              volumeMounts:
+                - {name: backup, mountPath: /backup}
+                - {name: root, mountPath: /etc/quorate/root, readOnly: true}
             - name: check
               image: quorate:0.3.0
               command: [quorateutl, snapshot, status, /backup/$(NAME).db, --write-out=table]
@@ -87,3 +95,5 @@ spec:
             - name: backup
               persistentVolumeClaim:
                 claimName: quorate-backup
+            - name: root
+              secret: {secretName: quorate-root, optional: true}

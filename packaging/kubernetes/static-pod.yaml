@@ -1,6 +1,6 @@
 # The etcd of a control plane, as kubeadm writes it to /etc/kubernetes/manifests/etcd.yaml. Only two things differ: the image,
-# and the container's user. So on an existing control plane, make these two changes in kubeadm's own file. But first, give the
-# member data that Quorate can read (docs/operating.md, "Move from etcd").
+# and the container's user. `kubeadm upgrade` undoes such changes unless its own configuration has them: see
+# docs/kubernetes.md, "Use Quorate as the etcd of kubeadm".
 #
 # The node of this example is called m1, and has the address 10.0.0.1.
 apiVersion: v1

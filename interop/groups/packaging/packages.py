@@ -174,6 +174,8 @@ def expanded(container: dict[str, Any], fields: dict[str, str]) -> list[str]:
         return re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], text)
 
     for entry in container.get("env", []):
+        if "secretKeyRef" in entry.get("valueFrom", {}):
+            continue
         values[entry["name"]] = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in entry else replaced(entry["value"])
     return [replaced(word) for word in container["command"]]
 
@@ -249,7 +251,7 @@ def check_backup(report: Report, image: Image, member: Container, work: Path) ->
     def run_job(container: dict[str, Any]) -> str:
         # It runs outside the container, where the service has no name.
         program, *words = expanded(container, {"metadata.name": "quorate-backup-1"})
-        words = [word.replace("http://quorate:", "http://127.0.0.1:").replace("/backup", str(folder)) for word in words]
+        words = [word.replace("=quorate:", "=127.0.0.1:").replace("/backup", str(folder)) for word in words]
         return install.run([*member.network_only(), str(image.rootfs / "usr/bin" / program), *words], program)
 
     member.etcdctl("put", "a", "1")

@@ -1,6 +1,11 @@
 # Use three or five. Change it with `helm upgrade`, never with `kubectl scale`.
 replicas: 3
 
+# For the `condition` of a chart that depends on this one.
+enabled: true
+# The name of the Service and the StatefulSet, called NAME below. Empty for RELEASE-quorate. It cannot change later.
+fullnameOverride: ""
+
 image:
   # `make image` builds it. Push it to your registry.
   repository: quorate
@@ -28,19 +33,23 @@ tls:
   enabled: true
   # The chart makes a CA and certificates, and keeps them over upgrades. To renew a certificate, delete its Secret and upgrade.
   days: 3650
+  # The CA also stays when the release is uninstalled.
+  caDays: 36500
+  # Clients show no certificate, and log in with passwords.
+  passwordsOnly: false
   clusterDomain: cluster.local
   # Further host names by which clients reach the members.
   extraNames: []
   # Your own Secrets instead, each with tls.crt, tls.key and ca.crt, as cert-manager writes them. Tools that use
   # `helm template` need them, because the chart would make a new CA each time.
-  # The members' certificate is for servers and clients, and for NAME.NAMESPACE.svc and *.NAME-members.NAMESPACE.svc, where NAME
-  # is the name of the StatefulSet.
+  # The members' certificate is for servers and clients, and for NAME.NAMESPACE.svc and *.NAME-members.NAMESPACE.svc.
   memberSecret: ""
-  # A client certificate with the common name root, for the chart's jobs.
+  # A client certificate with the common name root, for commands in the pods.
   rootSecret: ""
 
 auth:
-  # Switches authentication on. A user is the common name of a certificate. Only `quoratectl auth disable` switches it off.
+  # Switches authentication on. A user logs in by the common name of a certificate, or by a password. To switch it off, set
+  # this to false, and then run `quoratectl auth disable`.
   enabled: false
   # The prefixes of each user, with read, write or readwrite. A user who is taken off the list loses these rights, but
   # `helm upgrade --reuse-values` never takes one off: use --reset-then-reuse-values.
@@ -48,17 +57,40 @@ auth:
   #   shop:
   #     /shop/: readwrite
   users: {}
+  # Passwords by user, root included. A password that is taken off the list stays valid.
+  passwords: {}
+  # Your own Secret instead, with a key for each of these users.
+  passwordSecret: ""
 
 # Keeps all changes outside the members' volumes (docs/recovery.md). Give either `url` or `claim`.
 archive:
   # Such as s3://backups/etcd?region=eu-west-1
   url: ""
-  # A Secret whose key `credentials` is AWS's file of credentials.
+  # A Secret whose key `credentials` is AWS's file of credentials. On EKS, annotate the service account instead.
   secret: ""
   # An existing claim that all members can mount (ReadWriteMany).
   claim: ""
   # Public keys of age, to which the archive is encrypted.
   recipients: []
+
+# Restores a backup if all volumes are empty. Without `url` and `claim`, that is the archive above, if it has data.
+restore:
+  enabled: false
+  # The private key of an encrypted backup. To keep it out of Helm's history, make the Secret NAME-restore with the key
+  # `identity` yourself.
+  identity: ""
+  # Such as 2026-12-30T08:00:00Z. Empty for the last state.
+  toTime: ""
+  # Another archive in S3.
+  url: ""
+  # An existing claim that all members can mount. It has an archive, or the file `snapshot`. Give it at the installation.
+  claim: ""
+  snapshot: ""
+
+# If the quorum is lost, the cluster continues with the data of this pod. Each token counts once.
+continueFrom:
+  member: ""
+  token: ""
 
 # Objects for the Prometheus Operator.
 monitoring:
@@ -86,6 +118,18 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
+serviceAccount:
+  create: false
+  # Empty for NAME if it is created, and otherwise for the namespace's default.
+  name: ""
+  annotations: {}
+
+# Further entries of the container's env and volumeMounts, and of the pod's volumes.
+extraEnv: []
+extraVolumeMounts: []
+extraVolumes: []
+
+podLabels: {}
 podAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}

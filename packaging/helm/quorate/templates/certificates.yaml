@@ -3,10 +3,12 @@
 {{- $name := include "quorate.name" . -}}
 {{- $tls := .Values.tls -}}
 {{- $ca := dict -}}
+{{- /* `helm template` sees no Secrets, and makes other ones each time. They must not replace those in use. */ -}}
+{{- $isBlind := empty (lookup "v1" "Secret" .Release.Namespace "") -}}
 {{- with lookup "v1" "Secret" .Release.Namespace (printf "%s-ca" $name) -}}
 {{- $ca = buildCustomCert (index .data "tls.crt") (index .data "tls.key") -}}
 {{- else -}}
-{{- $ca = genCA (printf "%s-ca" $name) (int $tls.days) -}}
+{{- $ca = genCA (printf "%s-ca" $name) (int ($tls.caDays | default 36500)) -}}
 {{- end -}}
 apiVersion: v1
 kind: Secret
@@ -14,6 +16,12 @@ type: kubernetes.io/tls
 metadata:
   name: {{ $name }}-ca
   labels: {{- include "quorate.labels" . | nindent 4 }}
+  annotations:
+    # Like the volumes, it outlives the release.
+    helm.sh/resource-policy: keep
+{{- if $isBlind }}
+immutable: true
+{{- end }}
 data:
   tls.crt: {{ b64enc $ca.Cert }}
   tls.key: {{ b64enc $ca.Key }}
@@ -51,6 +59,9 @@ metadata:
   labels: {{- include "quorate.labels" $ | nindent 4 }}
   annotations:
     checksum/request: {{ quote $checksum }}
+{{- if $isBlind }}
+immutable: true
+{{- end }}
 data: {{- toYaml $data | nindent 2 }}
 {{- end }}
 {{- end }}

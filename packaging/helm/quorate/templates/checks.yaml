@@ -1,7 +1,38 @@
 {{- /* Refuses values that contradict each other, or the installed release. values.schema.json checks each value alone. */ -}}
 {{- $tls := .Values.tls -}}
-{{- if and .Values.auth.enabled (not $tls.enabled) -}}
-{{- fail "auth.enabled needs tls.enabled: users log in with certificates" -}}
+{{- $auth := .Values.auth -}}
+{{- if and $auth.enabled (or (not $tls.enabled) $tls.passwordsOnly) (not $auth.passwordSecret) (not ($auth.passwords).root) -}}
+{{- fail "auth.enabled needs tls.enabled with client certificates, or a password for root" -}}
+{{- end -}}
+{{- if and (or $auth.passwords $auth.passwordSecret $tls.passwordsOnly) (not $auth.enabled) -}}
+{{- fail "passwords need auth.enabled: without it everybody has all rights" -}}
+{{- end -}}
+{{- if and $auth.passwords $auth.passwordSecret -}}
+{{- fail "give auth.passwords or auth.passwordSecret, not both" -}}
+{{- end -}}
+{{- range $user, $_ := $auth.passwords -}}
+{{- if not (or (eq $user "root") (hasKey $auth.users $user)) -}}
+{{- fail (printf "auth.passwords has %q, who is not in auth.users" $user) -}}
+{{- end -}}
+{{- end -}}
+{{- with .Values.restore -}}
+{{- if and (or .url .claim .snapshot .toTime .identity) (not .enabled) -}}
+{{- fail "the values under restore need restore.enabled" -}}
+{{- else if and .enabled (not (or .url .claim $.Values.archive.url $.Values.archive.claim)) -}}
+{{- fail "restore.enabled needs an archive, restore.url or restore.claim" -}}
+{{- else if and .url .claim -}}
+{{- fail "give restore.url or restore.claim, not both" -}}
+{{- else if and .snapshot (or (not .claim) .toTime) -}}
+{{- fail "restore.snapshot needs restore.claim, and has no restore.toTime" -}}
+{{- end -}}
+{{- end -}}
+{{- with .Values.continueFrom -}}
+{{- if and (or .member .token) (not (and .token (has .member (splitList " " (include "quorate.memberNames" $))))) -}}
+{{- fail (printf "continueFrom needs a token, and one of these as its member: %s" (include "quorate.memberNames" $)) -}}
+{{- end -}}
+{{- end -}}
+{{- if not (has (get (.Values.settings | default dict) "force-new-cluster" | toString) (list "" "false")) -}}
+{{- fail "force-new-cluster in settings would make a cluster of each pod: use continueFrom (docs/kubernetes.md)" -}}
 {{- end -}}
 {{- if and .Values.auth.users (not .Values.auth.enabled) -}}
 {{- fail "auth.users needs auth.enabled: without it every certificate has all rights" -}}
@@ -16,7 +47,7 @@
 {{- fail "give archive.url or archive.claim, not both" -}}
 {{- end -}}
 {{- range $flag, $_ := .Values.settings -}}
-{{- if regexMatch "^(name|data-dir|auto-join.*|config-file|archive|initial-cluster.*|(listen|advertise|initial-advertise)-(client|peer|metrics)-urls)$" $flag -}}
+{{- if regexMatch "^(name|data-dir|auto-join.*|config-file|desired-state-file|archive|initial-cluster.*|(listen|advertise|initial-advertise)-(client|peer|metrics)-urls)$" $flag -}}
 {{- fail (printf "settings must not have %s: the chart depends on its own value" $flag) -}}
 {{- end -}}
 {{- end -}}

@@ -2,19 +2,6 @@
 {{- $domain := include "quorate.domain" . -}}
 {{- $scheme := include "quorate.scheme" . -}}
 {{- $archive := .Values.archive -}}
-{{- $peers := list -}}
-{{- range splitList " " (include "quorate.memberNames" .) -}}
-{{- $peers = append $peers (printf "%s=%s://%s.%s:2380" . $scheme . $domain) -}}
-{{- end -}}
-# The list is not in the pods' template, so another number of replicas restarts no member.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  labels: {{- include "quorate.labels" . | nindent 4 }}
-data:
-  initial-cluster: {{ join "," $peers | quote }}
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -32,12 +19,29 @@ spec:
     matchLabels: {{- include "quorate.members" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "quorate.members" . | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
+      labels: {{ merge (include "quorate.members" . | fromYaml) (.Values.podLabels | default dict) | toJson }}
+      # Other flags restart the members.
+      annotations: {{ merge (dict "checksum/flags" (include "quorate.flags" . | sha256sum)) (.Values.podAnnotations | default dict) | toJson }}
     spec:
-      {{- include "quorate.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
+      {{- if or (.Values.serviceAccount).create (.Values.serviceAccount).name }}
+      serviceAccountName: {{ .Values.serviceAccount.name | default $name | quote }}
+      {{- end }}
+      enableServiceLinks: false
+      # A member that the quorum needs stays for up to 150 s.
+      terminationGracePeriodSeconds: 180
+      securityContext: {{ toJson .Values.podSecurityContext }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{ toJson . }}
       {{- end }}
@@ -55,15 +59,17 @@ spec:
       {{- end }}
       containers:
         - name: quorate
-          {{- include "quorate.container" . | nindent 10 }}
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           env:
             - name: NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            # A member that a smaller release has removed stays out in this pod, and joins again in a new one.
-            - name: ETCD_AUTO_JOIN_INSTANCE
-              valueFrom:
-                fieldRef: {fieldPath: metadata.uid}
             - name: ETCD_INITIAL_CLUSTER
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: initial-cluster}
@@ -71,9 +77,13 @@ spec:
             - name: AWS_SHARED_CREDENTIALS_FILE
               value: /etc/quorate/archive/credentials
             {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           command:
             - quorate
             - --auto-join
+            - --desired-state-file=/etc/quorate/state/desired-state.json
             - --name=$(NAME)
             - --data-dir=/var/lib/quorate/member.etcd
             - --initial-cluster-token={{ $domain }}
@@ -86,23 +96,15 @@ spec:
             {{- range list "" "peer-" }}
             - --{{ . }}cert-file=/etc/quorate/tls/tls.crt
             - --{{ . }}key-file=/etc/quorate/tls/tls.key
+            {{- if or . (not $.Values.tls.passwordsOnly) }}
             - --{{ . }}trusted-ca-file=/etc/quorate/tls/ca.crt
             - --{{ . }}client-cert-auth
+            {{- end }}
             {{- end }}
             # Clients have the same CA, but only the members' certificate is valid for a member's name.
             - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
             # The address of a new pod gets its name only after a while.
             - --peer-skip-client-san-verification
-            {{- end }}
-            {{- if or $archive.url $archive.claim }}
-            - {{ include "quorate.word" (printf "--archive=%s" ($archive.url | default "/var/lib/quorate-archive")) }}
-            {{- with $archive.recipients }}
-            - {{ include "quorate.word" (printf "--archive-recipients=%s" (join "," .)) }}
-            {{- end }}
-            {{- end }}
-            {{- range $flag, $value := .Values.settings }}
-            {{- /* JSON writes a large number without an exponent. */}}
-            - {{ include "quorate.word" (printf "--%s=%s" $flag (ternary $value (toJson $value) (kindIs "string" $value))) }}
             {{- end }}
           ports:
             - {name: client, containerPort: 2379}
@@ -127,8 +129,19 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
+            - {name: tmp, mountPath: /tmp}
+            {{- range list "state" "passwords" "restore" }}
+            - {name: {{ . }}, mountPath: /etc/quorate/{{ . }}, readOnly: true}
+            {{- end }}
+            {{- if (.Values.restore).claim }}
+            - {name: backup, mountPath: /var/lib/quorate-backup, readOnly: true}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /etc/quorate/tls, readOnly: true}
+            - {name: root, mountPath: /etc/quorate/root, readOnly: true}
             {{- end }}
             {{- if $archive.secret }}
             - {name: archive-keys, mountPath: /etc/quorate/archive, readOnly: true}
@@ -136,9 +149,25 @@ spec:
             {{- if $archive.claim }}
             - {name: archive, mountPath: /var/lib/quorate-archive}
             {{- end }}
-      {{- if or .Values.tls.enabled $archive.secret $archive.claim }}
       volumes:
+        - name: tmp
+          emptyDir: {}
+        - name: state
+          configMap: {name: {{ $name }}}
+        - name: passwords
+          secret: {secretName: {{ .Values.auth.passwordSecret | default (printf "%s-passwords" $name) | quote }}, optional: {{ empty .Values.auth.passwordSecret }}}
+        - name: restore
+          secret: {secretName: {{ $name }}-restore, optional: true}
+        {{- with (.Values.restore).claim }}
+        - name: backup
+          persistentVolumeClaim: {claimName: {{ quote . }}, readOnly: true}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         {{- if .Values.tls.enabled }}
+        - name: root
+          secret: {secretName: {{ include "quorate.rootSecret" . | quote }}, optional: true}
         - name: tls
           secret: {secretName: {{ .Values.tls.memberSecret | default (printf "%s-member" $name) | quote }}}
         {{- end }}
@@ -150,7 +179,6 @@ spec:
         - name: archive
           persistentVolumeClaim: {claimName: {{ quote . }}}
         {{- end }}
-      {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -172,6 +200,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  # Counted in members, which `kubectl scale` does not change.
+  minAvailable: {{ sub (int .Values.replicas) 1 }}
   selector:
     matchLabels: {{- include "quorate.members" . | nindent 6 }}
