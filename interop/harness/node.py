@@ -20,6 +20,8 @@ from harness import install
 from harness.report import Problem
 
 REGISTRY = "registry.example"
+# `kubeadm upgrade` must know this version.
+DNS_TAG = "v1.8.4"
 ENVIRONMENT = {"PATH": "/tools:/usr/sbin:/usr/bin", "HOME": "/root", "KUBECONFIG": "/etc/kubernetes/admin.conf"}
 # They are unpacked and not installed, so that no service starts on this machine.
 PACKAGES = ["runc", "containerd", "containernetworking-plugins", "iptables", "libxtables12", "libnftnl11", "libmnl0", "libseccomp2", "busybox-static"]
@@ -45,7 +47,7 @@ FILES = {
     **{f"settings/{name}": str(value) for name, value in KERNEL_SETTINGS.items()},
 }
 # It forwards nothing. The cache gives a pod's old address for 30 s, as on many hosted clusters.
-COREFILE = ".:53 {\nhealth\nready\ncache 30\nkubernetes cluster.local {\nttl 30\n}\ntemplate ANY ANY svc {\nrcode NXDOMAIN\n}\n}\n"
+COREFILE = ".:53 {\nhealth\nready\ncache 30\nkubernetes cluster.local svc {\nttl 30\n}\n}\n"
 
 
 def until(what: str, holds: Callable[[], object], limit_secs: int = 420) -> None:
@@ -104,9 +106,9 @@ class Node:
         """Runs `kubeadm init`. The image of its etcd must have been loaded."""
         version, busybox = self.run("kubeadm version --output short").strip(), unpacked() / "bin/busybox"
         (self.root / "etc/kubeadm.yaml").write_text("\n---\n".join(map(json.dumps, kubeadm_settings(version, etcd_tag))))
-        parts = [install.kubernetes_server() / f"kube-{name}" for name in ("apiserver", "controller-manager", "scheduler")]
-        for program in (*parts, install.conda_program("coredns", "coredns")):
-            self.add_image([f"{REGISTRY}/{program.name}:{version}"], program, [f"/{program.name}"])
+        for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
+            self.add_image([f"{REGISTRY}/{name}:{version}"], install.kubernetes_server() / name, [f"/{name}"])
+        self.add_image([f"{REGISTRY}/coredns:{DNS_TAG}"], install.conda_program("coredns", "coredns"), ["/coredns"])
         self.add_image([f"{REGISTRY}/sandbox:1"], busybox, ["/busybox", "sleep", "inf"])
         # An upgrade demands these images, and that `pause` ends well.
         demanded = self.run("kubeadm config images list --config /etc/kubeadm.yaml | grep -E 'pause|proxy'").split()
@@ -135,7 +137,7 @@ def kubeadm_settings(version: str, etcd_tag: str) -> list[dict[str, object]]:
         "skipPhases": ["addon/kube-proxy"],
     }, {
         "apiVersion": api, "kind": "ClusterConfiguration", "kubernetesVersion": version, "imageRepository": REGISTRY,
-        "encryptionAlgorithm": "ECDSA-P256", "etcd": {"local": {"imageTag": etcd_tag}}, "dns": {"imageTag": version},
+        "encryptionAlgorithm": "ECDSA-P256", "etcd": {"local": {"imageTag": etcd_tag}}, "dns": {"imageTag": DNS_TAG},
         "proxy": {"disabled": True}, "controllerManager": alone, "scheduler": alone,
     }, {
         "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration", "cgroupDriver": "cgroupfs",

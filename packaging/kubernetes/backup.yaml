@@ -69,6 +69,7 @@ spec:
                   valueFrom:
                     fieldRef:
                       fieldPath: metadata.name
+                # If the chart has auth.passwordSecret, name that Secret here.
                 - name: ETCDCTL_PASSWORD
                   valueFrom:
                     secretKeyRef: {name: quorate-passwords, key: root, optional: true}

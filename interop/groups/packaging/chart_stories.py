@@ -45,11 +45,15 @@ def upgrade(release: Release) -> None:
 
 def through_the_service(release: Release) -> None:
     """Each connection to the Service reaches any member."""
-    own = f".quorate-members.{release.namespace}.svc"
-    for _ in range(3):
-        said = release.ctl("doctor --write-out json")[1]
-        members = json.JSONDecoder().raw_decode(said)[0]["members"]
-        release.check("doctor examines each member at its own URL", [each["name"] + own in each["endpoint"] for each in members] == [True] * 3, said)
+    for _ in range(6):
+        found = release.ask("doctor")
+        states = sorted(each["state"] for each in found.get("members", []))
+        release.check("doctor finds a healthy cluster", states == ["follower", "follower", "leader"] and not found["findings"], found)
+    endpoint = f"--endpoints quorate.{release.namespace}.svc:2379 {release.files_of('root')}"
+    said = release.run(f"""quoratectl {endpoint} watch /watched >/dev/null & trap "kill $!" EXIT; sleep 3
+        for _ in $(seq 8); do quoratectl {endpoint} top --interval 1s --write-out json; done""")
+    counts = [json.loads(line)["total"]["watchers"] for line in said.splitlines()]
+    release.check("top counts one watcher once", counts == [1] * 8, counts)
     release.check("reclaim reaches each member", *release.ctl("reclaim --yes"))
 
 

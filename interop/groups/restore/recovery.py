@@ -38,6 +38,7 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(recovery_losses.check_restart, tools)
     report.test(recovery_losses.check_traces, tools)
     report.test(recovery_losses.check_drill, tools)
+    report.test(recovery_losses.check_heirs, tools)
     report.test(recovery_losses.check_encryption, tools)
     report.test(recovery_losses.check_habits, tools)
     report.test(recovery_losses.check_policies, tools)

@@ -1,5 +1,6 @@
 """Archives that break without a sound: the members must mend them, and the tools must tell. Also encryption."""
 
+import json
 import shlex
 import shutil
 import time
@@ -223,6 +224,25 @@ def check_drill(report: Report, tools: Tools) -> None:
         real.stop()
     is_clean = len(tools.series(archive)) == 1 and restorable(tools, archive) == revision
     report.check("a drill with the real cluster's flags stays out of its archive", is_clean, tools.series(archive))
+
+
+def check_heirs(report: Report, tools: Tools) -> None:
+    """A member with a desired state loses its volume again and again."""
+    archive, state = tools.work / "inherited", tools.work / "desired.json"
+    flags = ["--auto-join", f"--desired-state-file={state}", f"--archive={archive}", "--archive-snapshot-interval=2s"]
+    for life, restoring in enumerate([{}, {"flags": ["--series=1"]}, {}]):
+        state.write_text(json.dumps({"members": ["m1"], "restore": restoring}))
+        with tools.member(f"life-{life}", *flags) as member:
+            put(member.endpoint, f"life/{life}", "")
+            found = tools.pairs(member.endpoint, "life/")
+            report.check(f"after {life} losses of all volumes the cluster has all keys", len(found) == life + 1, found)
+            tools.await_archived(archive, tools.revision(member.endpoint))
+            member.stop()
+    verified = tools.utl("archive", "verify", archive)
+    report.check("the archive of a cluster and its heirs is whole", verified.status == 0, verified)
+    state.write_text(json.dumps({"members": ["m1"], "restore": {"flags": ["--series=1"]}}))
+    ended = tools.run(["timeout", "10", *Server(tools.server, tools.work / "forgotten", free_ports(2), flags).command()])
+    report.check("an old instruction does not drop the later writes", "this state was restored before" in ended.error, ended)
 
 
 def check_encryption(report: Report, tools: Tools) -> None:

@@ -73,7 +73,8 @@ archive:
   # Public keys of age, to which the archive is encrypted.
   recipients: []
 
-# Restores a backup if all volumes are empty. Without `url` and `claim`, that is the archive above, if it has data.
+# Restores a backup if all volumes are empty. Without `url` and `claim`, that is the archive above. With `enabled` alone, an
+# empty archive gives an empty cluster.
 restore:
   enabled: false
   # The private key of an encrypted backup. To keep it out of Helm's history, make the Secret NAME-restore with the key
@@ -81,6 +82,8 @@ restore:
   identity: ""
   # Such as 2026-12-30T08:00:00Z. Empty for the last state.
   toTime: ""
+  # A series or a cluster's id, if several clusters have written to the archive.
+  series: ""
   # Another archive in S3.
   url: ""
   # An existing claim that all members can mount. It has an archive, or the file `snapshot`. Give it at the installation.

@@ -9,6 +9,7 @@ use crate::archive::Archive;
 use crate::catalog::{Catalog, Moment, Series};
 use crate::error::ArchiveError;
 use crate::flaws::{self, Flaw};
+use crate::heirs::Heir;
 use crate::times::Utc;
 
 /// A wanted state.
@@ -79,7 +80,8 @@ impl Catalog {
             return Err(refusal(unnamed().next_back().expect("only such series were left out")));
         }
         let is_by_time = !matches!(point, Point::Revision(_) | Point::Index(_));
-        if is_by_time {
+        if is_by_time && refuse_several_clusters(&wanted, point).is_err() {
+            Heir::all(archive).await?.iter().for_each(|heir| drop_forebears(&mut wanted, heir, point));
             refuse_several_clusters(&wanted, point)?;
         }
         let stretches = wanted.iter().flat_map(|series| series.stretches().into_iter().map(move |one| (*series, one)));
@@ -182,7 +184,17 @@ async fn was_forced_from(
         && earlier.end.time_ms <= later.start.time_ms)
 }
 
-/// Fails if more than one cluster had begun to write at `point`. Nothing tells a drill from the heir of a lost cluster.
+/// If `heir` had begun at `point`, drops the earlier series that had ended when it was restored.
+fn drop_forebears(all: &mut Vec<&Series>, heir: &Heir, point: Point) {
+    let has_begun = |series: &&Series| {
+        series.cluster == heir.cluster && series.span().is_some_and(|(start, _)| point.includes(start))
+    };
+    if let Some(first) = all.iter().copied().find(has_begun) {
+        all.retain(|series| series.id >= first.id || series.reached().is_some_and(|end| end.time_ms > heir.time_ms));
+    }
+}
+
+/// Fails if more than one cluster had begun to write at `point`. Without a note, nothing tells a drill from an heir.
 fn refuse_several_clusters(all: &[&Series], point: Point) -> Result<(), ArchiveError> {
     let has_begun = |series: &&&Series| {
         let first = series.snapshots.first().or(series.pieces.first().map(|piece| &piece.last));

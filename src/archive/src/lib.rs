@@ -23,6 +23,7 @@ mod encryption;
 mod error;
 mod flaws;
 pub mod format;
+mod heirs;
 #[cfg(feature = "s3")]
 mod keys;
 mod location;
@@ -44,6 +45,8 @@ pub use encryption::{Identities, Recipients, is_encrypted};
 pub use error::ArchiveError;
 pub use flaws::Flaw;
 pub use format::{Fingerprint, Record, RecordKind};
+#[doc(hidden)]
+pub use heirs::Heir;
 #[cfg(feature = "s3")]
 pub use keys::Keys;
 pub use location::Location;

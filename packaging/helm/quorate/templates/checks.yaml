@@ -16,7 +16,7 @@
 {{- end -}}
 {{- end -}}
 {{- with .Values.restore -}}
-{{- if and (or .url .claim .snapshot .toTime .identity) (not .enabled) -}}
+{{- if and (or .url .claim .snapshot .toTime .series .identity) (not .enabled) -}}
 {{- fail "the values under restore need restore.enabled" -}}
 {{- else if and .enabled (not (or .url .claim $.Values.archive.url $.Values.archive.claim)) -}}
 {{- fail "restore.enabled needs an archive, restore.url or restore.claim" -}}

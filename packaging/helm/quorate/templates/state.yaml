@@ -24,7 +24,10 @@ The desired state. None of it is in the pods' template, because a StatefulSet up
 {{- with .Values.restore.url }}{{ $_ := set $restore "archive" . }}{{ end -}}
 {{- with .Values.restore.snapshot }}{{ $_ := set $restore "snapshot" (printf "/var/lib/quorate-backup/%s" .) }}{{ end -}}
 {{- if and .Values.restore.claim (not .Values.restore.snapshot) }}{{ $_ := set $restore "archive" "/var/lib/quorate-backup" }}{{ end -}}
-{{- with .Values.restore.toTime }}{{ $_ := set $restore "flags" (list (printf "--to-time=%s" .)) }}{{ end -}}
+{{- $flags := list -}}
+{{- with .Values.restore.toTime }}{{ $flags = append $flags (printf "--to-time=%s" .) }}{{ end -}}
+{{- with .Values.restore.series }}{{ $flags = append $flags (printf "--series=%v" .) }}{{ end -}}
+{{- $_ := set $restore "flags" $flags -}}
 {{- $_ := set $state "restore" $restore -}}
 {{- end -}}
 

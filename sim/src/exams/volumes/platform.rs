@@ -39,8 +39,8 @@ impl DesiredSource for Projection {
     fn run_tool(&self, rt: &Rt, words: Vec<String>) -> BoxFuture<'static, Result<String, String>> {
         let (rt, backup) = (rt.clone(), lock(&self.backup).clone());
         let tool = madsim::task::spawn_local(async move {
-            let written =
-                rt.open("/backup.db".as_ref(), OpenMode::OpenOrCreate).and_then(|file| file.write_all_at(&backup, 0));
+            let file = words.iter().find(|word| word.ends_with(".db")).expect("a snapshot");
+            let written = rt.open(file.as_ref(), OpenMode::OpenOrCreate).and_then(|file| file.write_all_at(&backup, 0));
             written.map_err(|error| error.to_string())?;
             Box::pin(quorate_utl::output_on(&rt, &Vec::from_iter(words.iter().map(String::as_str)))).await
         });
@@ -67,10 +67,11 @@ pub async fn play(mut site: Site) -> Verdict {
     platform.settles(&HOSTS, "the installation").await?;
     platform.site.root = platform.site.ledger.held[0].first().copied();
     for round in 0..2 {
-        match platform.site.bench.dice.below(3) {
+        match platform.site.bench.dice.below(4) {
             0 => Box::pin(platform.shrink_and_grow()).await?,
             1 => Box::pin(platform.lose_two(round)).await?,
-            _ => Box::pin(platform.lose_all()).await?,
+            2 => Box::pin(platform.change_of_mind(round)).await?,
+            _ => Box::pin(platform.lose_all(round)).await?,
         }
     }
     platform.site.audit()
@@ -154,11 +155,41 @@ impl Platform {
         self.settles(&HOSTS, "a later partition").await
     }
 
-    async fn lose_all(&mut self) -> Verdict {
+    /// The first member continues, but the others have the cluster after all: they were only cut off, or they return when it has
+    /// died. It must not serve beside them, or replace their data.
+    async fn change_of_mind(&mut self, round: u32) -> Verdict {
+        let (is_cut_off, others) = (self.site.bench.dice.percent(40), [1, 2]);
+        self.site.isolate(0);
+        others.into_iter().filter(|_| !is_cut_off).for_each(|host| self.site.stop(host));
+        self.change("continueFrom", json!({"member": "m1", "token": round.to_string()}), &HOSTS);
+        self.site.pass_time(Duration::from_secs(45)).await?;
+        if !is_cut_off {
+            self.site.stop(0);
+            let next =
+                self.site.bench.dice.percent(50).then(|| json!({"member": "m2", "token": format!("{round} again")}));
+            if next.is_some() {
+                [0, 2].into_iter().for_each(|host| self.site.ledger.held[host].clear());
+            }
+            self.change("continueFrom", json!(next), &[]);
+            others.into_iter().for_each(|host| self.start_pod(host));
+            self.site.pass_time(Duration::from_secs(30)).await?;
+            self.site.bench.world.net.mend_all();
+            self.start_pod(0);
+        }
+        self.site.bench.world.net.mend_all();
+        self.site.pass_time(Duration::from_secs(10)).await?;
+        self.site.acknowledged.clone_from(&self.site.ledger.held[1]);
+        self.site.pass(10).await?;
+        self.site.mount(0, None)?;
+        self.start_pod(0);
+        self.settles(&HOSTS, "a change of mind").await
+    }
+
+    async fn lose_all(&mut self, round: u32) -> Verdict {
         let saved = self.site.ledger.held[0].clone();
         *lock(&self.projections[0].backup) = self.site.back_up().await?;
         self.site.acknowledged = saved;
-        self.change("restore", json!({"snapshot": "/backup.db", "flags": ["--skip-hash-check"]}), &[]);
+        self.change("restore", json!({"snapshot": format!("/backup-{round}.db"), "flags": ["--skip-hash-check"]}), &[]);
         HOSTS.into_iter().try_for_each(|host| self.site.mount(host, None).map(drop))?;
         HOSTS.into_iter().for_each(|host| self.start_pod(host));
         // The power fails at any call of the restore.

@@ -161,7 +161,12 @@ impl Site {
 
     /// Lets up to `secs_max` seconds pass.
     pub async fn pass(&mut self, secs_max: u64) -> Verdict {
-        let end = clock::now().plus(Duration::from_millis(self.bench.dice.below(secs_max * 1000)));
+        let time = Duration::from_millis(self.bench.dice.below(secs_max * 1000));
+        self.pass_time(time).await
+    }
+
+    pub async fn pass_time(&mut self, time: Duration) -> Verdict {
+        let end = clock::now().plus(time);
         while clock::now() < end {
             self.round().await?;
         }

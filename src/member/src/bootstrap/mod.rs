@@ -150,8 +150,8 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, S
     let started = Record::change(rt, config, |record| {
         (record.volume, record.due) = (None, None);
         if let Some(token) = record.forces.take().filter(|_| config.force_new_cluster) {
-            record.continued.tokens.push(token);
-            record.continued.forced += 1;
+            record.continued.tokens.push(token.clone());
+            record.continued.forced.push(token);
         }
     });
     data.record = started.map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;

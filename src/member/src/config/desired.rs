@@ -20,6 +20,9 @@ pub struct DesiredState {
     /// The content of those files.
     #[serde(skip)]
     pub passwords: BTreeMap<String, String>,
+    /// True if the member takes a client's certificate as its login.
+    #[serde(skip)]
+    pub has_certificate_logins: bool,
     /// What to restore if all volumes are empty.
     pub restore: Option<Restore>,
     /// The member that goes on alone if there is no quorum.

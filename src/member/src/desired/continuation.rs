@@ -1,46 +1,57 @@
-//! `continueFrom` in a running member. The named member uses a token up, and forces a new cluster only if there is no quorum.
-//! The others learn the outcome from any peer.
+//! `continueFrom` in a running member. A quorum uses the token up, and keeps its data. Only without one does the named member
+//! force a new cluster. If a quorum turns out to have served behind a partition, the forced side stops serving.
+
+use quorate_proto::etcdserverpb::AlarmType;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_types::MemberId;
 
 use super::presence::running_peers;
 use crate::config::desired::DesiredState;
+use crate::history::monitor::rival;
 use crate::mending::record::{Continued, Record};
 use crate::parts::MemberParts;
 
-/// Reads that must time out before the quorum counts as lost.
-const TRIES: usize = 2;
-
-/// Takes the next step, if there is one.
+/// Takes the next step, if there is one. `mending::continuing` goes on after each restart.
 pub async fn step(parts: &MemberParts, state: &DesiredState) -> Result<(), String> {
     let (core, mut own) = (&parts.core, parts.intent.borrow().continued.clone());
+    let restart = |reason: &str| {
+        core.stopping.fail_and_start_again(reason.to_owned());
+        Ok(())
+    };
+    if !own.forced.is_empty() && rival(core, &absent_urls(parts)).await.is_some() {
+        return restart("the members that continueFrom has left behind still serve");
+    }
     let wish = state.continue_from.as_ref().filter(|wish| !own.has_used(&wish.token));
-    // A member that has gone on alone refuses the streams of the others.
-    if wish.is_none() && parts.transport.status().values().all(|peer| !peer.is_member || peer.reads_messages) {
+    if wish.is_none() && core.status.leader().is_some() {
         return Ok(());
     }
-    let (is_named, mut has_quorum) = (wish.is_some_and(|wish| wish.member == core.config.name), false);
-    for _ in (0..TRIES).filter(|_| is_named) {
-        has_quorum = has_quorum || parts.linearizer.linearize().await.is_ok();
-    }
+    // An entry and not a read, so that a forced history certainly conflicts with that of a quorum.
+    let commits = async || parts.proposer.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await.is_ok();
+    let has_quorum = wish.is_some() && (commits().await || commits().await);
     let peers = running_peers(parts).await;
-    if peers.iter().any(|peer| peer.intent.continued.supersedes(&peer.history, &own, &core.history.get())) {
-        core.stopping.fail_and_start_again("the cluster has continued from another member".to_owned());
-        return Ok(());
+    if !has_quorum && peers.iter().any(|peer| peer.intent.continued.has_left(&own)) {
+        return restart("the cluster has continued from another member");
     }
-    let Some(token) = wish.map(|wish| wish.token.clone()) else { return Ok(()) };
-    has_quorum |= is_named && peers.iter().any(|peer| peer.serves_with.contains(&core.own.0));
-    if has_quorum || peers.iter().any(|peer| peer.intent.continued.has_used(&token)) {
-        tracing::info!(token, "the token of continueFrom is used up; this member keeps its data");
-        own.tokens.push(token);
+    let Some(wish) = wish else { return Ok(()) };
+    if has_quorum || peers.iter().any(|peer| peer.intent.continued.has_used(&wish.token)) {
+        tracing::info!(token = wish.token, "the cluster has a quorum, so the token of continueFrom is used up");
+        own.tokens.push(wish.token.clone());
         return note(parts, own, None).await;
     }
-    if is_named {
-        if !core.reader.view().conf_state().voters.contains(&core.own.0) {
-            return Err("this member is no voter, and may lack most of the data".to_owned());
-        }
-        note(parts, own, Some(token)).await?;
-        core.stopping.fail_and_start_again("there is no quorum, and continueFrom names this member".to_owned());
+    if wish.member != core.config.name || peers.iter().any(|peer| peer.serves_with.contains(&core.own.0)) {
+        return Ok(());
     }
-    Ok(())
+    if !core.reader.view().conf_state().voters.contains(&core.own.0) {
+        return Err("this member is no voter, and may lack most of the data".to_owned());
+    }
+    note(parts, own, Some(wish.token.clone())).await?;
+    restart("there is no quorum, and continueFrom names this member")
+}
+
+/// The URLs in `--initial-cluster` at which there is no member.
+fn absent_urls(MemberParts { core, .. }: &MemberParts) -> Vec<String> {
+    let (view, listed) = (core.reader.view(), core.config.initial_cluster.iter().flat_map(|(_, urls)| urls));
+    listed.filter(|url| view.members().iter().all(|member| !member.peer_urls.contains(url))).cloned().collect()
 }
 
 async fn note(parts: &MemberParts, continued: Continued, forces: Option<String>) -> Result<(), String> {

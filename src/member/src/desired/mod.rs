@@ -60,7 +60,7 @@ pub async fn pursue(parts: &MemberParts, published: watch::Receiver<bool>, ready
                 change_users(parts, &state, &mut users).await.err().as_ref(),
                 &mut told[0],
             );
-            if state.users.is_none() || core.reader.auth().is_enabled() {
+            if users::may_serve(&core.reader.auth(), &state) {
                 ready.send_if_modified(|ready| !std::mem::replace(ready, true));
             }
             tell("the members are not as desired yet", shrink(parts, &state).await.err().as_ref(), &mut told[1]);

@@ -70,6 +70,11 @@ impl Users {
     }
 }
 
+/// False while clients would get in without a login. Also if root could never log in here, so that a rollout stops.
+pub fn may_serve(auth: &Auth, state: &DesiredState) -> bool {
+    state.users.is_none() || (auth.is_enabled() && (state.has_certificate_logins || auth.password_hash(ROOT).is_ok()))
+}
+
 fn change_of_rights(auth: &Auth, users: &BTreeMap<String, BTreeMap<String, Access>>) -> Option<InternalRaftRequest> {
     let is_surplus = |role: &&String| role.strip_prefix(OWN_ROLES).is_some_and(|user| !users.contains_key(user));
     if let Some(role) = auth.roles().keys().find(is_surplus) {

@@ -69,8 +69,10 @@ pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result
         let is_uncalled = rt.mono_now() - last_call >= LISTENS_FOR * config.election_timeout();
         let founders = founds.and_then(|cluster| founders(config, cluster, volume, &standings, is_uncalled));
         // A new cluster has no earlier loss of a quorum to continue from.
-        let continued =
-            Continued { tokens: desired.continue_from.iter().map(|wish| wish.token.clone()).collect(), forced: 0 };
+        let continued = Continued {
+            tokens: desired.continue_from.iter().map(|wish| wish.token.clone()).collect(),
+            forced: Vec::new(),
+        };
         let mut refusals = Vec::new();
         // A founder that runs has looked at the archive before, and may have written to it since.
         if founders.is_some() && !standings.iter().any(|(_, standing)| matches!(standing, Ok(Standing::Running(_)))) {
@@ -132,8 +134,9 @@ pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result
     }
 }
 
+/// True if an empty archive must be a mistake.
 fn names_a_backup(desired: &DesiredState) -> bool {
-    desired.restore.as_ref().is_some_and(|from| from.archive.is_some() || from.snapshot.is_some())
+    desired.restore.as_ref().is_some_and(|from| *from != Restore::default())
 }
 
 /// When all founders are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
@@ -198,9 +201,11 @@ async fn ask(
     let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true, wants_vote: config.auto_promote };
     let limit: Duration = 2 * config.request_timeout();
     let is_here = |urls: &[String]| urls.iter().any(|url| trial.peer_urls.contains(url));
-    let prove = |admission: &Admission| match admission.continued.supersedes(&admission.history, continued, held) {
-        true if config.desired.is_some() => Ok(()),
-        _ => holdings::prove(held, &History::decode(&admission.history).unwrap_or_default()),
+    let desired = mender.desired().await.map_err(Refusal::Never)?.unwrap_or_default();
+    let prove = |admission: &Admission| {
+        let theirs = History::decode(&admission.history).unwrap_or_default();
+        let is_given_up = admission.continued.supersedes(continued, &desired) && !theirs.is_unrelated_to(held);
+        if is_given_up { Ok(()) } else { holdings::prove(held, &theirs) }
     };
     let offer = wire::join(rt, url, &trial, limit).await?;
     let is_known_here = offer.members.iter().any(|member| is_here(&member.peer_urls));

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file, remove_all};
-use quorate_types::history::History;
 use serde::{Deserialize, Serialize};
 
 use crate::config::MemberConfig;
+use crate::config::desired::DesiredState;
 use crate::stopping::Due;
 
 /// A member that was mended this often within [`COUNTED_SECS`] is not mended again: its disk is failing.
@@ -43,8 +43,8 @@ pub struct Record {
 #[serde(default)]
 pub struct Continued {
     pub tokens: Vec<String>,
-    /// How many of them have forced a new cluster.
-    pub forced: u64,
+    /// Those of them that have forced a new cluster.
+    pub forced: Vec<String>,
 }
 
 impl Continued {
@@ -52,9 +52,15 @@ impl Continued {
         self.tokens.contains(token) && !quorate_runtime::bug!("continued-at-each-lost-quorum")
     }
 
-    /// True if an operator has chosen this cluster, whose history is `encoded`, over the data `held` of a member with `own`.
-    pub fn supersedes(&self, encoded: &str, own: &Self, held: &History) -> bool {
-        self.forced > own.forced && History::decode(encoded).is_some_and(|theirs| !theirs.is_unrelated_to(held))
+    /// True if this cluster was forced without the member that has `own`.
+    pub fn has_left(&self, own: &Self) -> bool {
+        self.forced.iter().any(|token| !own.forced.contains(token))
+    }
+
+    /// True if the instruction that stands now has forced this cluster, and has found no quorum at the member with `own`. Then
+    /// the operator has given up that member's data.
+    pub fn supersedes(&self, own: &Self, state: &DesiredState) -> bool {
+        state.continue_from.as_ref().is_some_and(|wish| self.forced.contains(&wish.token) && !own.has_used(&wish.token))
     }
 }
 

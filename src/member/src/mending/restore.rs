@@ -4,9 +4,13 @@
 
 use std::io;
 
+use quorate_archive::{Archive, Heir};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
+use quorate_types::ClusterId;
+use sha2::{Digest as _, Sha256};
 
+use super::repair::WholeLog;
 use super::waiting::Mender;
 use crate::config::MemberConfig;
 use crate::config::desired::Restore;
@@ -24,6 +28,21 @@ pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<
     let (config, staged) = (&mender.config, staged(&mender.config));
     let (source, urls) = (config.desired.as_ref().expect("it has asked for the restore"), &config.advertise_peer_urls);
     let io = |error: io::Error| format!("{}: {error}", config.member_dir().display());
+    let archive = config.archive.as_ref().map(|own| Archive::open(mender.rt, &own.location)).transpose()?;
+    let instruction = number_of(&from);
+    if let Some(archive) = archive.as_ref().filter(|_| instruction != number_of(&Restore::default()))
+        && let Some(done) = Heir::all(archive)
+            .await
+            .map_err(|error| error.to_string())?
+            .iter()
+            .find(|heir| heir.instruction == instruction)
+    {
+        return Err(format!(
+            "this state was restored before, and the archive may have later writes. To get those, take the source and the time \
+             out of `restore`. To repeat the restore, remove {} from the archive",
+            done.path()
+        ));
+    }
     let mut words = vec![
         "snapshot".to_owned(),
         "restore".to_owned(),
@@ -51,8 +70,19 @@ pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<
     tracing::info!("all volumes are empty; restoring the cluster");
     let said = source.run_tool(mender.rt, words).await?;
     mender.on_disk(move_in).await.map_err(io)?;
+    if let Some((archive, log)) = archive.zip(mender.on_disk(WholeLog::examine).await.ok()) {
+        let heir = Heir { cluster: ClusterId(log.cluster), instruction, time_ms: mender.rt.wall_now().unix_millis() };
+        if let Err(error) = heir.write(&archive).await {
+            tracing::warn!(%error, "cannot note the restore in the archive; the next one will need --series");
+        }
+    }
     tracing::info!(result = said.split("Then start").next(), "restored the cluster; the other members will join");
     Ok(())
+}
+
+fn number_of(from: &Restore) -> u32 {
+    let json = serde_json::to_vec(&(&from.archive, &from.snapshot, &from.flags)).expect("texts");
+    u32::from_be_bytes(Sha256::digest(json)[..4].try_into().expect("four bytes"))
 }
 
 /// Removes what an interrupted restore has left. Blocking.

@@ -17,6 +17,7 @@ const PASSWORD_BYTES_MAX: usize = 72;
 struct StateFile {
     path: String,
     archive: String,
+    has_certificate_logins: bool,
 }
 
 /// The source that `settings` name, which can be read now.
@@ -24,6 +25,7 @@ pub fn source(settings: &Settings) -> Result<Option<Arc<dyn DesiredSource>>, Str
     let file = StateFile {
         path: settings.text("desired-state-file").to_owned(),
         archive: settings.text("archive").to_owned(),
+        has_certificate_logins: settings.bool("client-cert-auth"),
     };
     if file.path.is_empty() {
         return Ok(None);
@@ -76,7 +78,9 @@ fn read(path: &str) -> Result<DesiredState, String> {
 
 impl DesiredSource for StateFile {
     fn read(&self) -> Result<DesiredState, String> {
-        read(&self.path).map_err(|why| format!("--desired-state-file {}: {why}", self.path))
+        let mut state = read(&self.path).map_err(|why| format!("--desired-state-file {}: {why}", self.path))?;
+        state.has_certificate_logins = self.has_certificate_logins;
+        Ok(state)
     }
 
     fn archive(&self) -> String {

@@ -35,7 +35,9 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
     let OpenArchive { archive, catalog, word } = OpenArchive::open_with(rt, location, &values.text("identity")).await?;
     let catalog = catalog.only(&values.text("series"))?;
     let flaws = catalog.all_flaws(&archive, None).await?;
-    let conflict = match catalog.choose(&archive, Point::LastWhole, "", None).await {
+    let chosen = catalog.choose(&archive, Point::LastWhole, "", None).await;
+    let current = chosen.as_ref().ok().map(|series| series.cluster);
+    let conflict = match chosen {
         // Damage is found below.
         Err(error) if !error.is_damage() => Some(error.to_string()),
         _ => None,
@@ -45,7 +47,8 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
     for series in &catalog.series {
         let Verdict { whole, faults } = verify_live(rt, &archive, series).await?;
         fault_count += faults.len();
-        last = last.into_iter().chain(whole.last().map(|(_, end)| *end)).max_by_key(|end| end.index);
+        let end = whole.last().map(|(_, end)| *end).filter(|_| current.is_none_or(|cluster| cluster == series.cluster));
+        last = last.into_iter().chain(end).max_by_key(|end| end.index);
         if format != Format::Json {
             say(format!("Series {} of cluster {}", series.id, series.cluster))?;
             if series.snapshots.is_empty() {

@@ -130,10 +130,9 @@ fn no_quorum(facts: &Facts) -> Finding {
         text += &format!(" Of those that answer, the newest data are on {role}{} (index {newest}).", listed(&names));
         if running < needed {
             text += match is_voter {
-                true if facts.answering().any(|(_, look)| look.flag("desired-state-file").is_some()) => {
-                    " If the others are lost for good, name that member in continueFrom (docs/kubernetes.md)."
+                true => {
+                    " If the others are lost for good, go on from there with --force-new-cluster (Helm: continueFrom)."
                 }
-                true => " If the others are lost for good, go on from there with --force-new-cluster.",
                 false => " If the others are lost for good, run `snapshot save` there, and restore that snapshot.",
             };
         }
