@@ -436,11 +436,14 @@ impl ApplyLoop {
         };
         let is_v2 = matches!(command, Command::V2(_));
         if term != self.noted_term {
-            self.note_in_history(
-                index,
-                term,
-                if is_v2 || matches!(command, Command::Request(_)) { request_id } else { 0 },
-            );
+            let id = if is_v2 || matches!(command, Command::Request(_)) { request_id } else { 0 };
+            self.note_in_history(index, term, id);
+            if self.context.history.is_contradicted(index.0, term.0, id) {
+                // After the start, the handshakes tell the two histories apart.
+                let reason = format!("a peer has another history from entry {index} on. Was a majority rolled back?");
+                self.context.stopping.fail_and_start_again(reason);
+                return Ok(None);
+            }
         }
         if let Some(number) = barriers::number_of(&command) {
             self.store.publish();

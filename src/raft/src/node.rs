@@ -371,6 +371,21 @@ impl Node {
         (is_heartbeat && message.term() >= term && message.commit() > known).then_some(LogIndex(last))
     }
 
+    /// The index of a request in `message` that this member has with the same term and other data. Raft takes the two for
+    /// equal, but a majority that was rolled back can use a term a second time.
+    #[doc(hidden)]
+    pub fn differs_at(&self, message: &raftpb::Message) -> Option<LogIndex> {
+        let log = &self.raw.raft.raft_log;
+        let differs = |entry: &&raftpb::Entry| {
+            let own = || log.slice(entry.index(), entry.index() + 1, None, raft::GetEntriesContext::empty(false));
+            entry.r#type() == raftpb::EntryType::EntryNormal
+                && entry.index() > log.committed
+                && own().is_ok_and(|own| own.iter().any(|own| own.term == entry.term() && own.data != entry.data()))
+        };
+        let mut known = message.entries.iter().take_while(|entry| entry.index() <= log.last_index());
+        known.find(differs).map(|entry| LogIndex(entry.index()))
+    }
+
     /// Reports that a message to `peer` was lost, or that the peer cannot be reached. Raft then sends one message at a
     /// time until the peer answers.
     pub fn on_unreachable(&mut self, peer: MemberId) {

@@ -31,6 +31,8 @@ pub struct OwnHistory {
     history: Mutex<History>,
     /// The peer URLs of processes that were refused for their history since `monitor` last looked.
     refused: Mutex<BTreeSet<String>>,
+    /// The longest history that a peer has shown, and that has fitted this one then.
+    foreseen: Mutex<History>,
     changed: Notify,
     has_refused: Notify,
 }
@@ -62,6 +64,25 @@ impl OwnHistory {
         let room = REFUSED_MAX - refused.len();
         refused.extend(urls.split(',').filter(|url| Url::parse(url).is_ok()).take(room).map(str::to_owned));
         self.has_refused.notify_one();
+    }
+
+    /// Notes the history of a peer, which may be ahead of this one.
+    pub fn note_accepted(&self, theirs: History) {
+        let mut foreseen = self.foreseen.lock().unwrap_or_else(PoisonError::into_inner);
+        if theirs.end() > foreseen.end() {
+            *foreseen = theirs;
+        }
+    }
+
+    /// True if a peer has committed another request at this index in this same term.
+    pub fn is_contradicted(&self, index: u64, term: u64, request_id: u64) -> bool {
+        let foreseen = self.foreseen.lock().unwrap_or_else(PoisonError::into_inner);
+        let conflicts = |id| {
+            let mut entry = History::default();
+            entry.note(index, term, id);
+            foreseen.conflict(&entry).is_some()
+        };
+        foreseen.common_end(&self.lock()).is_some() && conflicts(request_id) && !conflicts(0)
     }
 
     fn take_refused(&self) -> Vec<String> {

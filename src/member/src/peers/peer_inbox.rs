@@ -135,6 +135,10 @@ impl Inbox for PeerInbox {
         self.history.get()
     }
 
+    fn peer_history(&self, history: History) {
+        self.history.note_accepted(history);
+    }
+
     fn other_history(&self, urls: &str) {
         self.history.note_refused(urls);
     }

@@ -69,6 +69,17 @@ impl RaftLoop {
             self.on_gone_back(message, last);
             return true;
         }
+        if message.r#type() == MessageType::MsgApp
+            && let Some(index) = self.node.differs_at(message)
+        {
+            let reason = format!(
+                "the leader {} has another history: its entry {index} differs from this member's in the same term. Was a \
+                 majority rolled back? {CHOOSE}",
+                MemberId(message.from())
+            );
+            self.context.stopping.fail_for(Due::Rejoin, reason);
+            return true;
+        }
         // Raft takes committed entries for equal without a look. Handshakes miss a fork that begins on open connections.
         let (applied, term) = self.applied;
         let is_forked = message.term() > term.0

@@ -71,6 +71,10 @@ pub trait Inbox: Send + Sync + 'static {
         History::default()
     }
 
+    /// Reports the history of a peer that was accepted.
+    #[doc(hidden)]
+    fn peer_history(&self, _history: History) {}
+
     /// Reports that a process with these peer URLs, separated by commas, was refused for its history.
     #[doc(hidden)]
     fn other_history(&self, _urls: &str) {}

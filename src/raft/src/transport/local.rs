@@ -113,7 +113,11 @@ impl LocalMember {
             (self.inbox.history(), headers::text(sent, &headers::FROM).and_then(headers::parse_member_id));
         // A member that a forced start has left behind is refused later, and so learns of its removal.
         let is_removed = || !own.is_unrelated_to(&theirs) && from.is_some_and(|from| self.inbox.is_removed(from));
-        if own.conflict(&theirs).is_none() || is_removed() || bug!("peers-known-by-their-ids-alone") {
+        if own.conflict(&theirs).is_none() {
+            self.inbox.peer_history(theirs);
+            return Ok(());
+        }
+        if is_removed() || bug!("peers-known-by-their-ids-alone") {
             return Ok(());
         }
         self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
