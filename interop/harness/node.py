@@ -12,7 +12,7 @@ import subprocess
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -187,7 +187,7 @@ def remove_cgroup(group: Path) -> None:
 
 
 @contextmanager
-def booted(root: Path) -> Iterator[Node]:
+def booted(root: Path) -> Generator[Node, None, None]:
     """A node in the new folder `root`, on which containerd runs."""
     if os.geteuid() != 0 or not Path("/sys/fs/cgroup/memory").is_dir():
         raise Problem("a node for tests needs root, and a machine with cgroup v1")

@@ -78,8 +78,9 @@ def sizes(release: Release) -> None:
 
 def template(release: Release) -> None:
     def apply(values: str) -> None:
+        values += ",tls.memberSecret=own-member,tls.rootSecret=own-root,auth.enabled=true"
         for _ in range(2):
-            release.run(f"helm template quorate {CHART} --set {IMAGE},tls.memberSecret=own-member,tls.rootSecret=own-root,auth.enabled=true,{values} | kubectl apply --filename -")
+            release.run(f"helm template quorate {CHART} --set {IMAGE},{values} | kubectl apply --filename -")
 
     # The chart's own certificates, under other names, stand for those of cert-manager.
     making = f"helm template quorate {CHART} --show-only templates/certificates.yaml | sed 's/name: quorate-/name: own-/' | kubectl apply --filename -"

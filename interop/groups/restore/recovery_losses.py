@@ -336,7 +336,7 @@ def check_web_identity(report: Report, tools: Tools) -> None:
         report.check("S3: the tools take a web identity", ended.status == 0 and ended.json()["revision"] == revision, ended)
         token.write_text("outdated")
         ended = restore(tools, archive, **variables)
-        report.check("S3: a refused token is reported, and not shown", ended.status != 0 and "InvalidIdentityToken" in ended.error and "outdated" not in ended.error, ended)
+        report.check("S3: a refused token is reported, and not shown", ended.refuses("InvalidIdentityToken") and "outdated" not in ended.error, ended)
 
 
 def check_secrecy(report: Report, tools: Tools) -> None:
