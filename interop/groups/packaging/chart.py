@@ -23,7 +23,7 @@ from harness.report import Report
 CHART = PACKAGING / "helm" / "quorate"
 # Release 0.3.0, whose chart has hooks.
 OLD_CHART = "88630715480152bce37eb4f60c33cc2edfe8a503"
-STORIES = [chart_page.page, chart_stories.template, chart_stories.upgrade, chart_stories.sizes, chart_page.dependency]
+STORIES = [chart_page.page, chart_stories.template, chart_stories.upgrade, chart_stories.sizes, chart_page.dependency, chart_stories.passwords]
 # Values that the chart must refuse, with a part of its reason.
 REFUSED = {
     "replicas=0": "replicas",

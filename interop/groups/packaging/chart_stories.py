@@ -106,3 +106,13 @@ def template(release: Release) -> None:
         apply("replicas=1")
     with release.step("1 to 3 on the old claims"):
         apply("replicas=3")
+
+
+def passwords(release: Release) -> None:
+    release.install("replicas=1,tls.passwordsOnly=true,auth.enabled=true,auth.users.shop./shop/=readwrite,auth.passwords.root=one,auth.passwords.shop=two")
+    release.copy_certificates()
+    client = f"quoratectl --endpoints https://quorate.{release.namespace}.svc:2379 --cacert {release.namespace}/root.ca.crt"
+    until("a user logs in over TLS without a certificate", lambda: release.attempt(f"{client} --user shop:two put /shop/a 1")[0])
+    release.check("root's certificate is no login", "user name is empty" in release.ctl("get a")[1])
+    release.check("backup.yaml logs in with root's password", *release.attempt("""kubectl apply --filename packaging/kubernetes/backup.yaml
+        kubectl create job now --from=cronjob/quorate-backup; kubectl wait job/now --for=condition=Complete --timeout=3m"""))

@@ -257,12 +257,16 @@ def falsify(patient: Patient, member: Any, is_quorate: bool | None = None) -> No
     is_quorate = patient.release == "quorate" if is_quorate is None else is_quorate
     member.stop()
     convert = [patient.options.utl, "convert", "--skip-peer-check", "--data-dir", member.data_dir]
+    # Without its history, the member would compare its data at the start, and refuse them.
+    history = member.data_dir / "member/quorate.history"
+    kept = history.read_bytes() if is_quorate else b""
     if is_quorate:
         install.run([*convert, "--to", "etcd"], "converting to etcd")
     database = member.data_dir / "member/snap/db"
     database.write_bytes(database.read_bytes().replace(MARKER, MARKER.upper()))
     if is_quorate:
         install.run(convert, "converting back")
+        history.write_bytes(kept)
     member.start()
 
 
