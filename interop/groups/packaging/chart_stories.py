@@ -64,7 +64,8 @@ def sizes(release: Release) -> None:
     release.check("the CA outlasts its certificates", lasts == [True, False], lasts)
     with release.step("install 5, uninstall, install 3; the client keeps its certificate"):
         until("the client writes", lambda: release.acknowledged)
-        release.run("helm uninstall quorate --wait --cascade foreground")
+        release.run("helm uninstall quorate")
+        until("the pods have ended", lambda: not release.pods())
         release.install("replicas=3")
     with release.step("3 to 5 on the old claims", 5):
         release.upgrade("replicas=5,storage.whenScaled=Delete")
