@@ -337,7 +337,8 @@ def check_rules(report: Report, work: Path) -> None:
     alerts = set(re.findall(r"alert: (\w+)", (MONITORING / "alerts.yaml").read_text()))
     report.check("monitoring: each alert has a test", alerts == tested, alerts ^ tested)
     guide = (ROOT / "docs" / "troubleshooting.md").read_text()
-    report.check("monitoring: docs/troubleshooting.md explains each alert", all(f"`{alert}`" in guide for alert in alerts), sorted(alerts))
+    unexplained = sorted(alert for alert in alerts if f"`{alert}`" not in guide)
+    report.check("monitoring: docs/troubleshooting.md explains each alert", not unexplained, unexplained)
     queries = {"groups": [{"name": "dashboard", "rules": [
         {"record": f"panel:{number}", "expr": query.replace("$__rate_interval", "5m")} for number, query in enumerate(expressions())
     ]}]}
