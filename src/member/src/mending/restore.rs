@@ -85,11 +85,16 @@ fn number_of(from: &Restore) -> u32 {
     u32::from_be_bytes(Sha256::digest(json)[..4].try_into().expect("four bytes"))
 }
 
+/// True if a restore may have moved its database in, but not its WAL. Blocking.
+pub fn is_interrupted(rt: &Rt, config: &MemberConfig) -> io::Result<bool> {
+    let has_log = |of: &MemberConfig| data_dir::has_log(rt, &of.wal_path()).map_err(io::Error::other);
+    Ok(has_log(&staged(config))? && !has_log(config)?)
+}
+
 /// Removes what an interrupted restore has left. Blocking.
 pub fn clear(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
-    let (staged, has_log) =
-        (staged(config), |of: &MemberConfig| data_dir::has_log(rt, &of.wal_path()).map_err(io::Error::other));
-    if has_log(&staged)? && !has_log(config)? {
+    let staged = staged(config);
+    if is_interrupted(rt, config)? {
         remove_all(&**rt, &config.database_path())?;
         rt.sync_dir(&config.snap_dir())?;
     }

@@ -6,13 +6,14 @@ use quorate_raft::transport::Carrier;
 use quorate_raft::wal::WalError;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::FileLock;
-use quorate_store::ReadError;
+use quorate_store::{ReadError, applied_of_database};
 use quorate_types::MemberId;
 
 use super::join::{self, Next};
 use super::lobby::Lobby;
 use super::record::Record;
 use super::repair::{self, WholeLog};
+use super::restore;
 use super::waiting::Mender;
 use super::wire::Refusal;
 use crate::config::{AutoRepair, MemberConfig};
@@ -103,13 +104,16 @@ fn look(rt: &Rt, config: &MemberConfig) -> Result<Found, DataDirError> {
     if has_log || !config.auto_join {
         return Ok(Found::Nothing);
     }
-    // A founding that is interrupted leaves a database, and the number of its volume.
-    let is_there = |name| rt.exists(&config.snap_dir().join(name)).map_err(io);
-    Ok(if record.volume.is_none() && (is_there("quorate.redb")? || is_there("db")?) {
-        Found::Trouble(Due::Rejoin, format!("the log in {} is missing", config.wal_path().display()))
-    } else {
-        Found::Empty
-    })
+    // A founding or a restore that is interrupted leaves a database, and the number of its volume. The number alone proves
+    // nothing: a member that has waited with old files has one too.
+    let is_restoring = config.desired.is_some() && restore::is_interrupted(rt, config).map_err(io)?;
+    for path in [config.database_path(), config.snap_dir().join("db")] {
+        let is_unused = || applied_of_database(&**rt, &path).is_some_and(|(index, _)| index.0 == 0);
+        if rt.exists(&path).map_err(io)? && !(record.volume.is_some() && (is_restoring || is_unused())) {
+            return Ok(Found::Trouble(Due::Rejoin, format!("the log in {} is missing", config.wal_path().display())));
+        }
+    }
+    Ok(Found::Empty)
 }
 
 fn is_damage(error: &WalError) -> bool {

@@ -291,3 +291,21 @@ fn a_saved_database_that_was_moved_to_db_is_never_deleted() {
     assert!(send(&address, "POST", "/v3/maintenance/defragment", "{}").0.starts_with("HTTP/1.1 200"));
     sh(dir.path(), "cmp saved.db data/member/snap/db.kept");
 }
+
+#[test]
+fn a_database_without_its_wal_is_no_empty_volume_at_any_start() {
+    let dir = tempfile::tempdir().unwrap();
+    write_a_key(dir.path());
+    sh(dir.path(), "cp data/member/snap/db saved.db; rm -r data/member/wal");
+    let state = r#"{"members": ["n1"], "restore": {"snapshot": "saved.db", "flags": ["--skip-hash-check"]}}"#;
+    fs::write(dir.path().join("state.json"), state).unwrap();
+    for _ in 0..2 {
+        let flags = ["--auto-join", "--desired-state-file=state.json"];
+        let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).args(flags));
+        daemon.wait_until("it waits", |line| {
+            assert_ne!(line["msg"], "all volumes are empty; restoring the cluster");
+            line["msg"] == "waiting for a majority of the cluster, or for all founders"
+        });
+    }
+    assert_db_is_the_database(dir.path());
+}
