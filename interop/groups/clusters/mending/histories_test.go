@@ -108,7 +108,8 @@ func TestCloneStaysOutOfProduction(t *testing.T) {
 	c.Must(exec.Command("cp", "--recursive", "--no-target-directory", original.DataDir, clone.DataDir).Run())
 	c.Must(original.Spawn())
 	awaitSound(t, c)
-	for _, clone.Flags = range [][]string{flags, nil} {
+	unedited := "--initial-cluster=" + clone.Name + "=" + original.PeerURL
+	for _, clone.Flags = range [][]string{flags, nil, {unedited}, {unedited, "--auto-join"}} {
 		c.Must(clone.Spawn())
 		c.Must(clone.AwaitEnd(time.Minute))
 		says(t, "the clone", clone.LogTail(), "these files belong to the member at "+original.PeerURL)

@@ -23,7 +23,7 @@ mod founding;
 mod initial_cluster;
 mod joining;
 pub(crate) mod others;
-mod peer_urls;
+pub(crate) mod peer_urls;
 #[cfg(test)]
 mod tests;
 

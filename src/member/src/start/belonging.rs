@@ -1,6 +1,8 @@
 //! Checks that a data directory belongs at this place, before its member talks to peers. A clone has the id and the history
 //! of its original, so only the peer URLs tell the two apart.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use quorate_runtime::bug;
 use quorate_store::Member as StoredMember;
@@ -8,7 +10,7 @@ use quorate_types::Revision;
 use quorate_types::history::History;
 
 use super::start_error::StartError;
-use crate::bootstrap::others;
+use crate::bootstrap::{others, peer_urls};
 use crate::history::CHOOSE;
 use crate::history::monitor::rival;
 use crate::maintenance::corruption::{ask, initial_check};
@@ -54,14 +56,22 @@ async fn beside_a_later_bootstrap(core: &Core, hasher: &Hasher) -> Option<String
 
 async fn elsewhere(core: &Core, members: &[StoredMember]) -> Option<String> {
     let (config, limit) = (&core.config, core.config.election_timeout() / 2);
-    let listed = config.initial_cluster.iter().filter(|(name, _)| *name == config.name).flat_map(|(_, urls)| urls);
-    let own_urls = Vec::from_iter(listed.chain(&config.advertise_peer_urls));
-    let is_here = |member: &StoredMember| member.peer_urls.iter().any(|url| own_urls.contains(&url));
+    // `--initial-cluster` alone proves nothing: a restart ignores it, so a clone often keeps that of its original.
+    let is_here = |member: &StoredMember| member.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url));
     let own = members.iter().find(|member| member.id == core.own).filter(|own| !is_here(own) && members.len() > 1)?;
     // `member update` may have moved it while it was stopped.
     let peers = members.iter().filter(|member| member.id != core.own).flat_map(|peer| &peer.peer_urls);
     let listings = join_all(peers.map(|url| others::members(&core.rt, url, limit))).await;
     if listings.iter().flatten().any(|listing| listing.get(core.own).is_some_and(is_here)) {
+        return None;
+    }
+    // A founder may be listed by its host's name and advertise its address. Only `--auto-join` waits for DNS to tell.
+    let is_listed = config
+        .initial_cluster
+        .iter()
+        .any(|(name, urls)| *name == config.name && urls.iter().any(|url| own.peer_urls.contains(url)));
+    let deadline = core.rt.mono_now() + if config.auto_join { config.request_timeout() } else { Duration::ZERO };
+    if is_listed && peer_urls::compare(&core.rt, &own.peer_urls, &config.advertise_peer_urls, deadline).await.is_ok() {
         return None;
     }
     // Release 0.3.0 does not tell its id.
