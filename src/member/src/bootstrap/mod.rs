@@ -376,7 +376,17 @@ fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Res
         );
         StartError::Mismatch { path: path.clone(), what }
     })?;
-    history.reach(applied.0.0, applied.1.0);
+    let mut of_database = History::default();
+    of_database.reach(applied.0.0, applied.1.0);
+    if let Some(why) = history.conflict(&of_database).filter(|_| saved.id() != 0) {
+        let what = format!(
+            "this is another database than that of the WAL: {why}. If a file was copied onto member/snap/db, move both \
+             names out of the directory, and peers repair the database. To use that file's data instead, also move \
+             `member` away, and run `quorateutl snapshot restore FILE --skip-hash-check`"
+        );
+        return Err(StartError::Mismatch { path: config.database_path(), what });
+    }
+    history.adopt(&of_database);
     Ok(history)
 }
 

@@ -309,3 +309,22 @@ fn a_database_without_its_wal_is_no_empty_volume_at_any_start() {
     }
     assert_db_is_the_database(dir.path());
 }
+
+#[test]
+fn the_wal_is_not_replayed_onto_a_database_of_another_history() {
+    let dir = tempfile::tempdir().unwrap();
+    // Each start begins a term. So the saved file ends in term 3, at an index that the second cluster has in term 2.
+    (0..2).for_each(|_| write_a_key(dir.path()));
+    sh(dir.path(), "cp data/member/snap/db saved.db; rm -r data");
+    let mut daemon = start(dir.path());
+    let address = serving(&mut daemon);
+    (0..20).for_each(|_| drop(send(&address, "POST", "/v3/kv/put", r#"{"key":"Yg=="}"#)));
+    daemon.signal("-TERM");
+    drop(daemon.wait());
+    sh(dir.path(), "cp saved.db data/member/snap/db");
+    let ended = start(dir.path()).wait_until("the end", |line| {
+        assert_ne!(line["msg"], "ready to serve client requests");
+        line["msg"] == "cannot start the member"
+    });
+    assert!(ended["error"].as_str().unwrap().contains("is another database"), "{ended}");
+}
