@@ -190,8 +190,12 @@ func TestVoterRejoinsBesideAStandingLearner(t *testing.T) {
 	rollBack := keepCopy(t, c, m)
 	c.AddLearner(q)
 	rollBack()
+	c.Must(os.WriteFile(database(m)+".bak", content(c, m), 0o600))
 	c.Must(m.Spawn())
 	hasKeys(t, c, "real/", m)
+	if _, err := os.Stat(database(m) + ".bak"); err != nil {
+		t.Errorf("the operator's copy is gone: %v", err)
+	}
 	status, err := m.Status(t.Context())
 	c.Must(err)
 	if kept, _ := filepath.Glob(m.DataDir + "/member/*.replaced/*"); len(kept) < 2 || status.IsLearner {

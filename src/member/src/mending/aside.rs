@@ -52,9 +52,11 @@ pub fn move_member(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
     move_files(rt, config, &config.wal_path(), "wal", |name| name.contains(".wal"))?;
     drop_second_name(rt, config)?;
     move_snap(rt, config)?;
-    for name in
-        rt.list_dir(&config.snap_dir())?.iter().filter(|name| name.contains(".redb") || name.contains(".snap.db"))
-    {
+    // Only the member's own work files: an operator may keep a copy such as `quorate.redb.bak` here.
+    let is_work_file = |name: &&String| {
+        name.starts_with("incoming-") || [".redb.new", ".redb.defrag", ".snap.db"].iter().any(|end| name.ends_with(end))
+    };
+    for name in rt.list_dir(&config.snap_dir())?.iter().filter(is_work_file) {
         remove_all(&**rt, &config.snap_dir().join(name))?;
     }
     rt.sync_dir(&config.snap_dir())?;
