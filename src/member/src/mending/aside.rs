@@ -11,6 +11,7 @@ use quorate_store::second_name;
 use super::record::kept_database;
 use crate::config::MemberConfig;
 use crate::history;
+use crate::peers::incoming;
 
 /// All places in which replaced files may be kept.
 pub fn places(config: &MemberConfig) -> Vec<PathBuf> {
@@ -54,7 +55,7 @@ pub fn move_member(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
     move_snap(rt, config)?;
     // Only the member's own work files: an operator may keep a copy such as `quorate.redb.bak` here.
     let is_work_file = |name: &&String| {
-        name.starts_with("incoming-") || [".redb.new", ".redb.defrag", ".snap.db"].iter().any(|end| name.ends_with(end))
+        incoming::is_transfer(name) || [".redb.new", ".redb.defrag"].iter().any(|end| name.ends_with(end))
     };
     for name in rt.list_dir(&config.snap_dir())?.iter().filter(is_work_file) {
         remove_all(&**rt, &config.snap_dir().join(name))?;

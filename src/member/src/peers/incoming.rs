@@ -47,6 +47,14 @@ pub fn database_path(snap_dir: &Path, index: LogIndex) -> PathBuf {
     snap_dir.join(format!("{PREFIX}{:016x}{SUFFIX}", index.0))
 }
 
+/// True if a transfer of a snapshot has made the file `name`. An operator's `backup.snap.db` is none.
+pub fn is_transfer(name: &str) -> bool {
+    let has_index = name.as_bytes().get(..16).is_some_and(|index| index.iter().all(u8::is_ascii_hexdigit));
+    // Earlier builds wrote received files to `….snap.db.tmp` first.
+    let is_received = has_index && name.trim_end_matches(".tmp").ends_with(RECEIVED_SUFFIX);
+    is_received || name.starts_with(PREFIX) || name == "repair.snap.db"
+}
+
 /// Says whether a snapshot is being received, and admits one snapshot at a time.
 #[derive(Debug, Default)]
 pub struct SnapshotSlot {
@@ -171,8 +179,7 @@ pub fn settle(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
         move |source| StartError::DataDir(DataDirError::Io { path, source })
     };
     let mut names = rt.list_dir(&dir).map_err(io(&dir))?;
-    // Earlier builds wrote received files to `….snap.db.tmp` first.
-    names.retain(|name| name.starts_with(PREFIX) || name.contains(RECEIVED_SUFFIX));
+    names.retain(|name| is_transfer(name));
     if names.is_empty() {
         // Return early, so that a normal restart does not read its log twice.
         return Ok(());

@@ -284,9 +284,10 @@ fn a_saved_database_that_was_moved_to_db_is_never_deleted() {
     sh(dir.path(), "cp saved.db moved.db; mv moved.db data/member/snap/db");
     assert!(refusal(dir.path(), &[]).contains("is another database"));
 
-    sh(dir.path(), "mv data/member/snap/db moved.db");
+    sh(dir.path(), "mv data/member/snap/db moved.db; cp saved.db data/member/snap/backup.snap.db");
     let mut daemon = start(dir.path());
     let address = serving(&mut daemon);
+    sh(dir.path(), "cmp saved.db data/member/snap/backup.snap.db");
     sh(dir.path(), "mv moved.db data/member/snap/db");
     assert!(send(&address, "POST", "/v3/maintenance/defragment", "{}").0.starts_with("HTTP/1.1 200"));
     sh(dir.path(), "cmp saved.db data/member/snap/db.kept");
