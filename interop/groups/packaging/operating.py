@@ -157,9 +157,9 @@ def check_certificates(report: Report, package: Path, work: Path) -> None:
         network.connect(host, "10.0.0.1/24")
         host.run("apt-get", "install", "--yes", *host.copy(package))
         host.copy(*made.iterdir())
-        host.run("sh", "-ec", "cd /root\n" + block("operating.md", "-g quorate m1.key"))
+        host.run("sh", "-ec", "cd /root\n" + block("security.md", "-g quorate m1.key"))
         settings = SETTINGS.format(number=1, initial="infra1=http://10.0.0.1:2380").replace("http:", "https:")
-        host.write(CONF, settings + block("operating.md", "ETCD_PEER_KEY_FILE"))
+        host.write(CONF, settings + block("security.md", "ETCD_PEER_KEY_FILE"))
         host.try_run("systemctl", "start", "quorate")
         files = ["--cacert=/root/ca.crt", "--cert=/root/client.crt", "--key=/root/client.key"]
         done = host.try_run("quoratectl", "--endpoints=https://10.0.0.1:2379", *files, "put", "a", "1")

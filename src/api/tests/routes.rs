@@ -31,7 +31,7 @@ struct Route {
 }
 
 fn table() -> Vec<Route> {
-    let section = PAGE.split("\n## ").find(|section| section.starts_with("Who may call what")).unwrap();
+    let section = PAGE.split("\n## ").find(|section| section.starts_with("Permissions by route")).unwrap();
     let rows = section.lines().filter(|line| line.starts_with("| ")).skip(1);
     let mut routes = Vec::new();
     for row in rows {
