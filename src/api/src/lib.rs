@@ -69,4 +69,5 @@ pub use quorate_http::ConnectionLimit;
 pub use quorate_member::Credentials;
 pub use server::{AUTHORITIES, BoxError, ServerOptions, serve, serve_clients, serve_each, serve_member, serve_peers};
 pub use service::{ApiService, Traffic, service};
+pub use services::prefix_limits::LIMITED_PREFIX;
 pub use state::{Api, ApiOptions};

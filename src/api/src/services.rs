@@ -8,6 +8,7 @@ pub(crate) mod grpc_health;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod maintenance;
+pub(crate) mod prefix_limits;
 pub(crate) mod proposal;
 pub(crate) mod reflection;
 pub(crate) mod snapshot;

@@ -140,6 +140,8 @@ pub struct MemberConfig {
     pub snapshot_catchup_entries: u64,
     /// The size of the database at which writes are refused; `None` for no limit.
     pub quota_bytes: Option<u64>,
+    /// The source of limits by prefix; `None` for no such limits.
+    pub prefix_rules: Option<Arc<dyn crate::PrefixRulesSource>>,
     /// The largest encoded request. Never more than [`REQUEST_BYTES_MAX`](crate::REQUEST_BYTES_MAX).
     pub max_request_bytes: usize,
     /// The most bytes of large requests that may be under way, and also of large answers. etcd has no such limit.
@@ -242,6 +244,7 @@ impl MemberConfig {
             snapshot_count: 10_000,
             snapshot_catchup_entries: 5_000,
             quota_bytes: Some(2 * 1024 * 1024 * 1024),
+            prefix_rules: None,
             max_request_bytes: 1_572_864,
             inflight_bytes_max: 256 << 20,
             max_txn_ops: 128,

@@ -44,6 +44,7 @@ mod metrics;
 pub mod offline;
 mod parts;
 mod peers;
+mod prefix_limits;
 mod raft_loop;
 mod readers;
 mod start;
@@ -84,6 +85,7 @@ pub use metrics::{Metrics, Operation, RequestTimes};
 pub use peers::append_traffic::AppendRate;
 pub use peers::peer_http;
 pub use peers::peer_statistics::{FollowerStatistics, PeerStatistics};
+pub use prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, PrefixRulesSource};
 pub use quorate_raft::transport::{PEER_LIMIT_MIN, PeerLimits, RoundTrips};
 pub use quorate_store::v2::V2Watcher;
 pub use raft_loop::held::REQUEST_BYTES_MAX;
@@ -276,6 +278,11 @@ impl Member {
     /// Whether a request fits the quota. Callers ask before they propose.
     pub fn check_quota(&self, request: &InternalRaftRequest) -> bool {
         self.parts.core.reader.check_quota(request)
+    }
+
+    /// The limits by prefix, if the member has any. Callers ask them before they propose.
+    pub fn prefix_limits(&self) -> Option<&PrefixLimits> {
+        self.parts.prefix_limits.as_deref()
     }
 
     /// Checks the quota before `request` is proposed. If the request does not fit, this member raises the NOSPACE
@@ -595,7 +602,12 @@ impl Member {
     /// Counts keys, living bytes and history by prefix; see [`View::usage`].
     pub async fn usage(&self, query: UsageQuery) -> Result<Usage, ReadError> {
         let reader = self.parts.core.reader.clone();
-        let counting = move || Ok(reader.view().usage(query)?.finish());
+        let limits = self.parts.prefix_limits.clone();
+        let counting = move || {
+            let limits =
+                limits.map_or_else(Vec::new, |it| it.fullest(&query.prefix, query.limit.min(UsageQuery::LIMIT_MAX)));
+            Ok(Usage { limits, ..reader.view().usage(query)?.finish() })
+        };
         let counted = quorate_runtime::spawn::run_on(&*self.parts.hasher.worker, counting).await;
         counted.unwrap_or_else(|_gone| Err(Error::Stopped.into()))
     }

@@ -30,6 +30,7 @@ use crate::mending::record::Record;
 use crate::mending::wire::Intent;
 use crate::messages::{ApplyCommand, Proposal, RaftCommand, ReadWaiter};
 use crate::metrics::Metrics;
+use crate::prefix_limits::PrefixLimits;
 use crate::readers::Readers;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
@@ -83,6 +84,7 @@ pub struct MemberParts {
     pub downgrades: Downgrades,
     pub defragmenter: Defragmenter,
     pub eraser: Eraser,
+    pub prefix_limits: Option<Arc<PrefixLimits>>,
     /// The record of founding and repairs, as it was at the start.
     pub record: Record,
     /// The desired state that was read last.
@@ -207,6 +209,7 @@ impl MemberParts {
             },
             eraser: Eraser { defragmenter: defragmenter.clone(), proposer: Arc::clone(&proposer), raft_commands },
             defragmenter,
+            prefix_limits: PrefixLimits::of(core),
             desired: watch::Sender::default(),
             // Until its file is read, a member agrees with nobody.
             intent: watch::Sender::new(Intent {

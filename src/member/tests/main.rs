@@ -5,4 +5,5 @@
 mod joining;
 mod member;
 mod peer_http;
+mod prefix_limits;
 mod v2;

@@ -8,6 +8,7 @@
 pub mod desired;
 mod discovery;
 mod features;
+mod prefix_limits;
 pub mod proxy;
 mod tls;
 
@@ -193,6 +194,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     member.auto_join = settings.bool("auto-join");
     settings.text("auto-join-instance").clone_into(&mut member.auto_join_instance);
     member.desired = desired::source(settings)?;
+    member.prefix_rules = prefix_limits::source(settings.text("prefix-limits-file"))?;
     member.auto_promote =
         if settings.is_given("auto-promote") { settings.bool("auto-promote") } else { member.auto_join };
     let is_named = |repair: &AutoRepair| repair.name() == settings.text("auto-repair");

@@ -36,6 +36,7 @@
 //! | `upkeep` `carry_over` `trim` | jobs in the background: packing old rows, and giving free space back |
 //! | `defragment` | copies the database into a smaller file |
 //! | `usage` | keys, living bytes and history by prefix |
+//! | `row_sizes` | the keys and sizes of rows, for limits by prefix |
 //! | `verify` `scrub` | examine a database: one that no member uses, and that of a running member |
 //! | `operations` | counts what entries did |
 //! | `options` | limits, intervals and memory |
@@ -71,6 +72,7 @@ mod replicated;
 mod response;
 mod row_cache;
 mod row_scan;
+mod row_sizes;
 mod rows;
 mod scrub;
 pub mod second_name;
@@ -112,7 +114,7 @@ pub use snapshot::{
     import_stopped, member_ids_of_file, membership_of_stopped, position_of_stopped, usage_of_file,
 };
 pub use store::{Compacted, Defragmented, Finished, Retired, Store};
-pub use usage::{Amount, PrefixUsage, Usage, UsageQuery, UsageTally, escaped_key};
+pub use usage::{Amount, LimitedPrefix, PrefixUsage, Usage, UsageQuery, UsageTally, escaped_key};
 pub use verify::verify_database;
 pub use view::{Change, StoreReader, View};
 

@@ -227,6 +227,19 @@ impl Rows {
         self.find_pending(revision).map_or_else(|| self.durable.get(revision), Ok)
     }
 
+    /// The length of the result of [`Rows::get`]. Reads no pieces, and leaves the cache as it is.
+    pub(crate) fn encoded_len(&self, revision: RowRevision) -> Result<usize, StoreError> {
+        if let Some(encoded) = self.find_pending(revision) {
+            return Ok(encoded.len());
+        }
+        let (durable, key) = (&*self.durable, format::row_key(revision));
+        guarded(&durable.file, format_args!("reading table key, row {revision}"), || {
+            let value = durable.table.get(&key).map_err(|error| durable.failed(KEY_TABLE, revision, error))?;
+            let value = value.ok_or_else(|| durable.damaged(KEY_TABLE, revision, "missing"))?;
+            Ok(durable.verified(&key, value.value())?.encoded_len())
+        })
+    }
+
     /// The result of [`Rows::get`], if that needs no read of the database.
     pub(crate) fn in_memory(&self, revision: RowRevision) -> Option<Bytes> {
         self.find_pending(revision).or_else(|| self.durable.cache.get(revision))

@@ -86,6 +86,17 @@ pub struct PrefixUsage {
     pub amount: Amount,
 }
 
+/// A prefix with a limit on its bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitedPrefix {
+    /// The prefix, as [`escaped_key`] writes it.
+    pub prefix: String,
+    /// The bytes that count against the limit.
+    pub bytes: u64,
+    /// The limit.
+    pub limit_bytes: u64,
+}
+
 /// The result of a [`UsageQuery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
@@ -99,6 +110,9 @@ pub struct Usage {
     pub v2: Amount,
     /// The largest prefixes as a tree: each is followed by those below it, and larger ones come first.
     pub prefixes: Vec<PrefixUsage>,
+    /// The fullest limited prefixes. Only a running member knows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<LimitedPrefix>,
 }
 
 /// Counts rows for a [`UsageQuery`].
@@ -207,7 +221,14 @@ impl UsageTally {
             amount,
         });
         let (revision, compact_revision) = self.revisions;
-        Usage { revision, compact_revision, v3: self.v3.total, v2: self.v2.total, prefixes: prefixes.collect() }
+        Usage {
+            revision,
+            compact_revision,
+            v3: self.v3.total,
+            v2: self.v2.total,
+            prefixes: prefixes.collect(),
+            limits: Vec::new(),
+        }
     }
 }
 

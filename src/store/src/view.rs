@@ -95,6 +95,10 @@ impl View {
         &self.index
     }
 
+    pub(crate) fn rows(&self) -> &Rows {
+        &self.rows
+    }
+
     pub(crate) fn v2(&self) -> &V2View {
         &self.v2
     }

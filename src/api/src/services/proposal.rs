@@ -66,7 +66,11 @@ impl Api {
     ) -> Result<R, Status> {
         let mut request = request.into();
         self.sign(&mut request).await?;
-        let response = self.propose_in_span(request).await?;
+        let response = match self.member.prefix_limits() {
+            // Boxed, because each write copies this future.
+            Some(limits) => Box::pin(self.propose_within(limits, request)).await?,
+            None => self.propose_in_span(request).await?,
+        };
         let mut response = R::from_store(response)?;
         self.fill(response.header_mut());
         Ok(response)

@@ -189,7 +189,22 @@ fn text(usage: &Usage, query: &UsageQuery, status: Option<&StatusResponse>) -> S
         let quota = quota.map(|quota| format!(" The quota is {}.", HumanBytes(quota))).unwrap_or_default();
         about += &format!(" The database has {size}, of which a defragmentation frees {free}.{quota}");
     }
-    format!("{table}\n{}", paragraph("", &about))
+    format!("{table}\n{}{}", limits(usage), paragraph("", &about))
+}
+
+/// The table of limited prefixes, if there are any.
+fn limits(usage: &Usage) -> String {
+    let mut rows = vec![["USED", "", "LIMIT", "LIMITED PREFIX"].map(str::to_owned).to_vec()];
+    for it in &usage.limits {
+        let percent = format!("{:.0}%", it.bytes as f64 * 100.0 / it.limit_bytes as f64);
+        rows.push(vec![
+            HumanBytes(it.bytes).to_string(),
+            percent,
+            HumanBytes(it.limit_bytes).to_string(),
+            it.prefix.clone(),
+        ]);
+    }
+    if usage.limits.is_empty() { String::new() } else { layout::table(">>><", 3, &rows) + "\n" }
 }
 
 fn free_bytes(status: &StatusResponse) -> u64 {

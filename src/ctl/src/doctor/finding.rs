@@ -52,6 +52,8 @@ pub const KINDS: &[&str] = &[
     "open-profiles",
     "open-v2",
     "plain-text",
+    "prefix-limit",
+    "prefix-rules",
     "quota-near",
     "quota-trend",
     "scrub-old",

@@ -17,6 +17,7 @@
 //! | `history` | saves the history, and compares it with the peers' |
 //! | `desired` | brings members and users to the desired state |
 //! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
+//! | `prefix_limits` | reads the limits of prefixes, and counts their bytes |
 //! | `defragment` | defragments once after the start, if the settings say so |
 
 use std::sync::{Arc, Weak};
@@ -147,6 +148,9 @@ pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<
         stopping: stopping(),
     };
     rt.spawn(Box::pin(backup_responder.run()));
+    if let Some(limits) = parts.prefix_limits.clone() {
+        rt.spawn(Box::pin(crate::prefix_limits::run(limits, Arc::clone(parts))));
+    }
     if let Some(threshold_bytes) = config.bootstrap_defrag_threshold_bytes {
         rt.spawn(Box::pin(defragment::at_start(parts.defragmenter.clone(), threshold_bytes)));
     }

@@ -177,6 +177,12 @@ const MEMBER: &[Flag] = &[
         "0",
         "Size of the database above which writes are refused (0: 2 GiB, negative: no limit).",
     ),
+    flag(
+        "prefix-limits-file",
+        Text,
+        "",
+        "File with limits on the bytes and on the rate of puts of key prefixes. It is read again while the member runs.",
+    ),
     flag("backend-bbolt-freelist-type", Text, "map", "Kind of bbolt's list of free pages.")
         .no_effect("the database is not bbolt"),
     flag(

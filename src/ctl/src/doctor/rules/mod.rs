@@ -5,6 +5,7 @@ mod members;
 mod mending;
 mod migration;
 mod pace;
+mod prefix_limits;
 mod security;
 mod settings;
 pub mod space;
@@ -25,6 +26,7 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
         members::judge,
         mending::judge,
         space::judge,
+        prefix_limits::judge,
         archive::judge,
         pace::judge,
         settings::judge,

@@ -230,6 +230,23 @@ fn a_recent_repair_and_an_old_scrub_are_told() {
 }
 
 #[test]
+fn a_nearly_full_prefix_and_rules_that_differ_are_told() {
+    let used = |bytes: u64| {
+        cluster(&format!(
+            "quorate_prefix_bytes{{prefix=\"/a/\"}} {bytes}\nquorate_prefix_limit_bytes{{prefix=\"/a/\"}} 100"
+        ))
+    };
+    assert_eq!(troubles(&used(79)), [""; 0]);
+    assert_eq!(troubles(&used(80)), ["prefix-limit"]);
+    let mut facts = cluster("quorate_prefix_rules_digest 7");
+    assert_eq!(troubles(&facts), [""; 0]);
+    tell(&mut facts, 1, "quorate_prefix_rules_digest 7\nquorate_prefix_rules_invalid 1");
+    assert_eq!(troubles(&facts), ["prefix-rules m2"]);
+    tell(&mut facts, 1, "");
+    assert_eq!(troubles(&facts), ["prefix-rules m1,m2,m3"]);
+}
+
+#[test]
 fn the_manual_has_every_kind() {
     let page = include_str!("../../../../../docs/troubleshooting.md");
     assert_eq!(KINDS.iter().filter(|kind| !page.contains(&format!("`{kind}`"))).collect::<Vec<_>>(), [&""; 0]);

@@ -156,6 +156,12 @@ impl KeyHistory {
             - usize::from(survives(newest, at) && !(self.main > at.0 && bug!("compaction-drops-what-is-visible")))
     }
 
+    /// The rows that remain after a compaction at `at`, oldest first. A tombstone is `None`.
+    pub(super) fn rows_after_compaction(&self, at: Revision) -> impl Iterator<Item = Option<RowRevision>> {
+        let all = self.older.iter().flat_map(|older| older.iter()).chain([OldRow::new(self.row(), self.alive)]);
+        all.skip(self.droppable(at)).map(|row| row.alive().then(|| row.row()))
+    }
+
     /// Removes the oldest `rows_count` rows and adds their revisions to `dropped`. False if no row remains.
     #[must_use]
     pub(super) fn drop_oldest(&mut self, rows_count: usize, dropped: &mut Vec<RowRevision>) -> bool {

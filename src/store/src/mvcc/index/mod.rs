@@ -148,6 +148,22 @@ impl KeyIndex {
         });
     }
 
+    /// Calls `visit` for each row of the range that a compaction at `compacted` keeps, until `visit` fails. A tombstone
+    /// is `None`.
+    pub(crate) fn visit_history<E>(
+        &self,
+        range: &KeyRange<'_>,
+        compacted: Revision,
+        mut visit: impl FnMut(&[u8], Option<RowRevision>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut result = Ok(());
+        self.tree.walk(range, AliveAt(Revision(compacted.0 - 1)), WalkOrder::Rising, |key, history| {
+            result = history.rows_after_compaction(compacted).try_for_each(|row| visit(key, row));
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        result
+    }
+
     /// Removes rows that no read at revision `at` or later can see, and returns their revisions. Begins at key `from`;
     /// `None` is the first key.
     ///

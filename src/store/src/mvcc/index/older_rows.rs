@@ -106,6 +106,11 @@ impl OlderRows {
         runs.chain([self.tail.as_slice()])
     }
 
+    /// All rows, oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = OldRow> {
+        self.pieces().flatten().copied()
+    }
+
     /// The newest row up to revision `at`.
     pub(super) fn newest_at(&self, at: Revision) -> Option<OldRow> {
         let begun = |rows: &[OldRow]| rows.first().is_some_and(|row| row.main <= at.0);

@@ -1,0 +1,243 @@
+//! Keeps the books of limited prefixes current, in two loops with a worker each.
+//!
+//! - `follow` adds the rows that are newer than the books, and then frees the windows of the calls that had ended before.
+//!   It reads rows from the store, so it needs no special case for a snapshot from the leader.
+//! - `recount` reads the rules. At the start, and after each compaction or change of rules, it counts the limited
+//!   prefixes anew. The old rules and counts hold meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use quorate_runtime::{bug, clock, join, select, spawn};
+use quorate_store::{StoreError, View, escaped_key};
+use quorate_types::Revision;
+
+use super::{PrefixLimits, PrefixRules};
+use crate::metrics::registry::register;
+use crate::parts::MemberParts;
+use crate::start::publish;
+
+/// The time between two counts of new rows while no write waits.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The time between two looks at the rules and at the compacted revision.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The bytes of each limited prefix up to a revision.
+pub(super) struct Tally {
+    pub rules: Arc<PrefixRules>,
+    revision: Revision,
+    pub stored: BTreeMap<Vec<u8>, Stored>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Stored {
+    pub bytes: u64,
+    pub limit_bytes: u64,
+    is_child: bool,
+}
+
+impl Stored {
+    pub fn fullness(&self) -> f64 {
+        self.bytes as f64 / self.limit_bytes as f64
+    }
+}
+
+impl Tally {
+    pub fn new(rules: Arc<PrefixRules>) -> Self {
+        Self { rules, revision: Revision(0), stored: BTreeMap::new() }
+    }
+
+    fn of(view: &View, rules: &Arc<PrefixRules>) -> Result<Self, StoreError> {
+        let mut tally = Self { revision: view.revision(), ..Self::new(Arc::clone(rules)) };
+        // An empty prefix is shown too, so that a misspelt rule can be noticed.
+        rules.all().filter(|rule| !rule.is_for_children()).for_each(|rule| tally.add(rule.prefix(), 0));
+        for (start, end) in rules.counted_ranges() {
+            view.visit_sizes(start, &end, |key, bytes| tally.add(key, bytes))?;
+        }
+        Ok(tally)
+    }
+
+    fn add(&mut self, key: &[u8], bytes: u64) {
+        self.rules.visit(key, |prefix, rule| match (self.stored.get_mut(prefix), rule.bytes) {
+            (Some(stored), _) => stored.bytes += bytes,
+            (None, Some(limit_bytes)) => {
+                self.stored.insert(prefix.to_vec(), Stored { bytes, limit_bytes, is_child: rule.is_for_children() });
+            }
+            (None, None) => {}
+        });
+    }
+
+    /// Adds the rows of `newer`. Afterwards `newer` has the totals of its prefixes.
+    fn extend(&mut self, newer: &mut Self) {
+        assert!(newer.revision >= self.revision, "the store's revision never falls");
+        self.revision = newer.revision;
+        for (prefix, stored) in &mut newer.stored {
+            stored.bytes += self.stored.get(prefix).map_or(0, |before| before.bytes);
+            self.stored.insert(prefix.clone(), *stored);
+        }
+    }
+}
+
+/// Runs until the member stops.
+pub(crate) async fn run(limits: Arc<PrefixLimits>, parts: Arc<MemberParts>) {
+    select! {
+        biased;
+        () = parts.core.stopping.asked() => {}
+        _ = async { join!(follow(&limits, &parts), recount(&limits)) } => {}
+    }
+}
+
+async fn follow(limits: &Arc<PrefixLimits>, parts: &MemberParts) {
+    let (rt, worker) = (&parts.core.rt, parts.core.rt.worker("prefix-limits"));
+    // The process before this one has left no windows. A ready member has applied that process's writes.
+    publish::until_ready(parts.ready.clone()).await;
+    let (mut ended, mut unconfirmed) = (Vec::new(), Vec::new());
+    loop {
+        ended.append(&mut limits.books().answered);
+        unconfirmed.append(&mut limits.books().unanswered);
+        if !unconfirmed.is_empty() && parts.linearizer.linearize().await.is_ok() {
+            ended.append(&mut unconfirmed);
+        }
+        let own = Arc::clone(limits);
+        let Ok(counted) = spawn::run_on(&*worker, move || own.count_new_rows()).await else { return };
+        match counted {
+            Ok(false) => {}
+            Ok(true) => {
+                ended.clear();
+                limits.is_counted.send_if_modified(|is_counted| !std::mem::replace(is_counted, true));
+            }
+            Err(error) => limits.read_failed(&error),
+        }
+        _ = clock::timeout(&**rt, FOLLOW_INTERVAL, limits.hurry.notified()).await;
+    }
+}
+
+async fn recount(limits: &Arc<PrefixLimits>) {
+    let (core, worker) = (&limits.core, limits.core.rt.background_worker("prefix-recount"));
+    let mut rules = Arc::clone(&limits.books().tally.rules);
+    let (mut counted, mut last_read, mut told) = (None, None, None);
+    loop {
+        let compacted = core.reader.view().compact_revision();
+        let due = (Arc::clone(&rules), if bug!("compaction-frees-no-prefix") { Revision(0) } else { compacted });
+        if counted.as_ref() != Some(&due) {
+            let (own, rules) = (Arc::clone(limits), Arc::clone(&rules));
+            let counting = move || Tally::of(&own.core.reader.view(), &rules).map(|it| own.books().recount.replace(it));
+            let Ok(result) = spawn::run_on(&*worker, counting).await else { return };
+            match result {
+                Ok(_) => counted = Some(due),
+                Err(error) => limits.read_failed(&error),
+            }
+            limits.hurry.notify_one();
+        }
+        core.rt.sleep(LOOK_INTERVAL).await;
+        let own = Arc::clone(limits);
+        let looking = move || {
+            let now = own.core.rt.mono_now();
+            own.books().gates.retain(|_, gate| gate.paid_at > now || Arc::strong_count(&gate.window) > 1);
+            own.source.read()
+        };
+        let Ok(read) = spawn::run_on(&*worker, looking).await else { return };
+        // An editor may have written only a part of the file, so a content counts once it was read twice.
+        if last_read.replace(read.clone()).as_ref() != Some(&read) {
+            continue;
+        }
+        limits.metrics.invalid.set(read.is_err().into());
+        match &read {
+            Ok(new) if *new != *rules => {
+                tracing::info!(rules = new.all().count(), "read new prefix limits");
+                rules = Arc::new(new.clone());
+            }
+            Err(reason) if told.as_ref() != Some(reason) => {
+                tracing::warn!(reason, "cannot read the prefix limits; the old ones stay");
+            }
+            _ => {}
+        }
+        told = read.err();
+    }
+}
+
+impl PrefixLimits {
+    /// Brings the books to the newest revision. False if the first count is not complete. Blocking.
+    fn count_new_rows(&self) -> Result<bool, StoreError> {
+        let mut books = self.books();
+        let recount = books.recount.take();
+        let Tally { rules, revision, .. } = recount.as_ref().unwrap_or(&books.tally);
+        let (mut newer, after) = (Tally::new(Arc::clone(rules)), *revision);
+        drop(books);
+        if after == Revision(0) {
+            return Ok(false);
+        }
+        match self.core.reader.visit_sizes_after(after, |key, bytes| newer.add(key, bytes)) {
+            Ok(revision) => newer.revision = revision,
+            Err(error) => {
+                let mut books = self.books();
+                books.recount = books.recount.take().or(recount);
+                return Err(error);
+            }
+        }
+        if let Some(mut recount) = recount {
+            recount.extend(&mut newer);
+            self.metrics.show_only(&recount);
+            // The old books may be large, so they are dropped outside the lock.
+            std::mem::swap(&mut self.books().tally, &mut recount);
+        } else {
+            self.books().tally.extend(&mut newer);
+            self.metrics.show(&newer);
+        }
+        Ok(true)
+    }
+
+    fn read_failed(&self, error: &StoreError) {
+        // A snapshot or a defragmentation has replaced the database. The next attempt reads the new one.
+        if !matches!(error, StoreError::Closed { .. }) {
+            self.core.stopping.read_failed("the count of limited prefixes", error);
+        }
+    }
+}
+
+pub(super) struct LimitMetrics {
+    bytes: IntGaugeVec,
+    limit_bytes: IntGaugeVec,
+    pub refused: IntCounterVec,
+    invalid: IntGauge,
+    digest: IntGauge,
+}
+
+impl LimitMetrics {
+    pub fn register(registry: &Registry) -> Self {
+        let by_prefix = |name, help| register(registry, IntGaugeVec::new(Opts::new(name, help), &["prefix"]));
+        let gauge = |name, help| register(registry, IntGauge::new(name, help));
+        let refused = Opts::new("quorate_prefix_refused_total", "Writes that a prefix limit has refused.");
+        Self {
+            bytes: by_prefix("quorate_prefix_bytes", "Stored bytes of a limited prefix, history included."),
+            limit_bytes: by_prefix("quorate_prefix_limit_bytes", "The limit of a prefix."),
+            refused: register(registry, IntCounterVec::new(refused, &["rule", "limit"])),
+            invalid: gauge("quorate_prefix_rules_invalid", "Whether the file of prefix limits is refused: 1 is yes."),
+            digest: gauge("quorate_prefix_rules_digest", "A hash of the prefix limits that are in force."),
+        }
+    }
+
+    /// Children are shown from half of their limit on, because there may be any number of small ones.
+    fn show(&self, tally: &Tally) {
+        for (prefix, stored) in tally.stored.iter().filter(|(_, it)| !it.is_child || it.fullness() >= 0.5) {
+            for (series, bytes) in [(&self.bytes, stored.bytes), (&self.limit_bytes, stored.limit_bytes)] {
+                series.with_label_values(&[label(prefix)]).set(bytes.try_into().unwrap_or(i64::MAX));
+            }
+        }
+    }
+
+    pub fn show_only(&self, tally: &Tally) {
+        self.bytes.reset();
+        self.limit_bytes.reset();
+        self.digest.set(tally.rules.digest().into());
+        self.show(tally);
+    }
+}
+
+/// `doctor` splits labels at commas.
+pub(super) fn label(prefix: &[u8]) -> String {
+    escaped_key(prefix).replace(',', "\\x2c")
+}
