@@ -1556,6 +1556,27 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "prefix-window-freed-before-the-count",
+        source: "folklore",
+        what: "a member forgets the writes to a limited prefix that it has admitted and not counted yet",
+        checker: "prefix_limits",
+        membership: false,
+    },
+    Bug {
+        name: "prefix-admits-before-its-count",
+        source: "folklore",
+        what: "after a start a member takes limited prefixes for empty until it has counted them",
+        checker: "prefix_limits",
+        membership: false,
+    },
+    Bug {
+        name: "compaction-frees-no-prefix",
+        source: "folklore",
+        what: "a limited prefix is not counted again after a compaction, so it stays full",
+        checker: "prefix_limits",
+        membership: false,
+    },
+    Bug {
         name: "healed-from-a-damaged-peer",
         source: "folklore",
         what: "a member gives its state for a repair although no majority has the same",

@@ -129,8 +129,8 @@ impl KvJudge<'_> {
     }
 
     fn check_refusal(&self, operation: &Operation, message: &str) -> Result<(), String> {
-        // The checker `rights` judges refusals about rights.
-        if is_about_rights(message) {
+        // The checker `rights` judges refusals about rights, and `prefix_limits` those at a limit.
+        if is_about_rights(message) || super::prefix_limits::is_about_limits(message) {
             return Ok(());
         }
         if message == Error::Compacted.message() {

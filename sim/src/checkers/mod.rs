@@ -27,6 +27,7 @@ mod member_health;
 mod members;
 mod monotonic;
 mod operators;
+mod prefix_limits;
 mod raft_safety;
 mod replay;
 mod revisions;
@@ -251,6 +252,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(locks::LocksChecker),
         Box::new(elections::ElectionsChecker),
         Box::new(alarms::AlarmsChecker),
+        Box::new(prefix_limits::PrefixLimitsChecker),
         Box::new(operators::OperatorsChecker),
         Box::new(members::MembersChecker),
         Box::new(rights::RightsChecker),

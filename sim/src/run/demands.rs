@@ -70,6 +70,7 @@ pub const MARKS: &[&str] = &[
     "old_rows_become_a_long_run",
     "old_self_removed",
     "peer_queue_full",
+    "prefix_limit_reached",
     "promoted_itself",
     "quota_used_up",
     "read_on_a_worker",
@@ -109,6 +110,7 @@ pub const MARKS: &[&str] = &[
     "watchers_in_step_must_catch_up",
     "watchers_wait_for_a_read",
     "write_lost_with_its_leader",
+    "write_waits_for_its_prefix",
 ];
 
 /// The marks that only members with lost data reach.

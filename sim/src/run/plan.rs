@@ -209,6 +209,9 @@ const ARCHIVE_PERCENT: u64 = 10;
 /// The percentage of runs with clients of the v2 API.
 const V2_PERCENT: u64 = 30;
 
+/// The percentage of runs without a quota that have limits by prefix.
+const TENANTS_PERCENT: u64 = 20;
+
 /// The percentage of runs in full depth whose connections use TLS.
 const TLS_PERCENT: u64 = 30;
 
@@ -237,8 +240,8 @@ impl Plan {
         // The first client always plays `register`, so that every run has writes.
         let mut names = vec![workloads::ALL[0].0];
         let drawn = dice.between(2, 6);
-        // The workloads `auth` and `v2` are drawn from separate streams of random numbers.
-        let apart = [workloads::auth::NAME, workloads::v2::NAME];
+        // The workloads `auth`, `v2` and `tenants` are drawn from separate streams of random numbers.
+        let apart = [workloads::auth::NAME, workloads::v2::NAME, workloads::tenants::NAME];
         let drawn_workloads: Vec<_> = workloads::ALL.iter().filter(|(name, _)| !apart.contains(name)).collect();
         for _ in 0..options.clients.map_or(drawn, |clients| clients.max(1) - 1) {
             names.push(dice.pick(&drawn_workloads).0);
@@ -257,6 +260,11 @@ impl Plan {
         if v2.percent(V2_PERCENT) && options.clients.is_none() && !has_quota {
             names.extend(std::iter::repeat_n(workloads::v2::NAME, v2.between(1, 3) as usize));
         }
+        let mut tenants = Dice::new(options.seed, "tenants");
+        if tenants.percent(TENANTS_PERCENT) && options.clients.is_none() && !has_quota {
+            names.extend(std::iter::repeat_n(workloads::tenants::NAME, tenants.between(1, 3) as usize));
+        }
+        let prefix_rules = workloads::tenants::Rules::of(names.iter().copied());
         let clients = named_clients(options.seed, names.into_iter().map(Some));
         let drawn = dice.between(25, 60);
         let calls_per_second = options.calls_per_second.unwrap_or(drawn).max(1);
@@ -302,6 +310,7 @@ impl Plan {
         }
         // The next choices have separate streams of random numbers, too, so that they do not change the rest of the
         // plan.
+        limits.settings.prefix_rules = prefix_rules;
         limits.settings.snapshots_are_ahead = Dice::new(options.seed, "snapshots").percent(50);
         let mut failover = Dice::new(options.seed, "failover");
         limits.settings.fast_failover = failover.percent(FAST_FAILOVER_PERCENT);
@@ -372,6 +381,7 @@ impl Plan {
         let load = &scenario.load;
         let mut settings = scenario::options::defaults();
         scenario.settings.iter().for_each(|setting| setting.apply(&mut settings));
+        settings.prefix_rules = workloads::tenants::Rules::of(load.clients.iter().flatten().copied());
         let client_options = ClientOptions {
             think: load.think,
             timeout: load.timeout.unwrap_or(settings.request_timeout() + Duration::from_secs(1)),

@@ -641,7 +641,8 @@ impl SimClient {
             .iter()
             .chain(Q::REFUSALS)
             .any(|error| error.message() == status.message() && error.code() as i32 == status.code() as i32)
-            || [NO_LEADER, NOT_LEADER].contains(&status.message());
+            || [NO_LEADER, NOT_LEADER].contains(&status.message())
+            || status.metadata().contains_key(quorate_api::LIMITED_PREFIX);
         if promises_nothing_was_done {
             Outcome::Refused { code: status.code() as i32, message: status.message().to_owned() }
         } else {

@@ -26,6 +26,7 @@ mod ranges;
 mod refusals;
 mod register;
 pub mod tap;
+pub mod tenants;
 mod txns;
 pub mod users;
 pub mod v2;
@@ -75,6 +76,7 @@ pub const ALL: &[(&str, Make)] = &[
     (quota::NAME, |dice| Box::new(quota::Quota::draw(dice))),
     (auth::NAME, |dice| Box::new(auth::Auth::draw(dice))),
     (v2::NAME, |dice| Box::new(v2::V2::draw(dice))),
+    (tenants::NAME, |dice| Box::new(tenants::Tenants::draw(dice))),
 ];
 
 /// The old name of `SimClient`.

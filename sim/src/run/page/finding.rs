@@ -36,6 +36,7 @@ const HEADLINES: &[(&str, &str)] = &[
     ("member_health", "A member stopped by itself, or could not start."),
     ("members", "A list of members lacked an acknowledged change."),
     ("operators", "A member gave an operator a wrong answer."),
+    ("prefix_limits", "A prefix exceeded its limit, or a write was refused without a cause."),
     ("raft_safety", "A member broke a rule of Raft."),
     ("revisions", "A revision or a term went back, or was used twice."),
     ("rights", "A user could do too much or too little."),
