@@ -40,6 +40,39 @@ tests:
               summary: A member has other data than the others.
               description: "`etcdctl alarm list` names the member. Replace it, unless --auto-repair=diverged does."
 
+  - name: limits by prefix
+    interval: 5m
+    input_series:
+      - series: quorate_prefix_bytes{job="etcd", instance="a", prefix="/full/"}
+        values: 10 90 90
+      - series: quorate_prefix_limit_bytes{job="etcd", instance="a", prefix="/full/"}
+        values: 100x2
+      - series: quorate_prefix_bytes{job="etcd", instance="a", prefix="/small/"}
+        values: 79x2
+      - series: quorate_prefix_limit_bytes{job="etcd", instance="a", prefix="/small/"}
+        values: 100x2
+      - series: quorate_prefix_rules_invalid{job="etcd", instance="a"}
+        values: 0 1 1
+      - series: quorate_prefix_rules_invalid{job="etcd", instance="b"}
+        values: 0x2
+    alert_rule_test:
+      - alertname: QuoratePrefixNearLimit
+        eval_time: 5m
+      - alertname: QuoratePrefixNearLimit
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, prefix: /full/}
+            exp_annotations:
+              summary: The prefix /full/ has 90% of its limit.
+              description: At the limit, its puts are refused. Delete keys and compact, or raise the limit in --prefix-limits-file.
+      - alertname: QuoratePrefixRulesInvalid
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: a}
+            exp_annotations:
+              summary: a refuses its --prefix-limits-file, and would not start again with it.
+              description: The old limits stay. The log of the member names the line.
+
   - name: what takes a day
     interval: 5m
     input_series:

@@ -57,6 +57,24 @@ groups:
           summary: The database of {{ $labels.instance }} grows, and no old revision was removed for a day.
           description: "Set --auto-compaction-retention, or compact regularly. Without an archive, undelete reaches back only to the last compaction."
 
+      - alert: QuoratePrefixNearLimit
+        expr: max by (job, prefix) (quorate_prefix_bytes / quorate_prefix_limit_bytes) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The prefix {{ $labels.prefix }} has {{ $value | humanizePercentage }} of its limit.
+          description: At the limit, its puts are refused. Delete keys and compact, or raise the limit in --prefix-limits-file.
+
+      - alert: QuoratePrefixRulesInvalid
+        expr: quorate_prefix_rules_invalid == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses its --prefix-limits-file, and would not start again with it."
+          description: The old limits stay. The log of the member names the line.
+
       - alert: QuorateMemberBehind
         expr: |
           max by (job) (etcd_server_proposals_committed_total)
