@@ -6,7 +6,7 @@ from pathlib import Path
 from harness import gotests, install
 from harness.report import Report
 
-TESTS_MIN = 11
+TESTS_MIN = 12
 TIMEOUT_SECS = 1800
 # The tests mount small volumes. In a namespace of their own that needs no root, and leaves no mount behind.
 OWN_MOUNTS = ["unshare", "--map-root-user", "--mount"]
@@ -16,5 +16,5 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     environment = {**gotests.with_both_servers(options, work), "QUORATE_CTL": str(options.ctl)}
     if options.full:
         environment["QUORATE_APISERVER"] = str(install.kubernetes_server() / "kube-apiserver")
-    select = [] if options.full else ["-test.skip=^TestAPIServerRestarts$"]
+    select = [] if options.full else ["-test.skip=^TestAPIServerRestarts$|^TestTenants(BesideAFlood|EventsOfKubernetes)$"]
     gotests.check(report, "bystanders", install.GROUPS / "clusters/bystanders", environment, TESTS_MIN, TIMEOUT_SECS, select, OWN_MOUNTS)

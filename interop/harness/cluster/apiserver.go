@@ -76,7 +76,12 @@ func (a *APIServer) Kill() {
 
 // Call makes a request about a resource of the namespace `default`, and returns the answer.
 func (a *APIServer) Call(method, resource, body string) ([]byte, error) {
-	request, err := http.NewRequest(method, a.url+"/api/v1/namespaces/default/"+resource, strings.NewReader(body))
+	return a.CallPath(method, "/api/v1/namespaces/default/"+resource, body)
+}
+
+// CallPath makes a request to any path, and returns the answer.
+func (a *APIServer) CallPath(method, path, body string) ([]byte, error) {
+	request, err := http.NewRequest(method, a.url+path, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
