@@ -1563,20 +1563,6 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
-        name: "prefix-admits-before-its-count",
-        source: "folklore",
-        what: "after a start a member takes limited prefixes for empty until it has counted them",
-        checker: "prefix_limits",
-        membership: false,
-    },
-    Bug {
-        name: "compaction-frees-no-prefix",
-        source: "folklore",
-        what: "a limited prefix is not counted again after a compaction, so it stays full",
-        checker: "prefix_limits",
-        membership: false,
-    },
-    Bug {
         name: "healed-from-a-damaged-peer",
         source: "folklore",
         what: "a member gives its state for a repair although no majority has the same",

@@ -53,7 +53,8 @@ impl PrefixRulesSource for Rules {
     }
 
     fn read(&self) -> Result<PrefixRules, String> {
-        let edits = clock::now().as_nanos() / 7_000_000_000;
+        // Each edit causes a new count. So the edits end within a minute, and only a compaction can make room afterwards.
+        let edits = (clock::now().as_nanos() / 7_000_000_000).min(6);
         Self::after(["", "tenants/ bytes=1GB", "tenants/ bytes=much"][edits as usize % 3])
     }
 }

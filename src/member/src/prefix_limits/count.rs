@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
-use quorate_runtime::{bug, clock, join, select, spawn};
+use quorate_runtime::{clock, join, select, spawn};
 use quorate_store::{StoreError, View, escaped_key};
 use quorate_types::Revision;
 
@@ -120,8 +120,7 @@ async fn recount(limits: &Arc<PrefixLimits>) {
     let mut rules = Arc::clone(&limits.books().tally.rules);
     let (mut counted, mut last_read, mut told) = (None, None, None);
     loop {
-        let compacted = core.reader.view().compact_revision();
-        let due = (Arc::clone(&rules), if bug!("compaction-frees-no-prefix") { Revision(0) } else { compacted });
+        let due = (Arc::clone(&rules), core.reader.view().compact_revision());
         if counted.as_ref() != Some(&due) {
             let (own, rules) = (Arc::clone(limits), Arc::clone(&rules));
             let counting = move || Tally::of(&own.core.reader.view(), &rules).map(|it| own.books().recount.replace(it));

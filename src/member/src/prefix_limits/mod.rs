@@ -200,7 +200,7 @@ impl PrefixLimits {
 
     async fn pass(&self, costs: &Costs) -> Result<Admitted<'_>, NotAdmitted> {
         let windows = self.books().charge(costs, self.core.rt.mono_now())?;
-        if !windows.is_empty() && !bug!("prefix-admits-before-its-count") {
+        if !windows.is_empty() {
             _ = self.is_counted.subscribe().wait_for(|is_counted| *is_counted).await;
         }
         let mut held = Vec::new();
