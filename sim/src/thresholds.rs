@@ -112,6 +112,7 @@ pub const ALL: &[Threshold] = &[
     of_member("received-chunk-bytes", 1 << 10, 1 << 20),
     of_member("received-sync-bytes", 4 << 10, 4 << 20),
     of_member("renewals-at-once", 1, 1024),
+    of_member("renewals-in-a-request", 2, 1024),
     of_member("renewals-waiting", 1, 64 << 10),
     of_member("repack-reach-bytes", 0, 8 << 10),
     of_member("scrub-slice-bytes", 32 << 10, 1 << 20),

@@ -6,7 +6,7 @@ from pathlib import Path
 from harness import gotests, install
 from harness.report import Report
 
-TESTS_MIN = 11
+TESTS_MIN = 15
 TIMEOUT_SECS = 1800
 # The tests mount small volumes. In a namespace of their own that needs no root, and leaves no mount behind.
 OWN_MOUNTS = ["unshare", "--map-root-user", "--mount"]

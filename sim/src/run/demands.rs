@@ -76,6 +76,7 @@ pub const MARKS: &[&str] = &[
     "read_outlives_its_leader",
     "renewal_counted_before_applied",
     "renewal_waits_for_the_end",
+    "renewals_passed_on_together",
     "repair_overtakes_the_log",
     "rollback_noticed_at_the_start",
     "row_cut_into_blocks",

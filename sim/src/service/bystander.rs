@@ -33,7 +33,12 @@ pub async fn call(scene: &Scene, machine: MachineId) {
     let key = bytes::Bytes::from(format!("bystander/{machine}"));
     let kv = |connection: &Connection| KvClient::with_origin(connection.clone(), connection.origin());
     let put = async |connection: &Connection| {
-        kv(connection).put(pb::PutRequest { key: key.clone(), ..Default::default() }).await.map(drop)
+        let answer = kv(connection).put(pb::PutRequest { key: key.clone(), ..Default::default() }).await?;
+        scene
+            .acknowledged
+            .borrow_mut()
+            .extend(answer.into_inner().header.map(|header| (header.revision, clock::now())));
+        Ok(())
     };
     let get = async |connection: &Connection| {
         kv(connection).range(pb::RangeRequest { key: key.clone(), ..Default::default() }).await.map(drop)
@@ -61,6 +66,26 @@ pub async fn call(scene: &Scene, machine: MachineId) {
         repeat(scene, machine, ("get", 200), get),
         repeat(scene, machine, ("renewal", 500), renew),
     );
+}
+
+/// Renews a lease each second. As for etcd's Go client, the lease is lost if no renewal is answered in its time to live.
+/// Returns only after a violation.
+pub async fn hold(scene: &Scene, machine: MachineId) {
+    const TTL: Duration = Duration::from_secs(5);
+    let connection = scene.connect(machine).await;
+    let holding = async {
+        let mut leases = LeaseClient::with_origin(connection.clone(), connection.origin());
+        let granted = leases.lease_grant(pb::LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 }).await.ok()?;
+        let mut stream = KeepAliveStream::open(&connection).await.ok()?;
+        loop {
+            let ends_at = clock::now().plus(TTL);
+            wait(1000).await;
+            stream.renew(granted.get_ref().id);
+            by(ends_at, stream.next()).await?.ok()?.filter(|answer| answer.ttl > 0)?;
+        }
+    };
+    let _: Option<()> = holding.await;
+    scene.violate(LEASE_TIMES, format!("the living holder at m{machine} has lost its lease of {TTL:?}"));
 }
 
 /// Makes a call again and again, with a pause. A call that fails is repeated, and its time goes on.

@@ -2,17 +2,21 @@
 //!
 //! The other runs let faults strike anywhere, so they can demand service only afterwards. Here a healthy majority exists
 //! all the time, and service is checked *during* the troubles. The seed draws the size of the cluster, its distances and
-//! its volumes (`plan`), what heavy clients ask (`heavy`), and what the minority suffers (`troubles`). `bystander` and
-//! `watchman` judge. Some runs end with the emptying of a full cluster (`space`), or with erasing (`secret`).
+//! its volumes (`plan`), what heavy clients ask (`heavy`), and what the minority suffers (`troubles`). `bystander`,
+//! `streams` and `watchman` judge. Then comes a trial without a sick minority (`overload`, `leases`). Some runs end with
+//! the emptying of a full cluster (`space`), or with erasing (`secret`).
 //!
 //! All sizes of the members are a sixty-fourth of those in production, so a few megabytes are a large store.
 
 mod bystander;
 mod heavy;
+mod leases;
+mod overload;
 mod plan;
 mod scene;
 mod secret;
 mod space;
+mod streams;
 mod troubles;
 mod watchman;
 
@@ -21,7 +25,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use self::plan::ServicePlan;
+use self::plan::{ServicePlan, Trial};
 use self::scene::Scene;
 use crate::checkers::Violation;
 use crate::world::cluster::Cluster;
@@ -40,8 +44,13 @@ pub const SPACE: &str = "space";
 /// No file has a value that its member has erased.
 pub const ERASED: &str = "erased";
 
+/// An open stream gets each commit in bounded time, or ends.
+pub const STREAMS: &str = "streams";
+/// An overloaded cluster answers at least half as many calls as it can, and keeps its leader.
+pub const OVERLOAD: &str = "overload";
+
 /// The names under which a service run reports violations.
-pub const CHECKS: [&str; 6] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED];
+pub const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
 
 /// Plays the service run of the world's seed. Returns its cluster, in which no member runs any more.
 pub async fn play(world: &Arc<World>) -> (Arc<Cluster>, Vec<Violation>) {
@@ -51,6 +60,9 @@ pub async fn play(world: &Arc<World>) -> (Arc<Cluster>, Vec<Violation>) {
     match crate::run::by(clock::now().plus(Duration::from_secs(60)), scene.prepare()).await {
         Some(()) => Box::pin(serve(&scene)).await,
         None => scene.violate(BYSTANDER, "the cluster did not begin to serve".to_owned()),
+    }
+    if scene.is_good() {
+        Box::pin(try_out(&scene)).await;
     }
     if scene.is_good() {
         Box::pin(space::check(&scene)).await;
@@ -69,8 +81,9 @@ async fn serve(scene: &Scene) {
     let bystanders = join_all(scene.voters().map(|machine| Box::pin(bystander::call(scene, machine))));
     let heavy =
         join_all(scene.plan.heavy.iter().zip(0..).map(|(kind, number)| Box::pin(heavy::ask(scene, *kind, number))));
+    let streams = join_all(scene.voters().map(|machine| Box::pin(streams::follow(scene, machine))));
     let others = async {
-        quorate_runtime::join!(bystanders, heavy, Box::pin(heavy::write(scene)), watchman::watch(scene));
+        quorate_runtime::join!(bystanders, streams, heavy, Box::pin(heavy::write(scene)), watchman::watch(scene));
     };
     quorate_runtime::select! {
         biased;
@@ -78,4 +91,18 @@ async fn serve(scene: &Scene) {
         () = scene.until_violated() => {}
         () = others => unreachable!("clients go on until they are dropped"),
     }
+}
+
+async fn try_out(scene: &Scene) {
+    // A heavy call may still be under way.
+    scene.set_reads(|_| Duration::from_micros(20));
+    scene::wait(2000).await;
+    match scene.plan.trial {
+        Trial::Overload(load) => Box::pin(overload::overload(scene, load)).await,
+        Trial::AllHang => Box::pin(overload::hang_alike(scene)).await,
+        Trial::Fleet => Box::pin(leases::renew_a_fleet(scene)).await,
+        Trial::IdGrantedAgain => Box::pin(leases::grant_an_id_again(scene)).await,
+    }
+    scene.set_reads(|_| scene.plan.read);
+    scene.world.net.tune(|knobs| knobs.latency = scene::steady(scene.plan.round_trip / 2));
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_member::MemberConfig;
 
+use super::overload::Load;
 use crate::thresholds::ThresholdOverride;
 use crate::world::dice::Dice;
 use crate::world::settings;
@@ -64,6 +65,20 @@ impl Trouble {
     ];
 }
 
+/// What follows the troubles.
+#[derive(Clone, Copy, Debug)]
+pub enum Trial {
+    Overload(Load),
+    AllHang,
+    Fleet,
+    IdGrantedAgain,
+}
+
+impl Trial {
+    pub const ALL: [Self; 5] =
+        [Self::Overload(Load::Writes), Self::Overload(Load::Reads), Self::AllHang, Self::Fleet, Self::IdGrantedAgain];
+}
+
 #[derive(Debug)]
 pub struct ServicePlan {
     pub voters: u64,
@@ -81,6 +96,7 @@ pub struct ServicePlan {
     pub empties: bool,
     /// True if the run ends with the erasing of a secret.
     pub erases: bool,
+    pub trial: Trial,
 }
 
 impl ServicePlan {
@@ -97,6 +113,7 @@ impl ServicePlan {
             troubles: (0..2).map(|_| *dice.pick(&Trouble::ALL)).collect(),
             empties: dice.percent(50) && read < Duration::from_millis(1),
             erases: dice.percent(25),
+            trial: *dice.pick(&Trial::ALL),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The cluster of a service run, with a record of who is sick and who leads.
 
 use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,9 @@ pub struct Scene {
     pub write_pause: Cell<Duration>,
     /// The bytes of all values that this client has had acknowledged.
     pub written_bytes: Cell<u64>,
+    /// The revision of each acknowledged put of a bystander, with the time of its answer.
+    pub acknowledged: RefCell<BTreeMap<i64, SimTime>>,
+    pub frozen: RefCell<BTreeSet<MachineId>>,
     violations: RefCell<Vec<Violation>>,
 }
 
@@ -93,6 +97,8 @@ impl Scene {
             slow_syncs: Cell::default(),
             write_pause: Cell::new(Duration::ZERO),
             written_bytes: Cell::new(0),
+            acknowledged: RefCell::default(),
+            frozen: RefCell::default(),
             violations: RefCell::default(),
         }
     }
@@ -144,6 +150,17 @@ impl Scene {
 
     pub fn voters(&self) -> impl Iterator<Item = MachineId> + use<> {
         1..=self.plan.voters
+    }
+
+    /// Sets the time of a read of a file on each machine.
+    pub fn set_reads(&self, time: impl Fn(MachineId) -> Duration) {
+        self.cluster.machines.iter().for_each(|of| of.disk.tune(|knobs| knobs.read = steady(time(of.machine))));
+    }
+
+    /// The highest term of any member.
+    pub fn term(&self) -> u64 {
+        let members = self.cluster.machines.iter().filter_map(|machine| machine.member());
+        members.map(|member| member.raft_status().term.0).max().unwrap_or_default()
     }
 
     /// A voter that is healthy now.

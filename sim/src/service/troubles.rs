@@ -106,8 +106,10 @@ async fn suffer(scene: &Scene, machine: MachineId, trouble: Trouble, mut dice: D
         }
         Trouble::Freezes => {
             act(Action::Pause(machine));
+            scene.frozen.borrow_mut().insert(machine);
             clock::sleep(LASTS).await;
             act(Action::Resume(machine));
+            scene.frozen.borrow_mut().remove(&machine);
         }
         Trouble::SyncsSlowInTurn => unreachable!("it has no victim of its own"),
     }

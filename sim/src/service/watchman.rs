@@ -27,7 +27,7 @@ const INSTALLATION_BEGINS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Never returns.
 pub async fn watch(scene: &Scene) {
-    quorate_runtime::join!(leaders_and_queues(scene), Box::pin(dead_leases(scene)));
+    quorate_runtime::join!(leaders_and_queues(scene), Box::pin(dead_leases(scene, Duration::ZERO)));
 }
 
 async fn leaders_and_queues(scene: &Scene) {
@@ -68,8 +68,8 @@ fn is_installing(scene: &Scene, machine: MachineId) -> bool {
 }
 
 /// Grants one lease after the other, and waits for its end. The time begins anew only if a sick leader was replaced,
-/// because living holders may not have reached that one.
-async fn dead_leases(scene: &Scene) {
+/// because living holders may not have reached that one. All members may apply the revocation `late`.
+pub async fn dead_leases(scene: &Scene, late: Duration) {
     let mut dice = scene.world.dice("dead leases");
     loop {
         let granting = async {
@@ -90,7 +90,7 @@ async fn dead_leases(scene: &Scene) {
                 break;
             }
             let from = scene.last_sick_lead().map_or(granted_at, |at| at.max(granted_at));
-            if clock::now().since(from) > DEAD_TTL + EXPIRY_DELAY + bystander::bound(scene, from) {
+            if clock::now().since(from) > DEAD_TTL + EXPIRY_DELAY + late + bystander::bound(scene, from) {
                 let age = clock::now().since(granted_at);
                 scene.violate(
                     LEASE_TIMES,

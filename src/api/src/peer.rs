@@ -26,7 +26,7 @@ use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use quorate_member::{
-    HAND_OVER_PATH, JOIN_PATH, Member, OWN_PROMOTION, READS_V2, REPAIR_PATH, ROOM_HEADER, STANDING_PATH,
+    HAND_OVER_PATH, JOIN_PATH, LAG_HEADER, Member, OWN_PROMOTION, READS_V2, REPAIR_PATH, ROOM_HEADER, STANDING_PATH,
 };
 use quorate_raft::transport::ResponseBody;
 use quorate_store::ReadError;
@@ -241,6 +241,7 @@ where
                     if let Some(member) = asked_for_room {
                         let room = HeaderValue::from_static(member.room_for_peers().await);
                         response.headers_mut().insert(ROOM_HEADER, room);
+                        response.headers_mut().insert(LAG_HEADER, member.lag_for_peers());
                     }
                     Ok(response.map(PeerBody::Api))
                 });

@@ -22,6 +22,7 @@ use quorate_types::Error;
 use tonic::{Code, Status};
 
 use crate::calls::deadline::Deadline;
+use crate::calls::elsewhere;
 use crate::calls::leader_watch::{LeaderLost, LeaderWatch};
 use crate::calls::method::Method;
 use crate::errors;
@@ -279,14 +280,23 @@ impl Api {
         }
     }
 
-    /// Completes when the server has to end a streaming call. Returns the reason.
-    pub(crate) fn end_of_stream(self: &Arc<Self>, mut leader_lost: LeaderLost) -> BoxFuture<'static, Error> {
+    /// Completes when a call that waits for commits has to end. Returns its error.
+    pub(crate) async fn end_of_waiting(&self) -> Status {
+        select! {
+            biased;
+            () = self.stopped() => errors::status(Error::Stopped),
+            status = elsewhere::when_stale(self) => status,
+        }
+    }
+
+    /// Completes when a stream that waits for commits has to end. Returns its error.
+    pub(crate) fn end_of_stream(self: &Arc<Self>, mut leader_lost: LeaderLost) -> BoxFuture<'static, Status> {
         let api = Arc::clone(self);
         Box::pin(async move {
             select! {
                 biased;
-                () = api.stopped() => Error::Stopped,
-                () = leader_lost.told() => Error::NoLeader,
+                status = api.end_of_waiting() => status,
+                () = leader_lost.told() => errors::status(Error::NoLeader),
             }
         })
     }

@@ -120,7 +120,7 @@ pub struct ApplyLoop {
     defragment_queue: DefragmentQueue,
     alarm_metrics: AlarmMetrics,
     /// The lease grants and revocations that entries may have made since the last published view.
-    lease_changes: Vec<LeaseChange>,
+    lease_changes: Vec<(Term, LeaseChange)>,
     /// True if an entry since the last published view was about members or about the cluster's version.
     membership_changed: bool,
     /// The term of the last entry that has told the time of v2 keys.
@@ -206,7 +206,6 @@ impl ApplyLoop {
             }
             self.set_timer(&mut timer, job.is_some());
             let can_apply = self.can_apply();
-            self.context.status.apply_waits_for_disk.store(!can_apply && !backlog.is_empty(), Ordering::Relaxed);
             select! {
                 biased;
                 finished = async { job.as_mut().expect("checked by the guard").await }, if job.is_some() => {
@@ -500,7 +499,8 @@ impl ApplyLoop {
             times.warn_if_slow(operation, took, self.context.config.warning_apply_duration, request_id);
         }
         self.count(&result);
-        self.lease_changes.extend(lease_change.filter(|change| change.may_have_happened(&result)));
+        let lease_change = lease_change.filter(|change| change.may_have_happened(&result));
+        self.lease_changes.extend(lease_change.map(|change| (term, change)));
         if let Some(change) = token_change {
             self.context.tokens.follow(change, &result);
         }
@@ -530,9 +530,7 @@ impl ApplyLoop {
             self.context.rt.yield_now().await;
             return Ok(());
         };
-        self.context.status.apply_waits_for_disk.store(true, Ordering::Relaxed);
         let outcome = self.reader.run(|| read.run()).await.map_err(|_panicked| StoreError::Poisoned)?;
-        self.context.status.apply_waits_for_disk.store(false, Ordering::Relaxed);
         self.store.finish_entry_read(outcome)
     }
 

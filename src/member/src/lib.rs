@@ -33,6 +33,7 @@ mod bootstrap;
 mod calls;
 mod config;
 mod desired;
+mod health;
 mod history;
 pub mod ids;
 mod leases;
@@ -72,6 +73,8 @@ pub use calls::trace;
 #[doc(hidden)]
 pub use config::desired::{DesiredSource, DesiredState};
 pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, REVISION_INTERVAL};
+#[doc(hidden)]
+pub use health::survey::LAG_HEADER;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
 pub use maintenance::disk_room::others::{NO_ROOM, ROOM_HEADER};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
@@ -96,6 +99,7 @@ pub use v2::{READS_V2, V2Error};
 pub use versions::version::{CLUSTER_VERSION, SERVER_VERSION};
 pub use watches::WatchStream;
 
+use health::Health;
 use maintenance::{disk_room, save};
 use mending::wire;
 use parts::MemberParts;
@@ -239,7 +243,7 @@ impl Member {
         &self,
         request: Box<InternalRaftRequest>,
     ) -> impl Future<Output = Result<Response, Error>> + Send {
-        self.parts.proposer.propose_in(None, request)
+        self.parts.proposer.propose_decided(None, request)
     }
 
     /// Waits until [`Member::view`] shows every write that any member acknowledged before the call.
@@ -428,6 +432,13 @@ impl Member {
     /// `NotPrimary` if this member does not lead; otherwise as [`Member::renew_lease`].
     pub async fn renew_lease_here(&self, id: LeaseId, limit: Duration) -> Result<i64, Error> {
         self.parts.leases.renew_here(id, limit).await
+    }
+
+    /// Renews the leases that a peer names in `body` like [`Member::renew_lease_here`], and returns the body of the answer.
+    /// `None` if the request is invalid.
+    #[doc(hidden)]
+    pub async fn renew_for_peer(&self, body: bytes::Bytes, limit: Duration) -> Option<Result<Vec<u8>, Error>> {
+        self.parts.leases.renew_for_peer(body, limit).await
     }
 
     /// Returns the time that a lease has left, here or at the leader.
@@ -686,12 +697,25 @@ impl Member {
 
     /// True while this member is cut off or far behind, and the other members may well have a quorum without it.
     pub fn is_out_of_touch(&self) -> bool {
-        self.parts.core.status.is_out_of_touch.load(Ordering::Acquire)
+        self.parts.core.status.health.get() >= Health::OutOfTouch
+    }
+
+    /// True while this member has stepped aside, or has been [out of touch](Member::is_out_of_touch) for longer than the
+    /// request timeout. A client that waits for commits must do so at another member.
+    #[doc(hidden)]
+    pub fn is_stale(&self) -> bool {
+        self.parts.core.status.health.get() >= Health::Stale
+    }
+
+    /// Completes while this member [is stale](Member::is_stale).
+    #[doc(hidden)]
+    pub async fn until_stale(&self) {
+        self.parts.core.status.health.until(Health::Stale).await;
     }
 
     /// Why this member takes no part in its cluster for now; `None` if it does.
     pub fn stepped_aside(&self) -> Option<&'static str> {
-        let is_aside = self.parts.core.status.is_aside.load(Ordering::Acquire);
+        let is_aside = self.parts.core.status.health.get() == Health::Aside;
         is_aside.then_some("this member has stepped aside: its volume is nearly full")
     }
 
@@ -705,6 +729,12 @@ impl Member {
     pub async fn room_for_peers(&self) -> &'static str {
         let core = &self.parts.core;
         disk_room::others::answer(&core.rt, &core.config, &core.status, &self.parts.readers).await
+    }
+
+    /// What this member tells such a peer in the header [`LAG_HEADER`].
+    #[doc(hidden)]
+    pub fn lag_for_peers(&self) -> http::HeaderValue {
+        health::survey::header_of(self.parts.core.status.health.findings().own)
     }
 
     /// Statistics of the messages between this member and its peers.

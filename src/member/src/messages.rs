@@ -14,6 +14,9 @@ use quorate_runtime::sync::oneshot;
 use quorate_store::{AuthInfo, KeyAccess, Response, UnreadAnswer};
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Term};
 
+use crate::calls::write_queue::Admission;
+use crate::leases::regrants::LeaseDecision;
+
 /// The result of a proposal, as its caller gets it. `LeaderChanged` means that it will never be applied.
 #[derive(Debug)]
 pub struct ProposalOutcome {
@@ -43,9 +46,20 @@ pub struct ProposalWaiter {
     pub deadline: MonoTime,
     /// Propose only if this member leads in this term; otherwise answer `NotLeader`.
     pub only_in: Option<Term>,
+    /// Propose only if no lease of this decision is another one by now; otherwise answer `LeaseNotFound`.
+    pub decision: Option<Box<LeaseDecision>>,
+    /// Its place among the writes that are under way, if it has waited for one.
+    pub _admission: Option<Admission>,
     /// The reactor on which the caller's task runs.
     pub reactor: usize,
     pub reply: OutcomeSender,
+}
+
+impl ProposalWaiter {
+    /// A caller without conditions.
+    pub fn new(request_id: u64, deadline: MonoTime, reactor: usize, reply: OutcomeSender) -> Self {
+        Self { request_id, deadline, only_in: None, decision: None, _admission: None, reactor, reply }
+    }
 }
 
 /// A proposal on its way to the raft loop.

@@ -139,6 +139,7 @@ impl MemberParts {
             reader: reader.clone(),
             stopping: Arc::clone(stopping),
             connections: LeaderConnections::default(),
+            renewals: std::sync::Mutex::default(),
         };
         let defragmenter = Defragmenter {
             reader: reader.clone(),

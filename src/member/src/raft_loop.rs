@@ -28,10 +28,9 @@ pub(crate) mod late_heartbeats;
 mod leaving;
 mod limits;
 pub(crate) mod log_read;
-pub(crate) mod log_stall;
 pub(crate) mod log_write;
 pub(crate) mod log_writer;
-mod own_trouble;
+mod own_health;
 mod queues;
 pub(crate) mod read_age;
 #[cfg(test)]
@@ -55,7 +54,7 @@ use quorate_types::{Error, LogIndex, MemberId, Term};
 use self::elections::ElectionReport;
 use self::leaving::{OwnRemoval, hand_over_first};
 pub use self::limits::RaftLimits;
-use self::own_trouble::OwnTrouble;
+use self::own_health::HealthRecord;
 use self::queues::EntryQueues;
 use self::slow_disk::SlowDisk;
 use crate::mending::promises::{self, Promises};
@@ -127,7 +126,7 @@ pub struct RaftLoop {
     promises: Promises,
     elections: ElectionReport,
     slow_disk: SlowDisk,
-    trouble: OwnTrouble,
+    record: HealthRecord,
     queues: EntryQueues,
     /// The last term in which this member knew a leader.
     led_term: Term,
@@ -181,7 +180,7 @@ impl RaftLoop {
             promises: Promises::new(),
             elections: ElectionReport::new(context.rt.mono_now()),
             slow_disk: SlowDisk::default(),
-            trouble: OwnTrouble::default(),
+            record: HealthRecord::default(),
             queues: EntryQueues::default(),
             led_term: Term(0),
             delayed_commit: None,
@@ -247,7 +246,7 @@ impl RaftLoop {
                     let late = rt.mono_now().max(next_tick) - next_tick;
                     self.node.on_missed_ticks(late.div_duration_f32(self.context.limits.heartbeat) as usize);
                     if late > self.context.limits.heartbeat {
-                        self.log.stall.on_pause(late, rt.mono_now());
+                        self.log.on_pause(late, rt.mono_now());
                     }
                     self.on_tick(&mut proposals);
                     next_tick = next_tick.max(rt.mono_now()) + self.context.limits.heartbeat;
@@ -297,7 +296,10 @@ impl RaftLoop {
         }
         self.node.on_persisted(number);
         self.outbox.send(messages);
-        self.hand_over_if_slow();
+        let now = self.context.rt.mono_now();
+        if let Some(faster) = self.slow_disk.end(now, &self.context.limits) {
+            self.look_at_health(now, Some(faster));
+        }
         if let Some(confirmed) = self.delayed_commit.take_if(|delayed_commit| delayed_commit.number <= number) {
             self.outbox.send(confirmed.messages);
             self.hand_to_apply(confirmed.committed);
@@ -492,7 +494,6 @@ impl RaftLoop {
         self.node.tick();
         self.node.campaign_if_alone();
         let now = self.context.rt.mono_now();
-        self.look_at_own_trouble(now);
         self.context.status.promises.send_replace(self.promises.clone());
         let limits = &self.context.limits;
         self.elections.tell_timing(
@@ -501,13 +502,9 @@ impl RaftLoop {
             &self.context.metrics.failover_silence_secs,
         );
         self.heard.tick(now, &self.raft_status, &self.node);
-        let is_out_of_touch = self.heard.is_out_of_touch(now, &self.raft_status, &self.node, limits);
-        let is_aside = self.context.status.is_aside.load(Ordering::Acquire);
-        self.context
-            .status
-            .is_out_of_touch
-            .store(is_aside || is_out_of_touch && limits.fast_failover, Ordering::Release);
-        self.log.stall.hand_over_if_stalled(&mut self.node, self.context.own, now, limits.election);
+        self.queues.on_tick();
+        self.context.status.writes.on_tick(self.queues.backlog(limits.heartbeat));
+        self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {
             self.hold_proposals(proposals);
             if self.context.status.is_removed() {
@@ -547,6 +544,7 @@ impl RaftLoop {
         {
             self.step(message);
         }
+        self.held.refuse_regranted(|index| self.node.data_after(index));
         if self.held.requests().len() > 0 && self.node.propose(self.held.requests()) {
             let waiters = self.held.take_waiters();
             let _ = self.context.to_apply.send(RaftToApply::Proposed(waiters, self.node.binds_proposals_to()));
@@ -765,7 +763,7 @@ impl RaftLoop {
         {
             self.context.status.leader_since_ns.store(self.context.rt.wall_now().unix_nanos(), Ordering::Release);
             self.context.metrics.leader_changes.inc();
-            self.trouble.on_new_leader(self.context.rt.mono_now());
+            self.record.on_new_leader(self.context.rt.mono_now());
             if status.is_leader {
                 self.context.status.elected_at_ns.store(self.context.rt.mono_now().as_nanos(), Ordering::Release);
             }

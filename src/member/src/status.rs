@@ -4,11 +4,14 @@
 //! Each number is an atomic that one loop writes. So two numbers that are read one after the other may come from
 //! different moments.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
+use crate::calls::write_queue::WriteQueue;
+use crate::health::SharedHealth;
 use crate::mending::promises::Promises;
 use crate::peers::append_traffic::AppendTraffic;
 use crate::raft_loop::read_age::ReadAge;
@@ -50,20 +53,13 @@ pub struct PublishedStatus {
     /// was committed when the configuration last changed. Then its newest view is linearizable, and no quorum needs to
     /// be asked.
     pub reads_need_no_round: AtomicBool,
-    /// See [`Member::is_out_of_touch`](crate::Member::is_out_of_touch).
-    pub is_out_of_touch: AtomicBool,
-    /// True while less than the reserve is free on this member's volumes, and until twice as much is free again.
-    pub lacks_room: AtomicBool,
-    /// Set while this member lacks room, and the others can go on without it. The raft loop then steps aside.
-    pub is_to_step_aside: AtomicBool,
-    /// True while this member takes no part in Raft.
-    pub is_aside: AtomicBool,
+    pub health: SharedHealth,
+    /// Where clients' writes wait while this member is overloaded.
+    pub writes: Arc<WriteQueue>,
     /// True once a peer has asked for this member's vote.
     pub was_asked_to_vote: AtomicBool,
     /// The bytes that a waiting flush or compaction lacks on the database's volume; 0 if none waits.
     pub flush_lacks_bytes: AtomicU64,
-    /// True while the apply loop has entries, and waits for the database's disk.
-    pub apply_waits_for_disk: AtomicBool,
     /// True while the entries that wait to be applied have reached their limit of bytes.
     pub is_apply_queue_full: AtomicBool,
     /// The term in which this member has led last, if it was handing over at the end of it; otherwise 0.
@@ -100,13 +96,10 @@ impl PublishedStatus {
             applied: AtomicU64::new(applied.0),
             is_learner: AtomicBool::default(),
             reads_need_no_round: AtomicBool::default(),
-            is_out_of_touch: AtomicBool::default(),
-            lacks_room: AtomicBool::default(),
-            is_to_step_aside: AtomicBool::default(),
-            is_aside: AtomicBool::default(),
+            health: SharedHealth::default(),
+            writes: Arc::default(),
             was_asked_to_vote: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),
-            apply_waits_for_disk: AtomicBool::default(),
             is_apply_queue_full: AtomicBool::default(),
             hands_over_in: AtomicU64::default(),
             removed: AtomicBool::default(),

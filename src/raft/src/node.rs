@@ -714,6 +714,21 @@ impl Node {
         raft.leader_id != raft::INVALID_ID && raft.election_elapsed < self.election_ticks || self.doubts_early()
     }
 
+    /// The index of the log's last entry, durable or not.
+    #[doc(hidden)]
+    pub fn last_index(&self) -> LogIndex {
+        LogIndex(self.raw.raft.raft_log.last_index())
+    }
+
+    /// The data of all entries after `index`. `None` if some are not in memory.
+    #[doc(hidden)]
+    pub fn data_after(&self, index: LogIndex) -> Option<Vec<Bytes>> {
+        let (log, context) = (&self.raw.raft.raft_log, raft::GetEntriesContext::empty(false));
+        let is_in_memory = index.0 >= self.raw.store().base().index && index.0 + 1 >= log.first_index();
+        let entries = is_in_memory.then(|| log.entries(index.0 + 1, None, context))?.ok()?;
+        Some(entries.into_iter().map(|entry| entry.data).collect())
+    }
+
     /// The voters, in order of their ids.
     pub fn voters(&self) -> &[MemberId] {
         &self.configuration.voters

@@ -1,13 +1,17 @@
-//! Sends etcd's Go client to another member while this one is cut off or far behind.
+//! Sends clients to another member while this one is cut off or far behind.
 //!
-//! That client uses its members in turn, and keeps using one that answers pings. But it repeats any call, also a write,
+//! etcd's Go client uses its members in turn, and keeps using one that answers pings. But it repeats any call, also a write,
 //! at the next member if it gets [`NOT_SENT`]. Other clients have no such rule, so their calls wait as in etcd.
+//!
+//! A call that waits for commits has no timeout, and its client would take the silence for "nothing has changed". So a
+//! stale member ends these calls for all clients.
 
 use std::time::Duration;
 
 use http::HeaderMap;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{RangeRequest, TxnRequest, request_op};
+use quorate_runtime::bug;
 use tonic::Status;
 
 use crate::calls::admission::CLIENT_API_VERSION;
@@ -16,6 +20,9 @@ use crate::state::Api;
 
 /// The text by which etcd's Go client knows that a call has had no effect (`client/v3/retry.go`).
 const NOT_SENT: &str = "there is no connection available";
+
+/// The text with which a stale member ends a call that waits for commits.
+pub const STALE: &str = "etcdserver: this member is out of touch with its cluster; use another one";
 
 /// The wait before a refusal. The client tries a hundred times, so one that knows no other member waits longer than the
 /// request timeout, and is served if this member recovers.
@@ -30,6 +37,15 @@ pub async fn refusal(api: &Api, method: Method, headers: &HeaderMap, request: &[
     api.member.is_out_of_touch().then(|| Status::unavailable(NOT_SENT))
 }
 
+/// Completes with the error for a call that waits for commits, once this member cannot deliver them.
+pub async fn when_stale(api: &Api) -> Status {
+    if bug!("streams-stay-at-a-stale-member") {
+        std::future::pending::<()>().await;
+    }
+    api.member.until_stale().await;
+    Status::unavailable(STALE)
+}
+
 /// True for the calls of applications that need a quorum. An operator's calls mean this very member.
 fn needs_quorum(method: Method, request: &[u8]) -> bool {
     match method {
@@ -39,6 +55,8 @@ fn needs_quorum(method: Method, request: &[u8]) -> bool {
             !operations.all(|of| matches!(of, Some(request_op::Request::RequestRange(range)) if range.serializable))
         }),
         Method::Put | Method::DeleteRange | Method::LeaseGrant | Method::LeaseRevoke | Method::LeaseTimeToLive => true,
+        Method::Lock | Method::Unlock | Method::Authenticate => true,
+        Method::Campaign | Method::Proclaim | Method::Leader | Method::Resign => true,
         _ => false,
     }
 }

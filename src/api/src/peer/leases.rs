@@ -14,9 +14,7 @@ use http_body::Body;
 use http_body_util::LengthLimitError;
 use prost::Message;
 use quorate_member::{HAND_OVER_PATH, LeasePeerAnswer, Member};
-use quorate_proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader,
-};
+use quorate_proto::etcdserverpb::{LeaseTimeToLiveResponse, ResponseHeader};
 use quorate_proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use quorate_runtime::bug;
 use quorate_types::{Error, LeaseId};
@@ -62,10 +60,8 @@ where
 }
 
 async fn renew(member: &Member, question: Bytes) -> Result<Vec<u8>, Response<ApiBody>> {
-    let question = LeaseKeepAliveRequest::decode(question).map_err(|_| not_understood())?;
-    let renewed = member.renew_lease_here(LeaseId(question.id), limit(member)).await;
-    let ttl = renewed.map_err(|failure| refuse(failure, StatusCode::BAD_REQUEST))?;
-    Ok(LeaseKeepAliveResponse { header: None, id: question.id, ttl }.encode_to_vec())
+    let renewed = member.renew_for_peer(question, limit(member)).await.ok_or_else(not_understood)?;
+    renewed.map_err(|failure| refuse(failure, StatusCode::BAD_REQUEST))
 }
 
 async fn what_is_left(member: &Member, question: Bytes) -> Result<Vec<u8>, Response<ApiBody>> {

@@ -200,7 +200,7 @@ struct KeepAliveCall {
     /// The error that ends the call after the responses to all earlier requests.
     failure: Option<Status>,
     /// Completes when the server ends the call.
-    end: BoxFuture<'static, Error>,
+    end: BoxFuture<'static, Status>,
 }
 
 impl KeepAliveCall {
@@ -212,7 +212,7 @@ impl KeepAliveCall {
         let mut batch = Vec::new();
         select! {
             biased;
-            error = &mut self.end => return Err(status(error)),
+            error = &mut self.end => return Err(error),
             _ = self.waiting.recv_many(&mut batch, tunable!("renewals-at-once", RENEWALS_PER_TURN)) => {}
         }
         let begun_at = self.api.top.is_viewed().then(|| self.api.rt.mono_now());
@@ -221,7 +221,7 @@ impl KeepAliveCall {
         let answers = join_all(batch.into_iter().map(async |request| self.api.keep_alive_once(request?).await));
         let answers = select! {
             biased;
-            error = &mut self.end => return Err(status(error)),
+            error = &mut self.end => return Err(error),
             answers = answers => answers,
         };
         let (mut data, mut messages) = (BytesMut::new(), 0);

@@ -16,11 +16,12 @@ use quorate_proto::grpc::reflection::{
     ServerReflectionResponse, ServiceResponse,
 };
 use quorate_runtime::select;
+use quorate_types::Error;
 use tonic::Code;
 
 use crate::calls::descriptors::POOL;
 use crate::calls::leader_watch::LeaderLost;
-use crate::calls::messages::{Chunk, Messages};
+use crate::calls::messages::{Chunk, Messages, until_leader_lost};
 use crate::calls::method::Method;
 use crate::calls::request_stream::RequestStream;
 use crate::errors::status;
@@ -29,11 +30,10 @@ use crate::state::Api;
 impl Api {
     /// ServerReflection.ServerReflectionInfo.
     pub(crate) fn reflection(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
-        let end = self.end_of_stream(leader_lost);
-        Box::pin(stream::try_unfold((incoming, end), |(mut incoming, mut end)| async move {
+        let answers = stream::try_unfold((incoming, self), |(mut incoming, api)| async move {
             let request: Option<ServerReflectionRequest> = select! {
                 biased;
-                error = &mut end => return Err(status(error)),
+                () = api.stopped() => return Err(status(Error::Stopped)),
                 request = incoming.next() => request?,
             };
             let Some(request) = request else { return Ok(None) };
@@ -42,8 +42,9 @@ impl Api {
                 message_response: Some(answer(request.message_request.as_ref())),
                 original_request: Some(request),
             };
-            Ok(Some((Chunk::encode(&answer)?, (incoming, end))))
-        }))
+            Ok(Some((Chunk::encode(&answer)?, (incoming, api))))
+        });
+        until_leader_lost(Box::pin(answers), leader_lost)
     }
 }
 

@@ -23,6 +23,7 @@ use super::path::KEYS;
 use super::request_head::RequestHead;
 use super::{guard, json, watch};
 use crate::body::ApiBody;
+use crate::calls::elsewhere::STALE;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival::{self, ArrivalError};
 use crate::limits::large_answer;
@@ -115,6 +116,10 @@ async fn try_answer(
     caller.name = v2_user;
     let is_local = *method == Method::HEAD || (*method == Method::GET && !request.quorum);
     if is_local && request.wait {
+        // Clients repeat a wait that has ended, and move to another member only after such an error.
+        if api.member.is_stale() {
+            return Err(invalid(ErrorCode::RaftInternal, STALE));
+        }
         let watcher = api.member.v2_watch(&request.path, request.recursive, request.stream, request.since)?;
         let index = watcher.index();
         let (v3_root, key) = (head.v3_root.clone(), path.to_owned());

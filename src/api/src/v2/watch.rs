@@ -25,7 +25,7 @@ pub fn record(api: &Api, key: &str, client: Option<SocketAddr>, user: &str) -> R
     record
 }
 
-/// The events of `watcher`: only the first one, or all if `is_stream`. Ends early if this server stops, if the
+/// The events of `watcher`: only the first one, or all if `is_stream`. Ends early if this server stops or is stale, if the
 /// viewer has lost the right to the key, or if the client reads too slowly and the store drops the watcher.
 pub fn lines(api: &Api, viewer: Viewer, watcher: V2Watcher, is_stream: bool, record: RecordedStream) -> Lines {
     let api = api.with_credentials(api.credentials.clone());
@@ -37,7 +37,7 @@ pub fn lines(api: &Api, viewer: Viewer, watcher: V2Watcher, is_stream: bool, rec
             let event = select! {
                 biased;
                 event = watcher.next() => event?,
-                () = api.stopped() => return None,
+                _ = api.end_of_waiting() => return None,
             };
             if !viewer.may_still_read(&api).await {
                 return None;

@@ -112,7 +112,7 @@ mod tests {
             let mut add = |request_id| {
                 let (reply, outcome) = oneshot::channel();
                 let deadline = rt.mono_now() + Duration::from_secs(60);
-                waiters.add(vec![ProposalWaiter { request_id, deadline, only_in: None, reactor: 0, reply }], None);
+                waiters.add(vec![ProposalWaiter::new(request_id, deadline, 0, reply)], None);
                 outcome
             };
             let (published, applied, waiting) = (add(1), add(2), add(3));

@@ -11,6 +11,7 @@ use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{Rt, clock};
 use quorate_types::Error;
 
+use crate::health::Health;
 use crate::messages::ReadWaiter;
 use crate::status::PublishedStatus;
 
@@ -44,7 +45,7 @@ impl Linearizer {
         if self.status.is_removed() {
             return Err(Error::Stopped);
         }
-        if self.status.is_aside.load(Ordering::Acquire) {
+        if self.status.health.get() == Health::Aside {
             return Err(Error::NoLeader);
         }
         // A caller that wants to know whether this member leads gains nothing from another leader's answer.

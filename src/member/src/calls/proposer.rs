@@ -21,8 +21,10 @@ use quorate_types::{Error, MemberId, Term};
 
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
+use crate::calls::write_queue::Caller;
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
+use crate::leases::regrants::LeaseDecision;
 use crate::maintenance::disk_room::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::metrics::{Operation, RequestTimes};
@@ -33,6 +35,17 @@ use crate::stopping::StopSignal;
 
 /// After a request's deadline, the member's loops get this many ticks to answer it. Then the caller stops waiting.
 const TICKS_MAX: u32 = 3;
+
+/// What a proposal depends on.
+#[derive(Default)]
+struct Conditions {
+    only_in: Option<Term>,
+    decision: Option<Box<LeaseDecision>>,
+    /// True for a client's write of keys, which waits in `write_queue`.
+    is_paced: bool,
+    /// True if it is proposed again after it was lost with its leader.
+    repeats: bool,
+}
 
 /// Proposes in the name of this member. Shared by its handles and background tasks.
 pub struct Proposer {
@@ -55,21 +68,21 @@ impl Proposer {
     /// # Errors
     /// See [`Member::propose`](crate::Member::propose).
     pub fn propose(&self, request: InternalRaftRequest) -> impl Future<Output = Result<Response, Error>> + Send {
-        self.propose_in(None, Box::new(request))
+        self.propose_decided(None, Box::new(request))
     }
 
-    /// Proposes `request` like [`Proposer::propose`]. If `only_in` is a term, the request enters the log only while
-    /// this member leads in that term. The request has over a kilobyte, which each future around this one would copy.
+    /// Proposes `request` like [`Proposer::propose`]. If it carries out a `decision`, it enters the log only while that
+    /// holds. The request has over a kilobyte, which each future around this one would copy.
     ///
     /// # Errors
-    /// `NotLeader` if this member does not lead in `only_in`: then nothing was done.
-    pub async fn propose_in(
+    /// `NotLeader` or `LeaseNotFound` if the decision does not hold: then nothing was done.
+    pub async fn propose_decided(
         &self,
-        only_in: Option<Term>,
+        decision: Option<Box<LeaseDecision>>,
         mut request: Box<InternalRaftRequest>,
     ) -> Result<Response, Error> {
         let (operation, begun_at) = (Operation::of(&request), self.rt.mono_now());
-        let mut outcome = self.propose_untimed(only_in, &mut request, begun_at).await.unwrap_or_else(Into::into);
+        let mut outcome = self.propose_untimed(decision, &mut request, begun_at).await.unwrap_or_else(Into::into);
         if outcome.unread.is_some() {
             // Boxed, because each proposal copies this future.
             Box::pin(self.complete(&mut outcome)).await;
@@ -106,13 +119,14 @@ impl Proposer {
     fn is_overloaded(&self, request: &InternalRaftRequest) -> bool {
         let status = self.status.raft();
         let is_small = request.put.is_none() && request.txn.is_none();
-        status.committed.0 > status.applied.0 + self.config.apply_gap_max(request)
+        let queued = if is_small { 0 } else { self.status.writes.len() as u64 };
+        status.committed.0 + queued > status.applied.0 + self.config.apply_gap_max(request)
             || !is_small && self.status.is_apply_queue_full.load(Ordering::Relaxed)
     }
 
     async fn propose_untimed(
         &self,
-        only_in: Option<Term>,
+        decision: Option<Box<LeaseDecision>>,
         request: &mut InternalRaftRequest,
         begun_at: MonoTime,
     ) -> Result<ProposalOutcome, Error> {
@@ -129,14 +143,16 @@ impl Proposer {
         if self.is_overloaded(request) {
             return Err(Error::TooManyRequests);
         }
-        self.submit(request_id, only_in, begun_at, ProposalBody::Request(data), true).await
+        let is_paced = request.put.is_some() || request.txn.is_some() || request.delete_range.is_some();
+        let conditions = Conditions { only_in: decision.as_ref().map(|it| it.term), decision, is_paced, repeats: true };
+        self.submit(request_id, conditions, begun_at, ProposalBody::Request(data)).await
     }
 
     /// Proposes a request about v2 keys and waits until it is applied here and visible. It gets an id. If `only_in` is
     /// a term, the request enters the log only while this member leads in that term.
     ///
     /// # Errors
-    /// As [`Proposer::propose_in`]. `LeaderChanged` if a request with an expiration was lost: it needs a new time.
+    /// `NotLeader` if it does not. `LeaderChanged` if a request with an expiration was lost: it needs a new time.
     pub async fn propose_v2(&self, only_in: Option<Term>, mut request: Request) -> Result<V2Answer, Error> {
         request.id = self.request_ids.next();
         let data = Bytes::from(request.encode_to_vec());
@@ -146,9 +162,10 @@ impl Proposer {
         if self.is_overloaded(&InternalRaftRequest::default()) {
             return Err(Error::TooManyRequests);
         }
+        // An expiration is computed before the wait, which would shorten the time to live.
         let repeats = request.expiration == 0;
-        let outcome =
-            self.submit(request.id, only_in, self.rt.mono_now(), ProposalBody::Request(data), repeats).await?;
+        let conditions = Conditions { only_in, decision: None, is_paced: repeats && only_in.is_none(), repeats };
+        let outcome = self.submit(request.id, conditions, self.rt.mono_now(), ProposalBody::Request(data)).await?;
         match outcome.result? {
             Response::V2(answer) => Ok(answer),
             response => unreachable!("the answer to a request about v2 keys is {response:?}"),
@@ -160,32 +177,40 @@ impl Proposer {
         let request_id = self.request_ids.next();
         let change = ConfChange { id: Some(request_id), ..change };
         let now = self.rt.mono_now();
-        self.submit(request_id, None, now, ProposalBody::ConfChange(Box::new(change)), false).await?.result
+        self.submit(request_id, Conditions::default(), now, ProposalBody::ConfChange(Box::new(change))).await?.result
     }
 
-    /// Hands a proposal to the raft loop and waits for its outcome. With `repeats`, does so again if it was lost with its
-    /// leader.
+    /// Hands a proposal to the raft loop and waits for its outcome.
     async fn submit(
         &self,
         request_id: u64,
-        only_in: Option<Term>,
+        Conditions { only_in, decision, is_paced, repeats }: Conditions,
         begun_at: MonoTime,
         body: ProposalBody,
-        repeats: bool,
     ) -> Result<ProposalOutcome, Error> {
         if self.status.is_removed() {
             return Err(Error::Stopped);
         }
         let (deadline, reactor) = (begun_at + self.config.request_timeout(), self.rt.current_reactor());
         let answered = pin!(async {
+            let (caller, mut admission) = match &body {
+                ProposalBody::Request(data) if is_paced && self.status.writes.is_open() => {
+                    let (caller, admitted) = self.status.writes.join(data.len());
+                    (Some(caller), admitted.await.ok())
+                }
+                _ => (None, None),
+            };
             loop {
                 let (reply, outcome) = oneshot::channel();
-                let waiter = ProposalWaiter { request_id, deadline, only_in, reactor, reply };
+                let plain = ProposalWaiter::new(request_id, deadline, reactor, reply);
+                let waiter =
+                    ProposalWaiter { only_in, decision: decision.clone(), _admission: admission.take(), ..plain };
                 if self.proposals.send(Proposal { body: body.clone(), waiter }).await.is_err() {
                     return Error::Stopped.into();
                 }
                 let outcome = outcome.await.unwrap_or(Error::Stopped.into());
                 if !repeats || !matches!(outcome.result, Err(Error::LeaderChanged)) {
+                    caller.into_iter().for_each(Caller::answered);
                     return outcome;
                 }
             }

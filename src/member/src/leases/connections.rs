@@ -11,9 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
-use quorate_raft::transport::CallError;
-use quorate_runtime::sync::Semaphore;
-use quorate_runtime::{Rt, clock, tunable};
+use quorate_runtime::sync::{Semaphore, SemaphorePermit};
+use quorate_runtime::{Rt, tunable};
 
 use crate::peers::peer_http::{PeerConnection, PeerHttpCause};
 
@@ -26,6 +25,9 @@ pub struct LeaderConnections {
     idle: Mutex<Vec<PeerConnection>>,
 }
 
+/// The right to use one connection.
+pub type Turn<'a> = SemaphorePermit<'a>;
+
 impl Default for LeaderConnections {
     fn default() -> Self {
         Self { permits: Semaphore::new(tunable!("leader-lines", CONNECTIONS_MAX)), idle: Mutex::default() }
@@ -33,30 +35,30 @@ impl Default for LeaderConnections {
 }
 
 impl LeaderConnections {
+    /// Waits until a connection may be used.
+    pub async fn turn(&self) -> Turn<'_> {
+        self.permits.acquire().await.expect("the semaphore is never closed")
+    }
+
     /// Posts `question`, which is encoded in protobuf, to `path` at the peer URL `url`. Returns the answer's status and
-    /// body. Waiting, connecting and asking together take at most `limit`.
+    /// body. Connecting takes at most `dial_limit`; the caller limits the rest.
     pub async fn ask(
         &self,
         rt: &Rt,
-        url: &str,
-        path: &'static str,
+        _: &Turn<'_>,
+        (url, path): (&str, &'static str),
         question: Bytes,
-        limit: Duration,
+        dial_limit: Duration,
     ) -> Result<(StatusCode, Bytes), PeerHttpCause> {
-        let asking = async {
-            let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
-            let mut connection = match self.take_idle(url).await {
-                Some(connection) => connection,
-                None => PeerConnection::dial(rt, url, limit).await?,
-            };
-            let mut headers = HeaderMap::new();
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/protobuf"));
-            let path = Uri::from_static(path);
-            let (status, _, answer) = connection.ask(&Method::POST, &path, headers, question).await?;
-            self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
-            Ok((status, answer))
+        let mut connection = match self.take_idle(url).await {
+            Some(connection) => connection,
+            None => PeerConnection::dial(rt, url, dial_limit).await?,
         };
-        clock::timeout(&**rt, limit, asking).await.unwrap_or(Err(PeerHttpCause::Call(CallError::Timeout(limit))))
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/protobuf"));
+        let (status, _, answer) = connection.ask(&Method::POST, &Uri::from_static(path), headers, question).await?;
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+        Ok((status, answer))
     }
 
     /// Takes the most recently used connection that still works. Closes connections to other addresses.

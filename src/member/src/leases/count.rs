@@ -126,6 +126,11 @@ impl LeaseCount {
         }
     }
 
+    /// Notes that a lease was granted in this term, so that the leader before knows nothing of its time.
+    pub fn disinherit(&mut self, id: LeaseId) {
+        self.leases.entry(id).and_modify(|counted| counted.is_inherited = false);
+    }
+
     /// Counts a lease that was granted.
     pub fn granted(&mut self, id: LeaseId, ttl_secs: i64, now: MonoTime) {
         if self.term.is_some() && !self.leases.contains_key(&id) {

@@ -20,6 +20,7 @@ use quorate_store::StoreReader;
 use quorate_types::{Error, LeaseId, Term};
 
 use super::lessor::{Lessor, now};
+use super::regrants::LeaseDecision;
 use crate::auth::root_header;
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
@@ -84,8 +85,10 @@ impl LeaseRevoker {
             if confirmed || is_stale {
                 let only_in = leads_in.filter(|_| !is_stale);
                 let batch_max = tunable!("leases-ended-at-once", BATCH_MAX);
+                let applied = self.status.raft().applied;
                 let ended = self.lessor.lock().take_ended(now(&self.rt), batch_max);
-                join_all(ended.into_iter().map(|id| self.revoke(only_in, id))).await;
+                let decision = |id| only_in.map(|term| LeaseDecision { term, applied, ids: vec![id] });
+                join_all(ended.into_iter().map(|id| self.revoke(decision(id), id))).await;
             }
         }
         if let Some(term) = leads_in {
@@ -93,11 +96,11 @@ impl LeaseRevoker {
         }
     }
 
-    async fn revoke(&self, only_in: Option<Term>, id: LeaseId) {
+    async fn revoke(&self, decision: Option<LeaseDecision>, id: LeaseId) {
         let lease_revoke = Some(LeaseRevokeRequest { id: id.0 });
         let header = root_header(&self.reader);
         let request = InternalRaftRequest { header, lease_revoke, ..InternalRaftRequest::default() };
-        match self.proposer.propose_in(only_in, Box::new(request)).await {
+        match self.proposer.propose_decided(decision.map(Box::new), Box::new(request)).await {
             Ok(_) => {
                 mark!("lease_ended");
                 self.expired.inc();
@@ -111,6 +114,7 @@ impl LeaseRevoker {
     /// Writes the time that leases have left to the log, for as many leases as fit into one entry.
     async fn write_checkpoints(&self, term: Term) {
         let checkpoints_max = tunable!("checkpoints-at-once", CHECKPOINTS_MAX);
+        let applied = self.status.raft().applied;
         let due = self.lessor.lock().take_checkpoints(now(&self.rt), checkpoints_max);
         if due.is_empty() {
             return;
@@ -118,7 +122,8 @@ impl LeaseRevoker {
         mark!("checkpoints_written");
         let checkpoints =
             due.iter().map(|(id, left_secs)| LeaseCheckpoint { id: id.0, remaining_ttl: *left_secs }).collect();
-        if let Err(error) = propose_checkpoints(&self.proposer, term, checkpoints).await {
+        let decision = LeaseDecision { term, applied, ids: due.iter().map(|(id, _)| *id).collect() };
+        if let Err(error) = propose_checkpoints(&self.proposer, decision, checkpoints).await {
             tracing::debug!(error = %error, "could not write checkpoints of leases; trying again later");
         }
         // After an error, too, the checkpoints may be in the log.
@@ -127,13 +132,13 @@ impl LeaseRevoker {
     }
 }
 
-/// Puts checkpoints into the log, if this member leads in `term`.
+/// Puts checkpoints into the log, if the decision still holds.
 pub async fn propose_checkpoints(
     proposer: &Proposer,
-    term: Term,
+    decision: LeaseDecision,
     checkpoints: Vec<LeaseCheckpoint>,
 ) -> Result<(), Error> {
     let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
     let request = InternalRaftRequest { lease_checkpoint, ..InternalRaftRequest::default() };
-    proposer.propose_in(Some(term), Box::new(request)).await.map(drop)
+    proposer.propose_decided(Some(Box::new(decision)), Box::new(request)).await.map(drop)
 }

@@ -1,25 +1,26 @@
 //! Asks the leader about leases, at its peer port. Only the leader counts their time. `leases` calls this module for
 //! each renewal and each question about a lease's time.
 //!
-//! `POST /leases` renews a lease, and `POST /leases/internal` tells the time that it has left. During an election no
+//! `POST /leases` renews leases (`renewals`), and `POST /leases/internal` tells the time that it has left. During an election no
 //! leader is known. Then, and when the leader does not answer, the question is asked again until the request times out.
 //!
 //! Source: etcd `server/lease/leasehttp/http.go`, `server/etcdserver/v3_server.go`.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
 use prost::Message as _;
-use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
+use quorate_proto::etcdserverpb::LeaseTimeToLiveRequest;
 use quorate_proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use quorate_runtime::{Rt, mark, select};
+use quorate_runtime::{Rt, clock, mark, select};
 use quorate_store::StoreReader;
 use quorate_types::{Error, LeaseId, MemberId};
 
 use super::TimeToLive;
-use super::connections::LeaderConnections;
+use super::connections::{LeaderConnections, Turn};
+use super::renewals::Renewals;
 use crate::config::MemberConfig;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
@@ -27,8 +28,6 @@ use crate::stopping::StopSignal;
 /// Pause before the leader is looked for again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// The path at which the leader renews a lease.
-const RENEW: &str = "/leases";
 /// The path at which the leader tells the time that a lease has left.
 const TIME_TO_LIVE: &str = "/leases/internal";
 
@@ -52,6 +51,7 @@ pub struct LeaderClient {
     pub reader: StoreReader,
     pub stopping: Arc<StopSignal>,
     pub connections: LeaderConnections,
+    pub renewals: Mutex<Renewals>,
 }
 
 impl LeaderClient {
@@ -114,16 +114,6 @@ impl LeaderClient {
         }
     }
 
-    /// Asks the leader to renew a lease, and returns the lease's time to live in seconds. `None` if there was no usable
-    /// answer: then another try may help.
-    pub(super) async fn ask_to_renew(&self, id: LeaseId, limit: Duration) -> Option<Result<i64, Error>> {
-        let question = LeaseKeepAliveRequest { id: id.0 }.encode_to_vec();
-        let answer = self.ask_leader(RENEW, question.into(), limit).await?;
-        // An answer without a time is decoded as 0, which no lease has.
-        let ttl = answer.map(|body| LeaseKeepAliveResponse::decode(body).ok().map(|answer| answer.ttl));
-        ttl.transpose()
-    }
-
     /// Asks the leader for the time that a lease has left, and for its keys if `keys` is true. `None` if there was no
     /// usable answer: then another try may help.
     pub(super) async fn ask_time_to_live(
@@ -134,7 +124,11 @@ impl LeaderClient {
     ) -> Option<Result<TimeToLive, Error>> {
         let question =
             LeaseInternalRequest { lease_time_to_live_request: Some(LeaseTimeToLiveRequest { id: id.0, keys }) };
-        let answer = self.ask_leader(TIME_TO_LIVE, question.encode_to_vec().into(), limit).await?;
+        let asking = async {
+            let turn = self.connections.turn().await;
+            self.ask_leader(&turn, self.status.leader()?, TIME_TO_LIVE, question.encode_to_vec().into()).await
+        };
+        let answer = clock::timeout(&*self.rt, limit, Box::pin(asking)).await.ok()??;
         let left = answer.map(|body| {
             let answer = LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
             Some(TimeToLive { granted_secs: answer.granted_ttl, left_secs: answer.ttl.max(0), keys: answer.keys })
@@ -144,12 +138,17 @@ impl LeaderClient {
 
     /// Sends a question to the leader. Returns `None` if the leader neither answers the question nor reports that the
     /// lease does not exist. Then another try may help.
-    async fn ask_leader(&self, path: &'static str, question: Bytes, limit: Duration) -> Option<Result<Bytes, Error>> {
-        let leader = self.status.leader()?;
-        let view = self.reader.view();
-        let leader = view.members().iter().find(|member| member.id == leader)?;
-        for url in &leader.peer_urls {
-            let asked = self.connections.ask(&self.rt, url, path, question.clone(), limit);
+    pub(super) async fn ask_leader(
+        &self,
+        turn: &Turn<'_>,
+        leader: MemberId,
+        path: &'static str,
+        question: Bytes,
+    ) -> Option<Result<Bytes, Error>> {
+        let urls = self.reader.view().members().iter().find(|member| member.id == leader)?.peer_urls.clone();
+        for url in &urls {
+            let dial_limit = self.config.peer_dial_timeout();
+            let asked = self.connections.ask(&self.rt, turn, (url, path), question.clone(), dial_limit);
             match asked.await {
                 Ok((StatusCode::OK, body)) => {
                     mark!("leader_asked_about_a_lease");

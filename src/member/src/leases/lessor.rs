@@ -74,11 +74,11 @@ impl Lessor {
     /// Follows the entries that were applied and are visible in `view`. The apply loop calls this after each batch.
     ///
     /// `leads_in` is the term of the last entry, if this member leads in that term. If that term is new, the lessor
-    /// begins to count all leases, each with the `extension`. Otherwise it applies the `changes` to its count. The list
-    /// is empty afterwards.
+    /// begins to count all leases, each with the `extension`. Otherwise it applies the `changes`, each with the term of its
+    /// entry, to its count. The list is empty afterwards.
     pub fn follow(
         &self,
-        changes: &mut Vec<LeaseChange>,
+        changes: &mut Vec<(Term, LeaseChange)>,
         leads_in: Option<Term>,
         extension: Duration,
         now: MonoTime,
@@ -92,7 +92,12 @@ impl Lessor {
                 mark!("lease_count_begins");
             }
             count.begin(term, leases, now, extension);
-            changes.clear();
+            // The first batch of the term may have granted a known id to another lease.
+            for (_, change) in changes.drain(..).filter(|(of, _)| *of == term && !bug!("lease-known-by-its-id")) {
+                if let LeaseChange::Granted(id) = change {
+                    count.disinherit(id);
+                }
+            }
             self.news.send_modify(|count| *count += 1);
             return;
         }
@@ -100,7 +105,7 @@ impl Lessor {
             changes.clear();
             return;
         }
-        for change in changes.drain(..) {
+        for (_, change) in changes.drain(..) {
             match change {
                 LeaseChange::Granted(id) => {
                     if let Some(grant) = store.lease(id) {

@@ -20,7 +20,8 @@
 //!    as a checkpoint. Before it renews a lease with a checkpoint, it writes to the log that the lease has its whole
 //!    time again.
 //! 5. *Only in its own term.* Revocations and checkpoints enter the log only while the leader that decided on them
-//!    leads in the same term. Otherwise a later leader might have renewed the lease meanwhile.
+//!    leads in the same term. Otherwise a later leader might have renewed the lease meanwhile. And they are
+//!    dropped if the id has been granted to another lease (`regrants`).
 //! 6. *Other members* pass renewals and questions on to the leader's peer port (`forward`).
 //!
 //! Source: etcd `server/lease/lessor.go`, `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`).
@@ -31,6 +32,8 @@ mod expiry;
 mod forward;
 mod hand_over;
 mod lessor;
+pub mod regrants;
+mod renewals;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +54,7 @@ use crate::messages::ApplyCommand;
 use crate::status::PublishedStatus;
 use count::{CheckpointNumber, Renewal};
 use expiry::propose_checkpoints;
+use regrants::LeaseDecision;
 
 pub use connections::LeaderConnections;
 pub use expiry::LeaseRevoker;
@@ -237,7 +241,10 @@ impl LeaseHandler {
     /// renewal; otherwise the next leader would give the lease only the time that the checkpoint has left.
     async fn take_checkpoint_back(&self, term: Term, id: LeaseId, number: CheckpointNumber) -> Result<(), Error> {
         mark!("checkpoint_taken_back");
-        match propose_checkpoints(&self.proposer, term, vec![LeaseCheckpoint { id: id.0, remaining_ttl: 0 }]).await {
+        // The whole time is right for any lease with this id.
+        let decision = LeaseDecision { term, applied: self.status.raft().applied, ids: Vec::new() };
+        match propose_checkpoints(&self.proposer, decision, vec![LeaseCheckpoint { id: id.0, remaining_ttl: 0 }]).await
+        {
             Ok(()) => {
                 self.lessor.lock().checkpoint_taken_back(id, number, now(&self.rt));
                 Ok(())

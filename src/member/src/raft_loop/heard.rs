@@ -1,5 +1,5 @@
 //! Derives from the messages of other members: the number of appends (`append_traffic`), the age of this member's state
-//! (`read_age`), and whether its clients would be better served by another member.
+//! (`read_age`), and whether the others may have a quorum without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use quorate_raft::node::{Node, NodeStatus};
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{LogIndex, MemberId};
 
-use crate::raft_loop::limits::RaftLimits;
+use crate::health::policy::Role;
 use crate::status::PublishedStatus;
 
 /// Remembers when each follower last sent a message.
@@ -50,14 +50,15 @@ impl PeerContacts {
         self.gone.insert(peer);
     }
 
-    /// True if a call that needs a quorum would probably time out here, and may succeed at another member.
-    pub fn is_out_of_touch(&self, now: MonoTime, raft: &NodeStatus, node: &Node, limits: &RaftLimits) -> bool {
-        let Some(age) = self.status.read_age.age(now, self.status.raft().applied) else { return false };
-        if raft.leader.is_some() {
-            return !raft.is_leader && age > limits.request_timeout;
-        }
+    /// This member's place in the cluster, as far as it knows.
+    pub fn role(&self, node: &Node) -> Role {
         let others = node.voters().iter().filter(|id| **id != self.status.own() && !self.gone.contains(id));
-        age > limits.election && others.count() > node.voters().len() / 2
+        match node.status() {
+            NodeStatus { is_leader: true, .. } => Role::Leader,
+            NodeStatus { leader: Some(_), .. } => Role::Follower,
+            _ if others.count() > node.voters().len() / 2 => Role::CutOff,
+            _ => Role::Stranded,
+        }
     }
 
     /// If this member leads, notes the last time at which a quorum is known to have followed it.

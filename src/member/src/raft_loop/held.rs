@@ -10,15 +10,16 @@
 //! Requests stay in order, and membership changes stay in order. There is no order between a request and a membership
 //! change, just as there is none between two clients.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_raft::transport::codec::FRAME_BYTES_MAX;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{mark, tunable};
-use quorate_types::{Error, MemberId, Term};
+use quorate_runtime::{bug, mark, tunable};
+use quorate_types::{Error, LogIndex, MemberId, Term};
 
+use crate::leases::regrants;
 use crate::messages::{Proposal, ProposalBody, ProposalWaiter};
 
 /// The most requests, and the most bytes, that are proposed as one batch. A batch takes one write and one sync.
@@ -105,10 +106,11 @@ impl HeldProposals {
             && self.request_bytes < tunable!("batch-bytes", BATCH_BYTES_MAX)
     }
 
-    /// Holds a proposal of this member.
+    /// Holds a proposal of this member, unless its caller has given up.
     pub fn hold(&mut self, proposal: Proposal) {
         let Proposal { body, waiter } = proposal;
         match body {
+            ProposalBody::Request(_) if waiter.reply.is_closed() => {}
             ProposalBody::Request(data) => {
                 self.request_bytes += data.len();
                 self.has_bound |= waiter.only_in.is_some();
@@ -154,6 +156,29 @@ impl HeldProposals {
             } else {
                 self.request_bytes -= data.len();
                 fail(waiter, Error::NotLeader);
+            }
+        }
+    }
+
+    /// Refuses each decision about a lease whose id would belong to another lease at its place in the log. `log_after`
+    /// gives the requests after an index, if they are in memory.
+    pub fn refuse_regranted(&mut self, log_after: impl Fn(LogIndex) -> Option<Vec<Bytes>>) {
+        if !self.has_bound || bug!("expiry-strikes-the-next-lease") {
+            return;
+        }
+        let batch: Vec<_> = self.requests().collect();
+        let mut regranted = BTreeMap::new();
+        for (data, waiter) in std::mem::take(&mut self.requests) {
+            let holds = waiter.decision.as_ref().is_none_or(|decision| {
+                let find = || Some(regrants::regranted(log_after(decision.applied)?.into_iter().chain(batch.clone())));
+                let found = regranted.entry(decision.applied).or_insert_with(find).as_ref();
+                decision.ids.iter().all(|id| found.is_some_and(|found| !found.contains(id)))
+            });
+            if holds {
+                self.requests.push_back((data, waiter));
+            } else {
+                self.request_bytes -= data.len();
+                fail(waiter, Error::LeaseNotFound);
             }
         }
     }
@@ -249,10 +274,7 @@ mod tests {
 
     fn proposal(body: ProposalBody, deadline: MonoTime) -> (Proposal, Answer) {
         let (reply, answer) = oneshot::channel();
-        (
-            Proposal { body, waiter: ProposalWaiter { request_id: 1, deadline, only_in: None, reactor: 0, reply } },
-            answer,
-        )
+        (Proposal { body, waiter: ProposalWaiter::new(1, deadline, 0, reply) }, answer)
     }
 
     fn request(bytes: usize, deadline: MonoTime) -> (Proposal, Answer) {

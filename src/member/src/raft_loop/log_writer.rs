@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use quorate_proto::raftpb;
 use quorate_raft::wal::{Batch, Wal, WalError, WriteCost};
+use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
 use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_types::{GoDuration, LogIndex, Term};
 
 use crate::messages::RaftToApply;
-use crate::raft_loop::log_stall::LogStall;
 use crate::raft_loop::log_write::{self, NextWrite};
 
 /// If the last write had one entry and was faster than this, the next write of one entry runs on the raft loop's own
@@ -41,8 +41,8 @@ pub struct LogWriter {
     /// How many segments there were after the last write.
     segment_count: usize,
     last: LastWrite,
-    /// Times the write under way.
-    pub stall: LogStall,
+    /// When the write under way began, without the pauses of the process.
+    writing_since: Option<MonoTime>,
     writes_count: u64,
     /// `writes_count` when [`LogWriter::watch_for_quiet`] was last called.
     writes_before_quiet: u64,
@@ -85,7 +85,7 @@ impl LogWriter {
             state: Some(LogWriteState::Idle(wal)),
             next: NextWrite::default(),
             last: LastWrite { entries: 0, took: Duration::MAX },
-            stall: LogStall::default(),
+            writing_since: None,
             writes_count: 0,
             writes_before_quiet: 0,
         }
@@ -101,6 +101,16 @@ impl LogWriter {
         matches!(self.state, Some(LogWriteState::Idle(_)))
     }
 
+    /// How long the write under way has taken; zero if there is none.
+    pub fn write_age(&self, now: MonoTime) -> Duration {
+        self.writing_since.map_or(Duration::ZERO, |since| now - since)
+    }
+
+    /// Notes that the whole process has stood still for `pause`. That is not the disk's fault.
+    pub fn on_pause(&mut self, pause: Duration, now: MonoTime) {
+        self.writing_since = self.writing_since.map(|since| (since + pause).min(now));
+    }
+
     /// Waits until the write under way has ended; for ever if there is none. May be cancelled and called again.
     pub async fn written(&mut self) -> Result<FinishedWrite, WorkerGone> {
         let Some(LogWriteState::Writing(write)) = &mut self.state else { return std::future::pending().await };
@@ -108,7 +118,7 @@ impl LogWriter {
         assert!(wal.end().segment_seq >= self.segment_seq, "the numbers of segments rise");
         (self.segment_seq, self.segment_count) = (wal.end().segment_seq, wal.segment_count());
         self.state = Some(LogWriteState::Idle(wal));
-        self.stall.end();
+        self.writing_since = None;
         if finished.syncs {
             self.last.took = finished.cost.writing + finished.cost.syncing;
             if self.last.took > SLOW_SYNC {
@@ -148,7 +158,7 @@ impl LogWriter {
             (wal, FinishedWrite { result, number, cost, syncs, messages, installed })
         };
         let (worker, to_apply) = (Arc::clone(&self.worker), self.to_apply.clone());
-        self.stall.begin(self.rt.mono_now());
+        self.writing_since = Some(self.rt.mono_now());
         self.state = Some(LogWriteState::Writing(Box::pin(async move {
             let (wal, finished) =
                 if is_short { spawn::run_short_on(&*worker, job).await } else { spawn::run_on(&*worker, job).await }?;
@@ -228,6 +238,20 @@ mod tests {
 
     fn hard_state(commit: u64) -> Option<raftpb::HardState> {
         Some(raftpb::HardState { term: Some(3), vote: Some(2), commit: Some(commit) })
+    }
+
+    #[test]
+    fn a_pause_of_the_process_does_not_count_as_time_of_the_write() {
+        let (rt, second) = (TestDisk::default().rt(), Duration::from_secs(1));
+        let options = WalOptions { segment_bytes: 1 << 16, unsafe_no_fsync: false };
+        let wal = Wal::create(rt.clone(), Path::new("/log"), walpb::Metadata::default(), options).unwrap();
+        let mut writer = LogWriter::new(rt.clone(), rt.worker("wal"), Box::new(wal), mpsc::unbounded_channel().0);
+        let at = |secs: u32| MonoTime::from_nanos(0) + secs * second;
+        writer.writing_since = Some(at(1));
+        writer.on_pause(5 * second, at(8));
+        assert_eq!(writer.write_age(at(8)), 2 * second);
+        writer.on_pause(5 * second, at(9));
+        assert_eq!(writer.write_age(at(9)), Duration::ZERO, "the pause began before the write");
     }
 
     #[test]

@@ -5,11 +5,14 @@
 //! without another message, and the leader then sends the entries again. A leader holds forwarded proposals meanwhile.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use quorate_proto::raftpb;
 use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::{bug, tunable};
 use quorate_types::LogIndex;
+
+use crate::health::Backlog;
 
 /// The limit of each queue.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -17,7 +20,10 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The memory of an entry besides its data: in Raft's log, and in the queue.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
 
-/// The sizes of the two queues.
+/// A longer lag is not measured.
+const LAG_TICKS_MAX: usize = 1 << 16;
+
+/// The sizes of the two queues, and the age of the first.
 #[derive(Default)]
 pub struct EntryQueues {
     /// What the apply loop has got and not finished.
@@ -25,6 +31,13 @@ pub struct EntryQueues {
     /// What was appended and is not applied, committed or not.
     unapplied: Batches,
     to_write_bytes: usize,
+    /// The last entry that the apply loop has got, and the last that it has finished.
+    committed: LogIndex,
+    applied: LogIndex,
+    applied_at_last_tick: LogIndex,
+    ticks_without_progress: u32,
+    /// `committed` at each of the last ticks, as long as it is not applied. Ticks do not count a pause of the process.
+    committed_at_ticks: VecDeque<LogIndex>,
 }
 
 /// The last index and the bytes of each batch of entries, and the sum.
@@ -53,12 +66,30 @@ impl EntryQueues {
         let data_bytes = |entry: &Committed| if let Payload::Request(data) = &entry.payload { data.len() } else { 0 };
         let bytes = entries.iter().map(|entry| weight_bytes(data_bytes(entry))).sum();
         self.to_apply.push(entries.last().map(|last| last.index), bytes);
+        self.committed = entries.last().map_or(self.committed, |last| last.index);
     }
 
     /// Notes that everything up to `index` is applied.
     pub fn on_applied(&mut self, index: LogIndex) {
         self.to_apply.remove_to(index);
         self.unapplied.remove_to(index);
+        self.applied = index;
+    }
+
+    /// Notes a tick.
+    pub fn on_tick(&mut self) {
+        if self.committed_at_ticks.len() < LAG_TICKS_MAX {
+            self.committed_at_ticks.push_back(self.committed);
+        }
+        while self.committed_at_ticks.pop_front_if(|committed| *committed <= self.applied).is_some() {}
+        let has_applied = std::mem::replace(&mut self.applied_at_last_tick, self.applied) != self.applied;
+        self.ticks_without_progress = if has_applied { 0 } else { self.ticks_without_progress.saturating_add(1) };
+    }
+
+    /// How the apply loop stood at the last tick, rounded down to ticks of the length `tick`. `None` if no entry waited.
+    pub fn backlog(&self, tick: Duration) -> Option<Backlog> {
+        let lag_ticks = self.committed_at_ticks.len().checked_sub(1)? as u32;
+        Some(Backlog { lag: tick * lag_ticks, stall: tick * lag_ticks.min(self.ticks_without_progress) })
     }
 
     /// Notes entries that wait for the log's next write.

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use goldenscript::{Command, Context};
 use prost::Message as _;
 use quorate_proto::raftpb::{self, ConfChange, ConfChangeType, Message, MessageType};
@@ -31,7 +31,10 @@ use rand_chacha::rand_core::SeedableRng as _;
 use super::log_writer::LogWriter;
 use super::{RaftContext, RaftInbox, RaftLimits, RecoveredRaft};
 use crate::config::MemberConfig;
-use crate::messages::{ApplyToRaft, Proposal, ProposalBody, ProposalWaiter, RaftCommand, RaftToApply, ReadWaiter};
+use crate::health::Room;
+use crate::messages::{
+    ApplyToRaft, Proposal, ProposalBody, ProposalOutcome, ProposalWaiter, RaftCommand, RaftToApply, ReadWaiter,
+};
 use crate::metrics::Metrics;
 use crate::peers::peer_outbox::Outbox;
 use crate::status::PublishedStatus;
@@ -57,8 +60,12 @@ struct Voter {
     from_raft: mpsc::UnboundedReceiver<RaftToApply>,
     /// The messages that wait while this voter is deaf.
     unheard: Option<Vec<Message>>,
+    /// True while its apply loop does nothing.
+    hangs: bool,
     status: Arc<PublishedStatus>,
     reads: mpsc::UnboundedSender<ReadWaiter>,
+    /// The callers of proposals, which never give up.
+    outcomes: Vec<oneshot::Receiver<ProposalOutcome>>,
     /// The reads without an answer, by their numbers.
     waiting: BTreeMap<u64, oneshot::Receiver<Result<(), quorate_types::Error>>>,
 }
@@ -128,8 +135,10 @@ impl Voter {
             to_raft,
             from_raft,
             unheard: None,
+            hangs: false,
             status,
             reads,
+            outcomes: Vec::new(),
             waiting: BTreeMap::new(),
         }
     }
@@ -140,7 +149,7 @@ impl Voter {
         self.waiting.retain(|number, answer| {
             answer.try_recv().map(|result| writeln!(output, "    n{id} answers read {number}: {result:?}")).is_err()
         });
-        while !self.status.apply_waits_for_disk.load(Ordering::Relaxed)
+        while !self.hangs
             && let Ok(message) = self.from_raft.try_recv()
         {
             let RaftToApply::Committed(entries) = message else { continue };
@@ -160,9 +169,11 @@ impl Voter {
         }
     }
 
-    fn propose(&self, body: ProposalBody) {
+    fn propose(&mut self, body: ProposalBody) {
+        let (reply, outcome) = oneshot::channel();
+        self.outcomes.push(outcome);
         let deadline = MonoTime::from_nanos(0) + Duration::from_secs(7);
-        let waiter = ProposalWaiter { request_id: 1, deadline, only_in: None, reactor: 0, reply: oneshot::channel().0 };
+        let waiter = ProposalWaiter::new(1, deadline, 0, reply);
         self.proposals.try_send(Proposal { body, waiter }).unwrap();
     }
 }
@@ -199,6 +210,16 @@ impl Script {
         }
     }
 
+    /// Answers the survey of a voter at once, if it wants one.
+    fn survey(&self, id: u64) {
+        let asking = &self.voters[&id];
+        if asking.status.health.wants_survey.notified().now_or_never().is_some() {
+            let (now, others) = (asking.disk.rt().mono_now(), self.voters.iter().filter(|(other, _)| **other != id));
+            let answers = others.map(|(other, voter)| (MemberId(*other), (now, voter.status.health.findings().own)));
+            asking.status.health.findings().peers = answers.collect();
+        }
+    }
+
     /// Moves the clock of one voter tick by tick. Heartbeats are left out.
     fn wait(&mut self, id: u64, ms: u64) -> String {
         let mut output = String::new();
@@ -207,6 +228,7 @@ impl Script {
             for line in self.settle().lines().filter(|line| !line.contains("MsgHeartbeat")) {
                 writeln!(output, "{passed_ms:4} ms: {line}").unwrap();
             }
+            self.survey(id);
         }
         output
     }
@@ -227,9 +249,9 @@ impl goldenscript::Runner for Script {
                 voter.waiting.insert(number()??, answer);
                 assert!(voter.reads.send(ReadWaiter { confirmed: None, applied }).is_ok());
             }
-            "hang_database" => voter.status.apply_waits_for_disk.store(true, Ordering::Relaxed),
-            "fill_volume" => voter.status.is_to_step_aside.store(true, Ordering::Relaxed),
-            "free_volume" => voter.status.is_to_step_aside.store(false, Ordering::Relaxed),
+            "hang_database" => voter.hangs = true,
+            "fill_volume" => voter.status.health.findings().room = Room::Spared,
+            "free_volume" => voter.status.health.findings().room = Room::Enough,
             "deliver_one_to" => voter.messages.try_send(voter.unheard.as_mut().ok_or("none is delayed")?.remove(0))?,
             "propose" => voter.propose(ProposalBody::Request(vec![u8::try_from(number()??)?].into())),
             "update" => {
@@ -267,7 +289,7 @@ fn describe(message: &Message) -> String {
 
 #[test]
 fn scripts_show_what_they_expect() {
-    let of_troubles = ["hanging_database", "hanging_successor", "full_volume"];
+    let of_troubles = ["hanging_database", "full_volume"];
     for name in ["held_proposals", "delayed_commit", "far_reads", "next_read"].into_iter().chain(of_troubles) {
         let network = Network::default();
         let mut script = Script { voters: (1..=3).map(|id| (id, Voter::new(id, &network))).collect(), network };

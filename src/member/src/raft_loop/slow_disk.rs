@@ -54,7 +54,7 @@ impl SlowDisk {
     }
 
     /// Notes that a write has ended. Returns the member to hand over to, and how long the write took, if slow writes
-    /// have followed each other for an election timeout. A single one is `log_stall`'s business.
+    /// have followed each other for an election timeout. A single one counts only if it hangs.
     pub fn end(&mut self, now: MonoTime, limits: &RaftLimits) -> Option<(MemberId, Duration)> {
         let (Race { others, .. }, began_at) = self.writing.take()?;
         let took = now - began_at;

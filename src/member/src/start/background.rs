@@ -9,6 +9,7 @@
 //! | `waiting` | logs what a member that cannot serve yet waits for |
 //! | `corruption` | compares the members' rows |
 //! | `disk_room` | steps aside or raises the NOSPACE alarm while the disk is nearly full |
+//! | `survey` | asks the other voters how fit they are, while this leader has a trouble |
 //! | `files_guard` | stops the member if its files are removed |
 //! | `leases` | revokes leases that have ended |
 //! | `v2` | lets v2 keys expire |
@@ -26,6 +27,7 @@ use quorate_runtime::sync::watch;
 use quorate_runtime::{join, select};
 
 use crate::backup::BackupResponder;
+use crate::health::survey;
 use crate::history::{self, file::HistoryFile};
 use crate::leases::LeaseRevoker;
 use crate::maintenance::auto_compaction::AutoCompactor;
@@ -108,6 +110,7 @@ pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<
         stopping: stopping(),
     };
     rt.spawn(Box::pin(disk_room_monitor.run()));
+    rt.spawn(Box::pin(survey::run(Arc::clone(parts))));
     let room = DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: rt.worker("files-guard") };
     rt.spawn(Box::pin(files_guard::guard(room, pinned, stopping())));
     let lease_revoker = LeaseRevoker {

@@ -16,7 +16,6 @@ use quorate_proto::v3electionpb::{
     ResignRequest, ResignResponse,
 };
 use quorate_runtime::{BoxFuture, bug};
-use quorate_types::Error;
 use tonic::{Code, Status};
 
 use super::queued_key::QueuedKey;
@@ -135,7 +134,7 @@ impl Api {
     /// its next response.
     pub fn observe(self: Arc<Self>, request: LeaderRequest) -> Result<Messages, Status> {
         let observer = Observer {
-            end: self.end_of_waiting(),
+            end: self.owned_end_of_waiting(),
             prefix: queue_prefix(&request.name),
             leader: None,
             username: String::new(),
@@ -161,7 +160,7 @@ struct Observer {
     /// Watches the leader's key. `None` while the next leader has to be found.
     leader: Option<KeyWatcher>,
     /// Completes when the server ends the call.
-    end: BoxFuture<'static, Error>,
+    end: BoxFuture<'static, Status>,
 }
 
 impl Observer {

@@ -35,7 +35,7 @@ use quorate_store::watch::{NewWatch, WatchAnswer};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
-use crate::errors;
+use crate::calls::elsewhere::STALE;
 use crate::state::Api;
 
 /// The TTL of the lease that a caller without a lease gets.
@@ -63,9 +63,9 @@ fn waiter_error(status: Status) -> Status {
     if status.code() == Code::Unavailable { status } else { client_error(status) }
 }
 
-/// True if a call has failed because this member stops.
+/// True if a call has failed because this member stops, or is stale.
 fn is_stopped(status: &Status) -> bool {
-    status.message() == Error::Stopped.message()
+    [Error::Stopped.message(), STALE].contains(&status.message())
 }
 
 /// The prefix of all keys in the queue `name`.
@@ -162,13 +162,10 @@ impl Api {
         Ok(Arc::clone(self).lease_grant(grant).await.map_err(client_error)?.id)
     }
 
-    /// Completes when the server drains or the member stops, with the error that waiting calls then return.
-    fn end_of_waiting(self: &Arc<Self>) -> BoxFuture<'static, Error> {
+    /// [`Api::end_of_waiting`], for a caller that keeps the future.
+    fn owned_end_of_waiting(self: &Arc<Self>) -> BoxFuture<'static, Status> {
         let api = Arc::clone(self);
-        Box::pin(async move {
-            api.stopped().await;
-            Error::Stopped
-        })
+        Box::pin(async move { api.end_of_waiting().await })
     }
 }
 
@@ -213,7 +210,7 @@ impl KeyWatcher {
     }
 
     /// Waits for the next event. Returns an error when `end` completes.
-    async fn next(&mut self, end: &mut BoxFuture<'static, Error>) -> Result<KeyEvent, Status> {
+    async fn next(&mut self, end: &mut BoxFuture<'static, Status>) -> Result<KeyEvent, Status> {
         loop {
             if let Some(seen) = self.waiting.pop_front() {
                 return Ok(seen);
@@ -223,7 +220,7 @@ impl KeyWatcher {
             if self.taken.is_empty() {
                 select! {
                     biased;
-                    error = &mut *end => return Err(errors::status(error)),
+                    error = &mut *end => return Err(error),
                     () = self.stream.news() => {}
                 }
                 continue;

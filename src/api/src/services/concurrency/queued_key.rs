@@ -3,7 +3,7 @@
 //! If the call fails, its key must go: otherwise the caller would later own the lock, or lead, without knowing it. The
 //! key is deleted before the client gets the error, because the client may repeat the call at once with the same key.
 //!
-//! A member that was removed from its cluster cannot propose any more. It asks another member for the deletion, at
+//! A member that is stale, or was removed from its cluster, cannot propose. It asks another member for the deletion, at
 //! [`LEAVE_PATH`] of the peer port and with the client's token.
 
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 
 use super::{KeyEvent, KeyWatcher, delete_if_created_at, is_stopped, key_values, last_before, revision_of};
 use crate::body::ApiBody;
+use crate::calls::elsewhere::STALE;
 use crate::calls::request_body::RequestBody;
 use crate::pages::{response, whole_body};
 use crate::state::Api;
@@ -49,7 +50,7 @@ impl QueuedKey {
 
     /// Waits until no key of the queue is older than this one.
     pub async fn wait_for_turn(&mut self, prefix: &Bytes) -> Result<(), Status> {
-        let mut end = self.api.end_of_waiting();
+        let mut end = self.api.owned_end_of_waiting();
         loop {
             let before = read_queue(&self.api, last_before(prefix, self.create_revision)).await?;
             let Some(ahead) = key_values(&before)?.pop() else { return Ok(()) };
@@ -88,7 +89,12 @@ impl QueuedKey {
             None => Arc::clone(&caller),
         };
         async move {
-            let Err(status) = api.txn(delete_if_created_at(&key, rev)).await else { return };
+            let status = if api.member.is_stale() {
+                Status::unavailable(STALE)
+            } else {
+                let Err(status) = api.txn(delete_if_created_at(&key, rev)).await else { return };
+                status
+            };
             if !(is_stopped(&status) && ask_others(&caller, LeaderKey { key, rev, ..Default::default() }).await) {
                 // The key is still deleted when its lease ends.
                 tracing::warn!(error = %status, "failed to delete the key of a cancelled call");
@@ -121,10 +127,11 @@ async fn ask_others(api: &Api, key: LeaderKey) -> bool {
     let token = api.credentials.token.as_deref().and_then(|token| HeaderValue::from_str(token).ok());
     let headers: HeaderMap = token.map(|token| (AUTHORIZATION, token)).into_iter().collect();
     let body = Bytes::from(key.encode_to_vec());
+    let limit = if api.member.is_stale() { api.member.config().request_timeout() } else { LEAVE_LIMIT };
     let members = api.member.view().members().to_vec();
     for url in members.into_iter().filter(|member| member.id != api.member.id()).flat_map(|member| member.peer_urls) {
         let (method, headers) = (http::Method::POST, headers.clone());
-        let answer = peer_http::call(&api.rt, &url, method, LEAVE_PATH, headers, body.clone(), LEAVE_LIMIT).await;
+        let answer = peer_http::call(&api.rt, &url, method, LEAVE_PATH, headers, body.clone(), limit).await;
         if answer.is_ok_and(|(status, ..)| status == StatusCode::NO_CONTENT) {
             return true;
         }

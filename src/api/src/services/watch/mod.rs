@@ -7,7 +7,7 @@
 //! does not delay others. If many such clients hold too much together, their calls end (`stream_pieces`).
 //!
 //! A call ends when its client leaves, when the client requires a leader and there is none ([`crate::calls::leader_watch`]),
-//! or when the server drains, so that the client can continue on another member. As in etcd, a client that has sent its
+//! or when the server drains or is stale, so that the client can continue on another member. As in etcd, a client that has sent its
 //! last request still gets events.
 //!
 //! If clients must log in, a watch is refused unless the user may read all its keys. If the user loses a right later, a
@@ -31,7 +31,6 @@ use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{BoxFuture, select, tunable};
 use quorate_store::watch::{NewWatch, WatchAnswer};
-use quorate_types::Error;
 use tonic::{Code, Status};
 
 use self::encode::{HeaderIds, WatchEncoder};
@@ -40,7 +39,6 @@ use self::rights::WatchRights;
 use crate::calls::leader_watch::LeaderLost;
 use crate::calls::messages::{Chunk, Messages};
 use crate::calls::request_stream::RequestStream;
-use crate::errors::status;
 use crate::limits::stream_pieces::Pieces;
 use crate::state::Api;
 
@@ -84,7 +82,7 @@ struct WatchCall {
     is_asking: bool,
     progress: ProgressTimer,
     /// Completes when the server ends the call.
-    end: BoxFuture<'static, Error>,
+    end: BoxFuture<'static, Status>,
     rights: WatchRights,
     record: WatchRecord,
     encoder: WatchEncoder,
@@ -135,7 +133,7 @@ impl WatchCall {
             }
             select! {
                 biased;
-                error = &mut self.end => return Err(status(error)),
+                error = &mut self.end => return Err(error),
                 () = self.watches.news() => {}
                 request = self.incoming.next(), if self.is_asking => self.handle(request).await?,
                 () = &mut self.progress.timer => {

@@ -33,6 +33,7 @@ use super::{CLOSE_LOOK_INTERVAL, DiskRoom, LOOK_INTERVAL, is_raised_by, reserve_
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
+use crate::health::Room;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
@@ -105,7 +106,7 @@ impl DiskRoomMonitor {
             match self.look(room, &mut state).await {
                 Ok(free_bytes) => {
                     had_failed = false;
-                    let grows = !self.is_raised() && !self.status.is_to_step_aside.load(Ordering::Acquire);
+                    let grows = !self.is_raised() && self.room() != Room::Spared;
                     if free_bytes < 4 * reserve_bytes(&self.config) && grows {
                         interval = CLOSE_LOOK_INTERVAL;
                     }
@@ -130,10 +131,14 @@ impl DiskRoomMonitor {
         if self.is_raised() {
             state.calm_since = self.rt.mono_now();
         }
-        let has_lacked = self.status.lacks_room.load(Ordering::SeqCst) || state.note == Note::There && self.is_raised();
+        let before = self.room();
+        let has_lacked = before != Room::Enough || state.note == Note::There && self.is_raised();
         let lacks_room = free_bytes < if has_lacked { 2 * reserve_bytes } else { reserve_bytes };
         // Set before the others are asked: of two members that fill up together, at least one learns of the other.
-        self.status.lacks_room.store(lacks_room, Ordering::SeqCst);
+        let taking_part = if lacks_room { Room::Short } else { Room::Enough };
+        if before != Room::Spared {
+            self.set_room(taking_part);
+        }
         let is_needed = if lacks_room { self.is_needed(state).await } else { Some(true) };
         let Some(is_needed) = is_needed else { return Ok(free_bytes) };
         let in_use_bytes = self.reader.view().db_size_in_use_bytes();
@@ -141,7 +146,8 @@ impl DiskRoomMonitor {
         state.needed_at_bytes = if is_needed { lacks_room.then_some(in_use_bytes) } else { lowest_bytes };
         // A full cluster is being emptied, and the others have got room first. This member must hear the rest.
         let hears_on = lowest_bytes.is_some_and(|bytes| in_use_bytes < bytes + reserve_bytes / 4);
-        if is_needed && self.status.is_to_step_aside.swap(false, Ordering::AcqRel) {
+        if is_needed && before == Room::Spared {
+            self.set_room(taking_part);
             let reason = if lacks_room { "the others are no majority without it" } else { "there is room again" };
             tracing::info!(free_bytes, reason, "this member takes part in its cluster again");
         }
@@ -203,7 +209,7 @@ impl DiskRoomMonitor {
     }
 
     async fn step_aside(&self, state: &MonitorState, free_bytes: u64) {
-        if self.status.is_to_step_aside.load(Ordering::Acquire) {
+        if self.room() == Room::Spared {
             return;
         }
         // From then on this member would not learn that its alarm stands.
@@ -216,7 +222,16 @@ impl DiskRoomMonitor {
             reserve_bytes = reserve_bytes(&self.config),
             "the disk is nearly full: this member steps aside until twice the reserve is free"
         );
-        self.status.is_to_step_aside.store(true, Ordering::Release);
+        self.set_room(Room::Spared);
+    }
+
+    /// Only this task changes it.
+    fn room(&self) -> Room {
+        self.status.health.findings().room
+    }
+
+    fn set_room(&self, room: Room) {
+        self.status.health.findings().room = room;
     }
 
     /// True if no alarm of this member can still be on its way. The proposing member gives a proposal up after the

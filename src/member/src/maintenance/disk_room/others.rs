@@ -4,7 +4,6 @@
 //! without that header. It counts as one with room: it stops, or raises the alarm, if it has none.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use quorate_types::MemberId;
 
 use super::{free_bytes, reserve_bytes};
 use crate::config::MemberConfig;
+use crate::health::Room;
 use crate::peers::peer_http;
 use crate::readers::{ReadLength, Readers};
 use crate::status::PublishedStatus;
@@ -45,7 +45,7 @@ pub async fn answer(rt: &Rt, config: &Arc<MemberConfig>, status: &PublishedStatu
     let (rt, config) = (rt.clone(), Arc::clone(config));
     let is_close = move || free_bytes(&rt, &config).is_ok_and(|bytes| bytes < 2 * reserve_bytes(&config));
     let is_close = readers.run(ReadLength::Short, is_close).await.unwrap_or(true);
-    match (is_close || status.lacks_room.load(Ordering::SeqCst), status.leader()) {
+    match (is_close || status.health.findings().room != Room::Enough, status.leader()) {
         (true, _) => NO_ROOM,
         (false, Some(_)) => ENOUGH,
         (false, None) => ENOUGH_WITHOUT_LEADER,
@@ -78,12 +78,18 @@ async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Opti
 
 /// The answer of `member`, if it gives one.
 pub async fn answer_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderValue> {
+    let headers = headers_of(rt, member, limit).await?;
+    Some(headers.get(ROOM_HEADER).cloned().unwrap_or(HeaderValue::from_static(ENOUGH)))
+}
+
+/// Asks `member` for its room, and returns all headers of its answer.
+pub async fn headers_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderMap> {
     for url in &member.peer_urls {
         let headers = HeaderMap::from_iter([(ROOM_HEADER, HeaderValue::from_static("?"))]);
         if let Ok((_, headers, _)) =
             peer_http::call(rt, url, Method::GET, "/version", headers, Bytes::new(), limit).await
         {
-            return Some(headers.get(ROOM_HEADER).cloned().unwrap_or(HeaderValue::from_static(ENOUGH)));
+            return Some(headers);
         }
     }
     None

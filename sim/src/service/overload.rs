@@ -1,0 +1,137 @@
+//! Troubles that all members share: three times as many calls as they can answer, or databases that hang alike.
+//!
+//! No member is better than the leader then, so it must stay, and leases must live and end as usual.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_proto::etcdserverpb as pb;
+
+use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
+use super::{HAND_OVERS, OVERLOAD, bystander, watchman};
+use crate::actions::Action;
+use crate::run::by;
+use crate::world::clock;
+use crate::world::net::MachineId;
+
+const READ: Duration = Duration::from_millis(5);
+const MEASURES: Duration = Duration::from_secs(4);
+const LASTS: Duration = Duration::from_secs(12);
+/// So long after the load, small calls must be as quick as ever.
+const RECOVERY: Duration = Duration::from_secs(5);
+const HANG: Duration = Duration::from_millis(2500);
+
+/// What the clients of an overload ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Transactions at all voters, whose comparisons each member must read from its file.
+    Writes,
+    /// Ranges at one voter.
+    Reads,
+}
+
+/// Measures the capacity with few patient clients, and then sends three times as much from clients that time out and retry.
+pub async fn overload(scene: &Scene, load: Load) {
+    scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
+    scene.set_reads(|_| READ);
+    let (term, timeout) = (scene.term(), Duration::from_millis(scene.world.dice("overload").between(1500, 3000)));
+    let loading = async {
+        let patient = if load == Load::Writes { 2 } else { 8 };
+        let capacity = answers_per_sec(scene, load, patient, MEASURES, MEASURES).await;
+        // Each client makes at least one call in a timeout.
+        let clients = (3.0 * capacity * timeout.as_secs_f64()).ceil() as u64;
+        let answered = answers_per_sec(scene, load, clients, timeout, LASTS).await;
+        let what =
+            format!("{clients} clients that wait {timeout:?} got {answered:.1} of {capacity:.1} answers a second");
+        scene.world.tell(what.clone());
+        if 2.0 * answered < capacity || capacity < 1.0 {
+            scene.violate(OVERLOAD, what);
+        }
+        clock::sleep(RECOVERY).await;
+    };
+    beside_holders(scene, loading).await;
+    let bystanders = join_all(scene.voters().map(|machine| Box::pin(bystander::call(scene, machine))));
+    scene.set_reads(|_| scene.plan.read);
+    by(clock::now().plus(Duration::from_secs(2)), bystanders).await;
+    if scene.term() != term {
+        scene.violate(OVERLOAD, format!("the term has gone from {term} to {} under load", scene.term()));
+    }
+}
+
+/// Runs `work` while a client renews a lease at each voter.
+async fn beside_holders(scene: &Scene, work: impl Future<Output = ()>) {
+    let holders = join_all(scene.voters().map(|machine| Box::pin(bystander::hold(scene, machine))));
+    quorate_runtime::select! {
+        biased;
+        () = Box::pin(work) => {}
+        _ = holders => {}
+    }
+}
+
+async fn answers_per_sec(scene: &Scene, load: Load, clients: u64, timeout: Duration, lasts: Duration) -> f64 {
+    let machines: Vec<MachineId> = if load == Load::Writes { scene.voters().collect() } else { vec![1] };
+    let connections = join_all(machines.iter().map(|machine| scene.kv(*machine))).await;
+    let (answers, calls) = (Cell::new(0_u32), Cell::new(0));
+    let client = async |number: u64| {
+        let mut kv = connections[number as usize % connections.len()].clone();
+        // The clients come one after the other, at the rate of the load.
+        clock::sleep(if timeout < lasts { timeout * number as u32 / clients as u32 } else { Duration::ZERO }).await;
+        loop {
+            // Each call takes other keys, and finds none of them in the cache.
+            let first = calls.replace(calls.get() + 1) * 30 % SMALL_KEYS;
+            let calling = async {
+                if load == Load::Writes {
+                    return kv.txn(slow_txn(first, 10)).await.is_ok();
+                }
+                let range =
+                    pb::RangeRequest { key: small_key(first), range_end: small_key(first + 30), ..Default::default() };
+                kv.range(range).await.is_ok()
+            };
+            match by(clock::now().plus(timeout), calling).await {
+                Some(true) => answers.update(|count| count + 1),
+                Some(false) => wait(100).await,
+                None => {}
+            }
+        }
+    };
+    by(clock::now().plus(lasts), join_all((0..clients).map(client))).await;
+    f64::from(answers.get()) / lasts.as_secs_f64()
+}
+
+/// A write that compares the values of `count` small keys, so that each member must read them before it goes on.
+pub fn slow_txn(first: u64, count: u64) -> pb::TxnRequest {
+    let compare = pb::Compare {
+        key: small_key(first),
+        range_end: small_key(first + count),
+        result: pb::compare::CompareResult::NotEqual as i32,
+        target: pb::compare::CompareTarget::Value as i32,
+        target_union: Some(pb::compare::TargetUnion::Value("another".into())),
+    };
+    let put = pb::request_op::Request::RequestPut(pb::PutRequest { key: "slow".into(), ..Default::default() });
+    pb::TxnRequest { compare: vec![compare], success: vec![super::scene::op(put)], failure: Vec::new() }
+}
+
+/// Lets all databases hang at the same entry, three times.
+pub async fn hang_alike(scene: &Scene) {
+    let (term, mut kv) = (scene.term(), scene.kv(1).await);
+    scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
+    scene.set_reads(|_| Duration::from_micros(20));
+    let hanging = async {
+        for _ in 0..3 {
+            for machine in scene.voters() {
+                Action::DatabaseHangs(machine, HANG).perform(&scene.world, &scene.cluster);
+            }
+            by(clock::now().plus(2 * HANG), kv.txn(slow_txn(0, SMALL_KEYS))).await;
+            wait(1000).await;
+        }
+    };
+    quorate_runtime::select! {
+        biased;
+        () = beside_holders(scene, hanging) => {}
+        () = Box::pin(watchman::dead_leases(scene, HANG)) => {}
+    }
+    if scene.term() != term {
+        scene.violate(HAND_OVERS, format!("the term has gone from {term} to {} among equal disks", scene.term()));
+    }
+}

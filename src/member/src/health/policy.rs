@@ -1,0 +1,213 @@
+//! Decides a member's health, and whether it hands leadership over. The functions read nothing but their arguments.
+//!
+//! A leader hands over only to a voter that is measurably better at what troubles the leader. So a trouble that all
+//! members share, such as equally slow disks or an entry that takes long everywhere, changes no leader.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use quorate_runtime::bug;
+use quorate_types::MemberId;
+
+use super::{Backlog, Fitness, Health, Room};
+
+/// A peer applies better if its worst recent lag is less than the leader's lag divided by this number.
+const BETTER_TIMES: u32 = 2;
+
+/// A leader that still applies entries is in trouble from a lag of this many election timeouts on. Overload lags less.
+const LAG_TIMEOUTS_MAX: u32 = 3;
+
+/// The settings that the decisions depend on.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    pub election: Duration,
+    pub request: Duration,
+    /// False if a member that is cut off or behind keeps its clients, as in etcd.
+    pub sends_clients_away: bool,
+}
+
+/// What a member measures of itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Symptoms {
+    pub role: Role,
+    pub room: Room,
+    pub is_damaged: bool,
+    /// The time since the member last had applied all that was committed. `None` before it has heard from a leader.
+    pub state_age: Option<Duration>,
+    pub backlog: Backlog,
+    /// How long the WAL's present write has taken.
+    pub write_age: Duration,
+    /// A voter whose WAL has been much faster than this leader's for an election timeout.
+    pub faster_wal: Option<MemberId>,
+    /// True while the last change of leader is too recent for a hand-over that can wait.
+    pub is_pausing: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    Leader,
+    #[default]
+    Follower,
+    /// The member knows no leader, but the voters that may still run are a quorum without it.
+    CutOff,
+    /// No quorum runs without this member.
+    Stranded,
+}
+
+/// Another voter that the leader has heard from lately.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    pub id: MemberId,
+    /// It can take over at once. A hand-over to any other would stop the writes for an election timeout.
+    pub has_committed: bool,
+    /// It has the whole log on its disk, also the entries that the leader is still writing.
+    pub has_all: bool,
+    /// Its answer to the last survey, and the time since the question.
+    pub told: Option<(Fitness, Duration)>,
+}
+
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The leader puts nothing new into the log meanwhile, so the whole cluster waits.
+    WalHangs,
+    /// It renews and revokes no lease in time.
+    CannotApply,
+    NoRoom,
+    /// It can send no snapshot, and its own repair may wait for the members that need one.
+    Damaged,
+    SlowWal,
+}
+
+/// The health of a member with these symptoms.
+pub fn health(of: &Symptoms, patience: &Patience) -> Health {
+    let age = of.state_age.filter(|_| patience.sends_clients_away).unwrap_or_default();
+    match of.role {
+        Role::Leader => Health::Serving,
+        _ if of.room == Room::Spared => Health::Aside,
+        Role::Follower | Role::CutOff if age > patience.request => Health::Stale,
+        Role::CutOff if age > patience.election => Health::OutOfTouch,
+        Role::Follower | Role::CutOff | Role::Stranded => Health::Serving,
+    }
+}
+
+/// What a leader with these symptoms suffers from, the most urgent first.
+pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reason> + use<> {
+    let is_late = of.backlog.stall >= patience.election || of.backlog.lag >= LAG_TIMEOUTS_MAX * patience.election;
+    let all = [
+        (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
+        (Reason::CannotApply, is_late && !bug!("leader-stays-without-applying")),
+        (Reason::NoRoom, of.room == Room::Spared),
+        (Reason::Damaged, of.is_damaged && !of.is_pausing),
+        (Reason::SlowWal, of.faster_wal.is_some() && !of.is_pausing),
+    ];
+    let leads = of.role == Role::Leader;
+    all.into_iter().filter_map(move |(reason, holds)| (leads && holds).then_some(reason))
+}
+
+/// The peer to hand over to, if one is better than this member.
+pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(MemberId, Reason)> {
+    troubles(of, patience).find_map(|reason| {
+        let is_better = |peer: &&Peer| match (reason, peer.told) {
+            // Nothing is worse than a leader that commits nothing.
+            (Reason::WalHangs, _) => peer.has_all,
+            (Reason::SlowWal, _) => of.faster_wal == Some(peer.id),
+            _ if !peer.has_committed => false,
+            // The monitor of the disk has found a majority with room.
+            (Reason::NoRoom, _) => true,
+            (_, None | Some((Fitness::Unfit, _))) => false,
+            (Reason::Damaged, _) => true,
+            // The peer's answer is compared with this member's lag at the time of the question.
+            (Reason::CannotApply, Some((Fitness::Lags(lag), age))) => {
+                BETTER_TIMES * lag < of.backlog.lag.saturating_sub(age) || bug!("hand-over-to-an-equally-slow-peer")
+            }
+        };
+        let rank = |peer: &&Peer| match peer.told {
+            Some((Fitness::Lags(lag), _)) => (2, Reverse(lag), peer.has_all, Reverse(peer.id)),
+            told => (u8::from(told.is_none()), Reverse(Duration::ZERO), peer.has_all, Reverse(peer.id)),
+        };
+        peers.iter().filter(is_better).max_by_key(rank).map(|peer| (peer.id, reason))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Patience = Patience { election: ms(1000), request: ms(7000), sends_clients_away: true };
+
+    const fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    #[test]
+    fn health_follows_from_role_room_and_age() {
+        use Health::*;
+        for (role, room, age_ms, expected, as_etcd) in [
+            (Role::Follower, Room::Enough, Some(7000), Serving, Serving),
+            (Role::Follower, Room::Enough, Some(7001), Stale, Serving),
+            (Role::Follower, Room::Short, Some(0), Serving, Serving),
+            (Role::Follower, Room::Spared, Some(0), Aside, Aside),
+            (Role::CutOff, Room::Enough, None, Serving, Serving),
+            (Role::CutOff, Room::Enough, Some(1000), Serving, Serving),
+            (Role::CutOff, Room::Enough, Some(1001), OutOfTouch, Serving),
+            (Role::CutOff, Room::Enough, Some(7001), Stale, Serving),
+            (Role::CutOff, Room::Spared, None, Aside, Aside),
+            (Role::Stranded, Room::Enough, Some(60_000), Serving, Serving),
+            (Role::Leader, Room::Spared, Some(60_000), Serving, Serving),
+        ] {
+            let symptoms = Symptoms { role, room, state_age: age_ms.map(ms), ..Symptoms::default() };
+            assert_eq!(health(&symptoms, &PATIENCE), expected, "{symptoms:?}");
+            assert_eq!(health(&symptoms, &Patience { sends_clients_away: false, ..PATIENCE }), as_etcd, "{symptoms:?}");
+        }
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_to_a_better_peer() {
+        use Reason::*;
+        let leader = Symptoms { role: Role::Leader, ..Symptoms::default() };
+        let silent = Peer { id: MemberId(2), has_committed: true, has_all: true, told: None };
+        let lags = |lag_ms, age_ms| Peer { told: Some((Fitness::Lags(ms(lag_ms)), ms(age_ms))), ..silent };
+        let (well, unfit) = (lags(0, 0), Peer { told: Some((Fitness::Unfit, ms(0))), ..silent });
+        let (writing, behind) =
+            (Peer { has_all: false, ..well }, Peer { has_all: false, has_committed: false, ..well });
+        let late = |lag, stall| Symptoms { backlog: Backlog { lag: ms(lag), stall: ms(stall) }, ..leader };
+        let (hangs, stalls) = (Symptoms { write_age: ms(1100), ..leader }, late(1000, 1000));
+        let (full, damaged) = (Symptoms { room: Room::Spared, ..leader }, Symptoms { is_damaged: true, ..leader });
+        let slow = Symptoms { faster_wal: Some(silent.id), ..leader };
+        let pausing = |symptoms| Symptoms { is_pausing: true, ..symptoms };
+        for (symptoms, peer, expected) in [
+            (leader, well, None),
+            (hangs, silent, Some(WalHangs)),
+            (hangs, writing, None),
+            (pausing(hangs), unfit, Some(WalHangs)),
+            (Symptoms { role: Role::Follower, ..hangs }, well, None),
+            (stalls, lags(400, 100), Some(CannotApply)),
+            (pausing(stalls), writing, Some(CannotApply)),
+            (stalls, lags(500, 0), None),
+            (stalls, lags(100, 900), None),
+            (stalls, lags(0, 5000), None),
+            (stalls, silent, None),
+            (stalls, unfit, None),
+            (stalls, behind, None),
+            (late(2900, 900), well, None),
+            (late(3000, 0), lags(1400, 0), Some(CannotApply)),
+            (Symptoms { write_age: ms(1100), ..stalls }, writing, Some(CannotApply)),
+            (pausing(full), silent, Some(NoRoom)),
+            (full, behind, None),
+            (Symptoms { room: Room::Short, ..leader }, well, None),
+            (damaged, lags(5000, 0), Some(Damaged)),
+            (damaged, unfit, None),
+            (pausing(damaged), well, None),
+            (slow, behind, Some(SlowWal)),
+            (pausing(slow), well, None),
+        ] {
+            let found = successor(&symptoms, &[peer], &PATIENCE);
+            assert_eq!(found, expected.map(|reason| (peer.id, reason)), "{symptoms:?} beside {peer:?}");
+        }
+        for (worse, better) in [(unfit, silent), (silent, lags(300, 0)), (lags(300, 0), well)] {
+            let peers = [worse, Peer { id: MemberId(3), ..better }];
+            assert_eq!(successor(&full, &peers, &PATIENCE), Some((MemberId(3), NoRoom)), "{peers:?}");
+        }
+    }
+}

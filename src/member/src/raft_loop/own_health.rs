@@ -1,0 +1,178 @@
+//! Measures this member's symptoms, and carries out what `health::policy` decides.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate_runtime::clock::MonoTime;
+use quorate_runtime::{bug, mark};
+use quorate_types::{GoDuration, MemberId};
+
+use super::RaftLoop;
+use crate::health::policy::{self, Patience, Peer, Reason, Symptoms};
+use crate::health::{Fitness, Health};
+
+/// A change of leader is remembered for this many election timeouts.
+const REMEMBERED_TIMEOUTS: u32 = 300;
+/// The longest pause between two hand-overs is two to this power, in election timeouts.
+const DOUBLINGS_MAX: usize = 6;
+/// The worst lag is remembered for one to two periods of this many election timeouts. Members with equally slow disks do
+/// not wait at the same moments.
+const LAG_PERIOD_TIMEOUTS: u32 = 10;
+
+/// What the raft loop remembers of earlier ticks.
+#[derive(Default)]
+pub struct HealthRecord {
+    /// The times of the last changes of leader, the newest last.
+    changes: VecDeque<MonoTime>,
+    /// The worst lag in the present period and in the one before it.
+    worst_lags: [Duration; 2],
+    period_began_at: Option<MonoTime>,
+    was_stalled: bool,
+}
+
+impl HealthRecord {
+    pub fn on_new_leader(&mut self, now: MonoTime) {
+        if self.changes.len() == DOUBLINGS_MAX {
+            self.changes.pop_front();
+        }
+        self.changes.push_back(now);
+    }
+
+    /// A hand-over costs a moment without writes, and disks may take turns at being slow. So the pause before the next
+    /// one doubles with each change of leader.
+    fn is_pausing(&self, now: MonoTime, election: Duration) -> bool {
+        let count = self.changes.iter().filter(|at| now - **at < REMEMBERED_TIMEOUTS * election).count();
+        let is_recent = |at: &MonoTime| now - *at < election * (1 << count);
+        count >= 2 && self.changes.back().is_some_and(is_recent) && !bug!("hand-overs-without-a-pause")
+    }
+
+    /// Notes the present lag, and returns the worst recent one.
+    fn worst_lag(&mut self, now: MonoTime, lag: Duration, election: Duration) -> Duration {
+        if self.period_began_at.is_none_or(|at| now - at >= LAG_PERIOD_TIMEOUTS * election) {
+            (self.period_began_at, self.worst_lags) = (Some(now), [Duration::ZERO, self.worst_lags[0]]);
+        }
+        self.worst_lags[0] = self.worst_lags[0].max(lag);
+        self.worst_lags[0].max(self.worst_lags[1])
+    }
+}
+
+impl RaftLoop {
+    /// Called at each tick, and after a write that `slow_disk` has found too slow. `faster_wal` is the voter that it
+    /// names, with the time of the write.
+    pub(super) fn look_at_health(&mut self, now: MonoTime, faster_wal: Option<(MemberId, Duration)>) {
+        let (limits, shared) = (&self.context.limits, &self.context.status.health);
+        let patience = Patience {
+            election: limits.election,
+            request: limits.request_timeout,
+            sends_clients_away: limits.fast_failover,
+        };
+        let symptoms = Symptoms {
+            role: self.heard.role(&self.node),
+            room: shared.findings().room,
+            is_damaged: self.context.stopping.damage().is_some(),
+            state_age: self.context.status.read_age.age(now, self.applied.0),
+            backlog: self.queues.backlog(limits.heartbeat).unwrap_or_default(),
+            write_age: self.log.write_age(now),
+            faster_wal: faster_wal.map(|(faster, _)| faster),
+            is_pausing: self.record.is_pausing(now, limits.election),
+        };
+        let health = policy::health(&symptoms, &patience);
+        let worst_lag = self.record.worst_lag(now, symptoms.backlog.lag, limits.election);
+        let is_fit = health == Health::Serving && !symptoms.is_damaged;
+        shared.findings().own = if is_fit { Fitness::Lags(worst_lag) } else { Fitness::Unfit };
+        let is_aside = health == Health::Aside;
+        if (shared.replace(health) == Health::Aside) != is_aside {
+            self.node.stand_aside(is_aside);
+            self.context.metrics.stepped_aside.set(is_aside.into());
+        }
+        let is_stalled = symptoms.backlog.stall >= limits.election;
+        if is_stalled && !self.record.was_stalled {
+            let stalled_ms = symptoms.backlog.stall.as_millis();
+            tracing::warn!(
+                stalled_ms,
+                "committed entries cannot be applied: the database waits for its disk, or is busy"
+            );
+        }
+        self.record.was_stalled = is_stalled;
+        if policy::troubles(&symptoms, &patience).next().is_none() || !self.node.takes_proposals() {
+            return;
+        }
+        shared.wants_survey.notify_one();
+        if let Some((successor, reason)) = policy::successor(&symptoms, &self.peers(now), &patience) {
+            let took = faster_wal.map_or(symptoms.write_age, |(_, took)| took);
+            self.hand_over(successor, reason, took);
+        }
+    }
+
+    fn peers(&self, now: MonoTime) -> Vec<Peer> {
+        let (findings, last) = (self.context.status.health.findings(), self.node.last_index());
+        let voters = self.node.progress().into_iter().filter(|peer| !peer.is_learner && peer.id != self.context.own);
+        let peers = voters.filter(|peer| peer.is_active).map(|peer| Peer {
+            id: peer.id,
+            has_committed: peer.matched >= self.raft_status.committed,
+            has_all: peer.matched >= last,
+            told: findings
+                .peers
+                .get(&peer.id)
+                .map(|(asked_at, fitness)| (*fitness, now - *asked_at))
+                .filter(|(_, age)| *age < self.context.limits.request_timeout),
+        });
+        peers.collect()
+    }
+
+    /// `write_took` is the time of the WAL's write, if that is the reason.
+    fn hand_over(&mut self, successor: MemberId, reason: Reason, write_took: Duration) {
+        let why = match reason {
+            Reason::WalHangs => {
+                mark!("leader_with_a_hanging_disk_lets_go");
+                "a write of the log hangs"
+            }
+            Reason::CannotApply => {
+                mark!("leader_that_cannot_apply_lets_go");
+                "this member cannot apply entries"
+            }
+            Reason::NoRoom => "this member's disk is nearly full",
+            Reason::Damaged => "this member's database is damaged",
+            Reason::SlowWal => "this member's disk is much slower than the others'",
+        };
+        tracing::warn!(
+            local_member_id = %self.context.own,
+            transferee_member_id = %successor,
+            stalled_ms = (reason == Reason::WalHangs).then_some(write_took.as_millis()),
+            took = (reason == Reason::SlowWal).then(|| tracing::field::display(GoDuration::from(write_took))),
+            "{why}: leadership is handed over"
+        );
+        self.node.transfer_leader(successor);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn at(secs: u32) -> MonoTime {
+        MonoTime::from_nanos(0) + secs * SECOND
+    }
+
+    #[test]
+    fn the_pause_doubles_with_each_change_of_leader_and_ends_after_five_quiet_minutes() {
+        let mut record = HealthRecord::default();
+        let pause =
+            |record: &HealthRecord, from| (from..).take_while(|secs| record.is_pausing(at(*secs), SECOND)).count();
+        let pauses = [0, 1, 2, 3, 4, 5, 6, 310].map(|secs| {
+            record.on_new_leader(at(secs));
+            pause(&record, secs)
+        });
+        assert_eq!(pauses, [0, 4, 8, 16, 32, 64, 64, 0]);
+    }
+
+    #[test]
+    fn a_lag_is_remembered_until_the_end_of_the_next_period() {
+        let mut record = HealthRecord::default();
+        let worst = [(0, 0), (9, 3), (10, 1), (19, 0), (20, 0), (30, 0)]
+            .map(|(secs, lag_secs)| record.worst_lag(at(secs), lag_secs * SECOND, SECOND).as_secs());
+        assert_eq!(worst, [0, 3, 3, 3, 1, 0]);
+    }
+}
