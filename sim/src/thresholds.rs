@@ -51,6 +51,7 @@ const fn of_all(name: &'static str, least: u64, most: u64) -> Threshold {
 
 /// Every threshold. A test compares this list with the sources.
 pub const ALL: &[Threshold] = &[
+    of_member("answer-read-pieces", 1, 4),
     of_member("apply-gap", 20, 5000),
     of_member("apply-messages", 1, 64),
     of_member("apply-queue-bytes", 16 << 10, 4 << 20),
@@ -67,6 +68,7 @@ pub const ALL: &[Threshold] = &[
     of_member("compaction-keys-per-row", 1, 10),
     of_member("compaction-round-rows", 1, 1000),
     of_member("encode-at-once-bytes", 100, 64 << 10),
+    of_member("few-listed-keys", 0, 20),
     of_member("forwarded-bytes", 64 << 10, 16 << 20),
     of_member("forwarded-messages", 2, 4096),
     of_member("gathered-bytes", 100, 64 << 10),
@@ -124,6 +126,7 @@ pub const ALL: &[Threshold] = &[
     of_member("trim-bytes", 0, 16 << 10),
     of_member("trim-delay", 0, 5_000_000),
     of_member("trim-step-bytes", 4 << 10, 256 << 10),
+    of_member("turn-bytes", 100, 64 << 10),
     of_all("v2-history-indexes", 5, 1000),
     of_member("v2-recent-bytes", 500, 64 << 10),
     of_member("v2-watch-events", 1, 100),
@@ -132,6 +135,7 @@ pub const ALL: &[Threshold] = &[
     of_member("watch-fragment-bytes", 100, 2 << 20),
     of_member("watch-long-cursors", 1, 3),
     of_member("watch-near-revisions", 1, 1000),
+    of_member("watch-previous-reads", 0, 8),
     of_member("watch-requests-at-once", 1, 16),
     of_member("watch-shared-bytes", 100, 4 << 10),
 ];

@@ -14,10 +14,14 @@ fn the_same_seed_gives_the_same_exam() {
 
 #[test]
 fn exams_find_their_seeded_bugs() {
-    let has_bugs = |seed: &u64| ["limits", "outage", "top", "corruption"].contains(&exams::of_seed(*seed).0);
+    let has_bugs = |seed: &u64| match exams::of_seed(*seed).0 {
+        // A seed plays only one of its five parts.
+        "crowds" => true,
+        name => *seed < 200 && ["limits", "outage", "top", "corruption"].contains(&name),
+    };
     for bug in bugs::ALL.iter().filter(|bug| bug.checker == EXAM) {
         let is_caught = |seed| !examine(&Options { bug: Some(bug.name), ..Options::new(seed) }).is_good();
-        assert!((0..200).filter(has_bugs).any(is_caught), "no exam finds {}", bug.name);
+        assert!((0..800).filter(has_bugs).any(is_caught), "no exam finds {}", bug.name);
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod bench;
 mod corruption;
+mod crowds;
 mod damage;
 pub mod failover;
 mod growth;
@@ -59,6 +60,7 @@ pub static ALL: &[(&str, Exam)] = &[
     ("damage", |world, log| Box::pin(damage::sit(world, log))),
     ("peers", |world, log| Box::pin(peers::sit(world, log))),
     ("mending", |world, log| Box::pin(mending::sit(world, log))),
+    ("crowds", |world, _| Box::pin(crowds::sit(world))),
 ];
 
 /// The exam of a seed. Seeds take the exams in turn, so that a few seeds are enough for all of them.

@@ -83,12 +83,12 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("invalid access for user on key", "", &["v2_users"]),
     ("rejecting HTTP request to prevent DNS rebinding attacks", "", &["pages"]),
     // Requests.
-    ("request stats", "logs outage times", &["limits members failover"]),
-    ("apply request took too long", "outage", &["limits failover"]),
+    ("request stats", "logs outage times", &["limits members failover", "crowds"]),
+    ("apply request took too long", "outage", &["limits failover", "crowds"]),
     ("v2 response error", "outage", &[]),
     ("failed to receive lease keepalive request", "protocols", &[]),
     ("failed to receive watch request", "protocols", &[]),
-    ("dropped the response to a client that reads too slowly", "", &["limits"]),
+    ("dropped the response to a client that reads too slowly", "", &["limits crowds"]),
     ("too many connections", "", &["limits"]),
 ];
 

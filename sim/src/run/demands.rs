@@ -14,6 +14,8 @@ use crate::world::cluster::Depth;
 pub const MARKS: &[&str] = &[
     "alarm_of_a_removed_member_taken_back",
     "answer_read_after_its_entry",
+    "answer_read_as_it_is_sent",
+    "answer_takes_a_turn",
     "append_dropped_for_a_full_queue",
     "applied_in_slices",
     "archive_backlog_overflows",
@@ -87,6 +89,7 @@ pub const MARKS: &[&str] = &[
     "snapshot_installed",
     "snapshot_synced_on_its_way",
     "space_given_back",
+    "stream_reads_previous_values",
     "tls_handshake",
     "v2_key_expired",
     "v2_removal_in_slices",

@@ -16,7 +16,7 @@ use crate::calls::call_span::CallSpan;
 use crate::calls::messages::{Chunk, Messages};
 use crate::grpc::compression::CompressedBody;
 use crate::grpc::frame::PREFIX_BYTES;
-use crate::limits::large_answer::{self, LargeAnswer};
+use crate::limits::large_answer::LargeAnswer;
 use crate::limits::stream_pieces::BodyInPieces;
 use crate::metrics::MeteredCall;
 
@@ -37,6 +37,8 @@ pub enum ApiBody {
     LargePlain(LargeAnswer),
     /// A large message of a unary call, with its prefix. A trailer with the status follows.
     LargeMessage(LargeAnswer),
+    /// A large body of a plain HTTP response whose length is not known. It breaks off at an error.
+    LongPlain(Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>),
     /// The message was sent, and the trailer for success remains.
     WentWell,
     /// The messages of a streaming call as they become ready. A trailer with the status follows.
@@ -99,14 +101,31 @@ impl Body for ApiBody {
             ApiBody::Empty => return Poll::Ready(None),
             ApiBody::Plain(text) => (Frame::data(text), ApiBody::Empty),
             ApiBody::Message(message) => (Frame::data(message), ApiBody::WentWell),
-            ApiBody::LargePlain(mut answer) => match answer.next() {
-                Some(piece) => (Frame::data(piece), ApiBody::LargePlain(answer)),
-                None => return Poll::Ready(None),
+            ApiBody::LargePlain(mut answer) => match answer.poll_next(context) {
+                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargePlain(answer)),
+                Poll::Ready(_) => return Poll::Ready(None),
+                Poll::Pending => {
+                    *this = ApiBody::LargePlain(answer);
+                    return Poll::Pending;
+                }
             },
-            ApiBody::LargeMessage(mut answer) => match answer.next() {
-                Some(piece) if answer.left_bytes() == 0 => (Frame::data(piece), ApiBody::WentWell),
-                Some(piece) => (Frame::data(piece), ApiBody::LargeMessage(answer)),
-                None => (Frame::trailers(trailers_of(&large_answer::dropped())), ApiBody::Empty),
+            ApiBody::LargeMessage(mut answer) => match answer.poll_next(context) {
+                Poll::Ready(Some(Ok(piece))) if answer.left_bytes() == 0 => (Frame::data(piece), ApiBody::WentWell),
+                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargeMessage(answer)),
+                Poll::Ready(Some(Err(failure))) => (Frame::trailers(trailers_of(&failure)), ApiBody::Empty),
+                Poll::Ready(None) => (Frame::trailers(went_well()), ApiBody::Empty),
+                Poll::Pending => {
+                    *this = ApiBody::LargeMessage(answer);
+                    return Poll::Pending;
+                }
+            },
+            ApiBody::LongPlain(mut text) => match text.as_mut().poll_next(context) {
+                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LongPlain(text)),
+                Poll::Ready(_) => return Poll::Ready(None),
+                Poll::Pending => {
+                    *this = ApiBody::LongPlain(text);
+                    return Poll::Pending;
+                }
             },
             ApiBody::WentWell => (Frame::trailers(went_well()), ApiBody::Empty),
             ApiBody::Stream(mut stream) => match stream.poll_next(context) {
@@ -153,6 +172,7 @@ impl Body for ApiBody {
             ApiBody::LargePlain(answer) => answer.left_bytes() == 0,
             ApiBody::Message(_)
             | ApiBody::LargeMessage(_)
+            | ApiBody::LongPlain(_)
             | ApiBody::WentWell
             | ApiBody::Stream(_)
             | ApiBody::Lines(_)
@@ -169,6 +189,7 @@ impl Body for ApiBody {
             ApiBody::Empty => SizeHint::with_exact(0),
             ApiBody::Message(_)
             | ApiBody::LargeMessage(_)
+            | ApiBody::LongPlain(_)
             | ApiBody::WentWell
             | ApiBody::Stream(_)
             | ApiBody::Lines(_)

@@ -28,6 +28,7 @@
 //!   clients require one.
 //! - `memory_budget` limits the memory for large messages. `arrival` receives requests within it, `large_answer` sends
 //!   responses, and `pace` finds clients that are too slow for either. `elements` limits the lists in a request.
+//! - `listing` chooses the rows of a large response, in its turn (`turns`). They are read as they are sent (`unread`).
 //! - `request_body` and `whole_body` read requests to their end.
 //! - `metrics` and `call_counters` count calls. `timed_read` and `request_stats` log slow ones.
 //! - `top` counts who uses which keys. `spans` and `call_span` describe calls for traces.

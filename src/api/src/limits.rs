@@ -6,3 +6,5 @@ pub(crate) mod large_answer;
 pub(crate) mod memory_budget;
 pub(crate) mod pace;
 pub(crate) mod stream_pieces;
+pub(crate) mod turns;
+pub(crate) mod unread;

@@ -7,6 +7,7 @@ pub(crate) mod concurrency;
 pub(crate) mod grpc_health;
 pub(crate) mod kv;
 pub(crate) mod lease;
+pub(crate) mod listing;
 pub(crate) mod maintenance;
 pub(crate) mod proposal;
 pub(crate) mod reflection;

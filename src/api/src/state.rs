@@ -19,7 +19,7 @@ use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_store::ReadError;
 use quorate_traces::{Span, Tracer};
 use quorate_types::Error;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::calls::deadline::Deadline;
 use crate::calls::leader_watch::{LeaderLost, LeaderWatch};
@@ -27,6 +27,7 @@ use crate::calls::method::Method;
 use crate::errors;
 use crate::limits::elements;
 use crate::limits::memory_budget::MemoryBudget;
+use crate::limits::turns::Turns;
 use crate::metrics::Metrics;
 use crate::pages::access::Access;
 use crate::pages::recent_calls::RecentCalls;
@@ -163,6 +164,7 @@ pub struct ApiState {
     pub(crate) requests: MemoryBudget,
     pub(crate) answers: MemoryBudget,
     pub(crate) streams: MemoryBudget,
+    pub(crate) turns: Turns,
     pub(crate) access: Access,
     pub(crate) has_certificate_users: bool,
     pub(crate) leader_watch: LeaderWatch,
@@ -189,6 +191,7 @@ impl Api {
         let (requests, answers, streams) = (budget(), budget(), budget());
         let server = ApiState {
             started: rt.wall_now(),
+            turns: Turns::new(&rt),
             cluster_id_header: member.cluster_id().to_string().try_into().expect("hex digits are valid"),
             elements_max: elements::most(member.config().max_txn_ops),
             rt,
@@ -296,19 +299,9 @@ impl Api {
         Deadline::after(&self.rt, &self.member, method, limit)
     }
 
-    /// The gRPC status for a failed read. If the read found damaged data, the member is told, and the status describes
-    /// the damage, because none of etcd's errors could name the damaged file.
+    /// See [`errors::read_failed`].
     pub(crate) fn read_failed(&self, failure: ReadError) -> Status {
-        match failure {
-            ReadError::Refused(error) => errors::status(error),
-            ReadError::Closed(_) => errors::status(Error::Stopped),
-            ReadError::Damaged(damage) => {
-                self.member.fail_in("a read", &damage);
-                // With this code a client repeats its read at another member.
-                let has_copies = damage.is_damage() && self.member.view().members().len() > 1;
-                Status::new(if has_copies { Code::Unavailable } else { Code::DataLoss }, damage.to_string())
-            }
-        }
+        errors::read_failed(&self.member, failure)
     }
 
     /// Completes the header of a response: the ids of cluster and member, the term, and the revision if the handler has

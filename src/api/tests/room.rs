@@ -29,6 +29,12 @@ fn narrow(config: &mut MemberConfig, _: &mut ApiOptions) {
     config.inflight_bytes_max = 1 << 20;
 }
 
+/// A response reserves memory for one large value at a time. Only one such reservation fits.
+fn tight(config: &mut MemberConfig, options: &mut ApiOptions) {
+    narrow(config, options);
+    config.inflight_bytes_max = 150 << 10;
+}
+
 fn framed(request: &impl Message) -> Bytes {
     let mut framed = BytesMut::new();
     framed.put_u8(0);
@@ -73,7 +79,7 @@ async fn fill(served: &ServedMember) {
 
 #[test]
 fn a_large_response_waits_until_earlier_ones_are_sent() {
-    with_member(narrow, 1, async |served| {
+    with_member(tight, 1, async |served| {
         fill(served).await;
         let service = &served.service;
         let first = range(service, 0).await.unwrap();
@@ -104,7 +110,7 @@ fn the_default_budget_allows_a_hundred_large_responses() {
 
 #[test]
 fn a_client_that_does_not_read_loses_its_response_when_others_need_the_memory() {
-    with_member(narrow, 1, async |served| {
+    with_member(tight, 1, async |served| {
         fill(served).await;
         let unread = range(&served.service, 0).await.unwrap();
         assert_eq!(rows(range(&served.service, 0).await.unwrap()).await, 1 + VALUES);
@@ -125,24 +131,22 @@ fn a_read_that_fits_beside_an_unread_response_does_not_disturb_it() {
 }
 
 #[test]
-fn a_response_larger_than_the_budget_reserves_all_of_it() {
-    let tight = |config: &mut MemberConfig, options: &mut ApiOptions| {
-        narrow(config, options);
-        config.inflight_bytes_max = 200 << 10;
-    };
-    with_member(tight, 1, async |served| {
+fn responses_that_together_exceed_the_budget_are_sent_side_by_side() {
+    with_member(narrow, 1, async |served| {
         fill(served).await;
-        let first = range(&served.service, 0).await.unwrap();
-        let mut second = Box::pin(range(&served.service, 2));
-        served.expect_waiting(&mut second).await;
-        assert_eq!(rows(first).await, 1 + VALUES);
-        assert_eq!(rows(second.await.unwrap()).await, 2);
+        let mut unread = Vec::new();
+        for _ in 0..3 {
+            unread.push(range(&served.service, 0).await.unwrap());
+        }
+        for response in unread {
+            assert_eq!(rows(response).await, 1 + VALUES);
+        }
     });
 }
 
 #[test]
 fn a_large_response_to_a_transaction_waits_too() {
-    with_member(narrow, 1, async |served| {
+    with_member(tight, 1, async |served| {
         fill(served).await;
         let all = RangeRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
         let op = RequestOp { request: Some(request_op::Request::RequestRange(all)) };
@@ -225,7 +229,7 @@ fn a_call_that_waits_for_a_lock_takes_no_memory_from_others() {
 
 #[test]
 fn a_write_is_answered_even_if_no_memory_is_free() {
-    with_member(narrow, 1, async |served| {
+    with_member(tight, 1, async |served| {
         fill(served).await;
         let _taken = range(&served.service, 0).await.unwrap();
         // While the other response is kept, there is not enough memory for this one.

@@ -327,7 +327,7 @@ fn shutdown_cuts_off_a_websocket_that_does_not_end_in_time() {
 #[test]
 fn a_large_response_is_one_message_unless_its_client_is_in_the_way_of_others() {
     with_member(
-        |config, _| config.inflight_bytes_max = 4 << 20,
+        |config, _| config.inflight_bytes_max = 1 << 20,
         2,
         async |served| {
             // More than the buffers of a socket take.

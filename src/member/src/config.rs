@@ -144,6 +144,8 @@ pub struct MemberConfig {
     pub max_request_bytes: usize,
     /// The most bytes of large requests that may be under way, and also of large answers. etcd has no such limit.
     pub inflight_bytes_max: usize,
+    /// The memory that the process may use, if it has a limit. [`MemberConfig::fit_into_memory`] sets it.
+    pub memory_limit_bytes: Option<usize>,
     /// The most operations in each list of a transaction.
     pub max_txn_ops: usize,
     /// The most learners in the cluster.
@@ -244,6 +246,7 @@ impl MemberConfig {
             quota_bytes: Some(2 * 1024 * 1024 * 1024),
             max_request_bytes: 1_572_864,
             inflight_bytes_max: 256 << 20,
+            memory_limit_bytes: None,
             max_txn_ops: 128,
             max_learners: 1,
             initial_corrupt_check: false,
@@ -330,6 +333,32 @@ impl MemberConfig {
     pub fn lease_ttl_min_secs(&self) -> i64 {
         let ticks = 3 * self.election_ticks() as u64 / 2;
         i64::try_from((ticks * self.heartbeat_ms).div_ceil(1000)).unwrap_or(i64::MAX)
+    }
+
+    /// Lowers each limit on memory to its share of `limit_bytes`.
+    ///
+    /// Each kind of use has a share of its own, so that clients that do not read cannot stop writes. The shares add up to
+    /// about half of the limit. The rest is for the key index, connections, copies in passing and the allocator.
+    pub fn fit_into_memory(&mut self, limit_bytes: usize) {
+        self.memory_limit_bytes = Some(limit_bytes);
+        // A start holds all entries after the last snapshot record in memory. They are at most half of `wal_bytes_max`.
+        self.wal_bytes_max = self.wal_bytes_max.min(limit_bytes as u64 / 2);
+        self.wal_segment_bytes = self.wal_segment_bytes.min((limit_bytes as u64 / 16).next_multiple_of(1 << 20));
+        let watches = &mut self.watch_limits;
+        for (bytes, part) in [
+            // Three times: for requests, for answers and for streams.
+            (&mut self.inflight_bytes_max, 16),
+            (&mut self.cache_bytes, 8),
+            (&mut self.pending_bytes_max, 16),
+            (&mut self.log_memory_bytes, 32),
+            (&mut watches.held_bytes_max, 16),
+            // Parts of the line above.
+            (&mut watches.stream_bytes_max, 128),
+            (&mut watches.answer_bytes_max, 1024),
+            (&mut watches.step_bytes_max, 1024),
+        ] {
+            *bytes = (limit_bytes / part).min(*bytes);
+        }
     }
 
     /// The settings of the member's database.

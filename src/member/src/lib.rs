@@ -44,6 +44,7 @@ mod metrics;
 pub mod offline;
 mod parts;
 mod peers;
+mod queue;
 mod raft_loop;
 mod readers;
 mod start;
@@ -84,6 +85,7 @@ pub use metrics::{Metrics, Operation, RequestTimes};
 pub use peers::append_traffic::AppendRate;
 pub use peers::peer_http;
 pub use peers::peer_statistics::{FollowerStatistics, PeerStatistics};
+pub use queue::{Place, Queue, Ticket};
 pub use quorate_raft::transport::{PEER_LIMIT_MIN, PeerLimits, RoundTrips};
 pub use quorate_store::v2::V2Watcher;
 pub use raft_loop::held::REQUEST_BYTES_MAX;
@@ -242,6 +244,14 @@ impl Member {
         self.parts.proposer.propose_in(None, request)
     }
 
+    /// As [`Member::propose_boxed`], but leaves it to the caller to read the rows that the answer lacks.
+    pub fn propose_unread(
+        &self,
+        request: Box<InternalRaftRequest>,
+    ) -> impl Future<Output = Result<(Response, Option<Box<quorate_store::UnreadAnswer>>), Error>> + Send {
+        self.parts.proposer.propose_unread(None, request)
+    }
+
     /// Waits until [`Member::view`] shows every write that any member acknowledged before the call.
     ///
     /// # Errors
@@ -266,6 +276,21 @@ impl Member {
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
         self.parts.readers.run(length, read).await
+    }
+
+    /// As [`Member::on_reader`], for a client's work. If all workers are busy, it waits as `ticket` says.
+    pub async fn on_reader_for<T: Send + 'static>(
+        &self,
+        ticket: Ticket,
+        length: ReadLength,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.parts.readers.run_for(ticket, length, read).await
+    }
+
+    /// The handle through which the store is read.
+    pub fn store_reader(&self) -> &quorate_store::StoreReader {
+        &self.parts.core.reader
     }
 
     /// Opens a stream of watches on the reactor that calls this.
@@ -313,6 +338,23 @@ impl Member {
     ) -> Result<quorate_store::v2::Event, quorate_store::v2::Error> {
         let _ = is_sorted;
         self.parts.v2.get(path, is_recursive)
+    }
+
+    /// As [`Member::v2_get`], but leaves the content of a directory to the returned walk.
+    ///
+    /// # Errors
+    /// The key does not exist.
+    pub fn v2_begin_get(
+        &self,
+        path: &str,
+        is_recursive: bool,
+    ) -> Result<(quorate_store::v2::Event, Option<quorate_store::v2::V2Listing>), quorate_store::v2::Error> {
+        self.parts.v2.begin_get(path, is_recursive)
+    }
+
+    /// Reports that a walk through a directory has failed. Returns the error for the client.
+    pub fn v2_walk_failed(&self, error: StoreError) -> quorate_store::v2::Error {
+        self.parts.v2.refusal(quorate_store::v2::V2ReadError::Store(error))
     }
 
     /// True if clients of the v2 API have to log in, by this member's own state. It is cheaper than a read of the v2

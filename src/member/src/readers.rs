@@ -6,14 +6,16 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_runtime::spawn::{Report, Worker};
-use quorate_runtime::sync::{Semaphore, oneshot};
+use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, tunable};
 use quorate_types::Error;
 
+use crate::queue::{Queue, Ticket};
+
 /// Short reads mainly wait for the disk, which serves many at once.
 const SHORT_WORKERS: usize = 16;
-/// Long reads mainly take the processor.
-const LONG_WORKERS: usize = 4;
+/// Long reads mainly take the processor. The API lets four very long ones begin at a time, so two workers remain.
+const LONG_WORKERS: usize = 6;
 
 /// How much a read may have to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,22 +48,32 @@ impl Readers {
         length: ReadLength,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        if length == ReadLength::Short { &self.short } else { &self.long }.run(read).await
+        self.run_for(Ticket::default(), length, read).await
+    }
+
+    /// Runs `read` on a worker. If all are busy, it waits as `ticket` says.
+    pub async fn run_for<T: Send + 'static>(
+        &self,
+        ticket: Ticket,
+        length: ReadLength,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        if length == ReadLength::Short { &self.short } else { &self.long }.run_for(ticket, read).await
     }
 }
 
-/// Workers that each run one job at a time. Callers wait in order for a free one.
+/// Workers that each run one job at a time. Callers wait in a [`Queue`] for a free one.
 pub struct WorkerPool {
     rt: Rt,
     name: &'static str,
-    places: Arc<Semaphore>,
+    places: Queue,
     idle: Mutex<Vec<Arc<dyn Worker>>>,
 }
 
 impl WorkerPool {
     /// A pool of at most `count` threads with this name.
     pub fn new(rt: &Rt, name: &'static str, count: usize) -> Arc<Self> {
-        Arc::new(Self { rt: rt.clone(), name, places: Arc::new(Semaphore::new(count)), idle: Mutex::default() })
+        Arc::new(Self { rt: rt.clone(), name, places: Queue::new(rt, count), idle: Mutex::default() })
     }
 
     /// Runs `job`. If the caller stops waiting after the job has begun, the job keeps its worker until it ends.
@@ -72,7 +84,15 @@ impl WorkerPool {
         self: &Arc<Self>,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let place = Arc::clone(&self.places).acquire_owned().await.expect("the semaphore is never closed");
+        self.run_for(Ticket::default(), job).await
+    }
+
+    async fn run_for<T: Send + 'static>(
+        self: &Arc<Self>,
+        ticket: Ticket,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let place = self.places.enter(ticket, 1).await;
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let worker = idle.unwrap_or_else(|| self.rt.worker(self.name));
         let (pool, own, (reply, answer)) = (Arc::clone(self), Arc::clone(&worker), oneshot::channel());

@@ -23,6 +23,9 @@ use crate::metrics::Metrics;
 use crate::readers::{ReadLength, Readers};
 use crate::stopping::StopSignal;
 
+/// The number of reactors does not make a step smaller than this.
+const STEP_BYTES_MIN: usize = 64 << 10;
+
 /// The hubs of all reactors. Cheap to clone.
 #[derive(Clone)]
 pub struct WatchHubs {
@@ -52,9 +55,15 @@ impl WatchHubs {
     /// Makes a hub for each reactor, without watchers.
     pub fn new(rt: &Rt, limits: WatchLimits, metrics: &Metrics) -> Self {
         let watched = Arc::new(AtomicUsize::new(0));
+        // All hubs may take a step at once, beyond the limit that they share.
+        let step_bytes_max =
+            (limits.held_bytes_max / rt.reactor_count()).max(STEP_BYTES_MIN).min(limits.step_bytes_max);
+        let limits = WatchLimits { step_bytes_max, ..limits };
+        let first = WatchHub::new(limits);
         let hub = |_| {
-            let mut hub = WatchHub::new(limits);
+            let mut hub = first.sibling();
             hub.hand_out_reads();
+            hub.leave_previous_unread();
             let state = HubState { hub, bells: BTreeMap::new(), counted: WatchCounts::default() };
             Arc::new(ReactorHub {
                 state: Mutex::new(state),
@@ -237,7 +246,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Moves waiting answers into `taken`, in order, until there are `answers_max` or they have `bytes_max` bytes.
+    /// Moves waiting answers into `taken`, in order, until there are `answers_max` or they have `bytes_max` bytes. Their
+    /// events may lack previous values, which [`StoreReader::list_previous`] finds.
     pub fn take(&self, answers_max: usize, bytes_max: usize, taken: &mut Vec<WatchAnswer>) {
         self.hub.with(|state| {
             state.hub.take(self.id, answers_max, bytes_max, taken);

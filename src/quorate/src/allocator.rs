@@ -4,12 +4,20 @@
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Settings that jemalloc reads before `main`. They make profiling of the heap possible; sampling begins with
-/// [`profile::start`](crate::profile::start).
+/// Settings that jemalloc reads before `main`. By default it keeps free memory in four arenas for each core, and an arena
+/// whose threads are idle never gives it back. So there are few arenas, and a thread empties them.
+macro_rules! settings {
+    ($more:literal) => {
+        concat!("narenas:8,background_thread:true,max_background_threads:1,dirty_decay_ms:2000", $more, "\0").as_bytes()
+    };
+}
+
+/// The further settings make profiling of the heap possible; sampling begins with `profile::start`.
+const TEXT: &[u8] = if cfg!(feature = "profile") { settings!(",prof:true,prof_active:false") } else { settings!("") };
+
 // SAFETY: jemalloc declares this symbol, with this build's prefix, as a `const char *` to a text that ends with a zero
 // byte. This static has that layout, and nothing writes to it.
-#[cfg(feature = "profile")]
 #[allow(unsafe_code)]
 #[used]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static SETTINGS: &[u8; 28] = b"prof:true,prof_active:false\0";
+static SETTINGS: &[u8; TEXT.len()] = TEXT.first_chunk().expect("it has its own length");

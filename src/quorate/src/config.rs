@@ -41,6 +41,10 @@ const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 
 /// Longest election timeout; etcd refuses longer ones as useless (etcd `server/embed/config.go`).
 const ELECTION_MS_MAX: u64 = 50_000;
+/// A lower `--memory-limit-bytes` was meant in another unit.
+const MEMORY_LIMIT_BYTES_MIN: i64 = 32 << 20;
+/// Each reactor is a thread, and has descriptors of its own.
+const REACTORS_MAX: u64 = 1024;
 /// etcd's default quota of the database.
 const QUOTA_BYTES_DEFAULT: u64 = 2 * 1024 * 1024 * 1024;
 /// Quotas above this get etcd's warning.
@@ -85,6 +89,8 @@ pub struct Config {
     pub server: ServerConfig,
     /// The local address for connections to peers; `None` lets the kernel choose.
     pub connects_from: Option<IpAddr>,
+    /// The number of reactors; `None` lets the machine decide.
+    pub reactors: Option<usize>,
     /// Whether to keep the process's memory from being swapped out.
     pub locks_memory: bool,
     /// Every feature gate, and whether it is on.
@@ -213,10 +219,15 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     member.snapshot_catchup_entries = settings.uint("snapshot-catchup-entries");
     member.quota_bytes = quota(settings.int("quota-backend-bytes"));
     member.max_request_bytes = request_bytes(settings.uint("max-request-bytes"));
-    member.inflight_bytes_max = match settings.uint("max-inflight-bytes") {
-        0 => usize::MAX,
-        bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
-    };
+    if let Some(limit_bytes) = memory_limit(settings.int("memory-limit-bytes"))? {
+        member.fit_into_memory(limit_bytes);
+    }
+    if settings.is_given("max-inflight-bytes") {
+        member.inflight_bytes_max = match settings.uint("max-inflight-bytes") {
+            0 => usize::MAX,
+            bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+        };
+    }
     member.max_txn_ops = usize::try_from(settings.uint("max-txn-ops")).unwrap_or(usize::MAX);
     member.max_learners = usize::try_from(settings.int("max-learners")).unwrap_or(0);
     member.initial_corrupt_check = settings.gate(INITIAL_CORRUPT_CHECK);
@@ -295,6 +306,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     Ok(Config {
         server,
         connects_from: settings.gate(SET_MEMBER_LOCAL_ADDR).then(|| local_address(&advertise_peer)).flatten(),
+        reactors: reactors(settings.uint("reactors"))?,
         locks_memory: settings.bool("memory-mlock"),
         gates: settings.all_gates().collect(),
         // etcd also serves profiles if the log level is `debug`.
@@ -302,6 +314,31 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
         converts: settings.bool("convert"),
         proxy: ProxyConfig::read(settings),
     })
+}
+
+/// Reads `--memory-limit-bytes`.
+fn memory_limit(given: i64) -> Result<Option<usize>, String> {
+    let bytes = match given {
+        0 => crate::cgroup::memory_limit_bytes(),
+        -1 => None,
+        MEMORY_LIMIT_BYTES_MIN.. => Some(given.unsigned_abs()),
+        _ => {
+            return Err(format!(
+                "--memory-limit-bytes={given} is too low: give at least {MEMORY_LIMIT_BYTES_MIN} bytes, 0 for the limit of \
+                 the cgroup, or -1 for no limit"
+            ));
+        }
+    };
+    Ok(bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX)))
+}
+
+/// Reads `--reactors`.
+fn reactors(given: u64) -> Result<Option<usize>, String> {
+    match given {
+        0 => Ok(None),
+        1..=REACTORS_MAX => Ok(Some(given as usize)),
+        _ => Err(format!("--reactors={given} is too high: give at most {REACTORS_MAX}")),
+    }
 }
 
 /// Reads the flags for traces. The error has etcd's text, with its spelling.

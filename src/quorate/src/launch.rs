@@ -13,6 +13,9 @@ use crate::config::Config;
 use crate::data_dir::{self, DataDirContent};
 use crate::{descriptors, server_metrics, urls, version};
 
+/// By default there is at most one reactor for so many bytes of the memory limit: each has buffers and a watch hub.
+const REACTOR_BYTES: usize = 32 << 20;
+
 /// Converts the data directory if that is due, and tells what it holds. The error has the failed step and the reason.
 pub fn prepare_data_dir(config: &Config) -> Result<DataDirContent, (&'static str, String)> {
     convert(config).map_err(|error| ("cannot convert the data directory", error))?;
@@ -34,7 +37,9 @@ pub fn prepare_data_dir(config: &Config) -> Result<DataDirContent, (&'static str
 
 /// The options of the runtime for a server.
 pub fn runtime_options(config: &Config) -> RuntimeOptions {
-    RuntimeOptions { reactors: cores() + 1, source: config.connects_from }
+    let limit_bytes = config.server.member.memory_limit_bytes.unwrap_or(usize::MAX);
+    let reactors = config.reactors.unwrap_or_else(|| (cores() + 1).min(limit_bytes / REACTOR_BYTES).max(2));
+    RuntimeOptions { reactors, source: config.connects_from }
 }
 
 /// Binds the listeners, and logs the settings.
@@ -108,6 +113,10 @@ fn log_start(rt: &Rt, config: &ServerConfig, found: DataDirContent) {
         .with("initial-cluster-state", member.initial_cluster_state.name())
         .with("initial-cluster-token", member.initial_cluster_token.as_str())
         .with("quota-backend-bytes", member.quota_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)))
+        .with(
+            "memory-limit-bytes",
+            member.memory_limit_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
+        )
         .with("max-txn-ops", member.max_txn_ops)
         .with("max-request-bytes", member.max_request_bytes)
         .with("max-concurrent-streams", config.connections.max_concurrent_streams)

@@ -1,6 +1,7 @@
 //! From settings to a started server: the part of the program `quorate` that the fuzzer and the crate `quorate-embed`
 //! call, too. **To run Quorate inside your own program, see the crate [`quorate`](../quorate/index.html).** Linux only.
 
+mod cgroup;
 #[doc(hidden)]
 pub mod config;
 #[doc(hidden)]

@@ -97,6 +97,7 @@ pub use job::{Job, JobOutcome};
 pub use lease::Grant;
 pub use membership::{Member, Membership};
 pub use mvcc::lookahead::{EntryRead, EntryReadOutcome};
+pub use mvcc::row_list::{AnswerMut, KeyAnswer, ListCost, RowList};
 pub use mvcc::txn::is_read_only;
 pub use mvcc::unread::UnreadAnswer;
 pub use operations::Operations;

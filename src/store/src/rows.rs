@@ -104,15 +104,39 @@ impl DurableRows {
         Ok(encoded)
     }
 
+    /// The length of a row's encoded value. A packed row is not unpacked for that. Another row has to be read, and goes
+    /// to the cache.
+    fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
+        if let Some(encoded) = self.cache.get(revision) {
+            return Ok(encoded.len());
+        }
+        let keep = |encoded: &[u8]| {
+            self.cache.put(revision, &Bytes::copy_from_slice(encoded));
+            encoded.len()
+        };
+        guarded(&self.file, format_args!("reading table key, row {revision}"), || {
+            self.look_up(revision, keep, |packed| Ok(packed.encoded_len))
+        })
+    }
+
     /// Reads a row from the table and verifies its checksum.
     fn read(&self, revision: RowRevision) -> Result<Vec<u8>, StoreError> {
+        self.look_up(revision, <[u8]>::to_vec, |packed| self.unpack(revision, packed))
+    }
+
+    fn look_up<T>(
+        &self,
+        revision: RowRevision,
+        of_plain: impl FnOnce(&[u8]) -> T,
+        of_packed: impl FnOnce(&PackedRow<'_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         let key = format::row_key(revision);
         let value = self.table.get(&key).map_err(|error| self.failed(KEY_TABLE, revision, error))?;
         let value = value.ok_or_else(|| self.damaged(KEY_TABLE, revision, "missing"))?;
         match self.verified(&key, value.value())? {
-            StoredRow::Plain { tombstone: false, encoded } => Ok(encoded.to_vec()),
+            StoredRow::Plain { tombstone: false, encoded } => Ok(of_plain(encoded)),
             StoredRow::Plain { .. } => Err(self.damaged(KEY_TABLE, revision, "a tombstone, not a value")),
-            StoredRow::Packed(packed) => self.unpack(revision, &packed),
+            StoredRow::Packed(packed) => of_packed(&packed),
         }
     }
 
@@ -225,6 +249,11 @@ impl Rows {
     /// The encoded `KeyValue` of a row. The index must refer to it.
     pub(crate) fn get(&self, revision: RowRevision) -> Result<Bytes, StoreError> {
         self.find_pending(revision).map_or_else(|| self.durable.get(revision), Ok)
+    }
+
+    /// The length of the result of [`Rows::get`].
+    pub(crate) fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
+        self.find_pending(revision).map_or_else(|| self.durable.len_of(revision), |encoded| Ok(encoded.len()))
     }
 
     /// The result of [`Rows::get`], if that needs no read of the database.

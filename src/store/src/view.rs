@@ -30,6 +30,7 @@ use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::index::{KeyIndex, KeyRange};
 use crate::mvcc::limits::ReadLimits;
 use crate::mvcc::revision::RowRevision;
+use crate::mvcc::row_list::{ListCost, RowList};
 use crate::mvcc::{KeySnapshot, range, txn};
 use crate::publish::PublishedState;
 use crate::quota;
@@ -176,6 +177,29 @@ impl View {
         self.keys().within(ReadLimits::at_once(room_bytes), |keys| txn::read(keys, request))
     }
 
+    /// Answers a range request, except for the rows in the returned list. Blocks on the disk.
+    pub fn list_range(&self, request: &RangeRequest) -> Result<(RangeResponse, RowList), ReadError> {
+        let mut list = RowList::new(self.rows.clone());
+        Ok((range::list(&self.keys(), request, 0, &mut list)?, list))
+    }
+
+    /// What [`View::list_range`] takes.
+    pub fn range_cost(&self, request: &RangeRequest) -> ListCost {
+        range::cost(&self.keys(), request)
+    }
+
+    /// Answers a read-only transaction, except for the rows in the returned list. Blocks on the disk.
+    pub fn list_txn(&self, request: &TxnRequest) -> Result<(TxnResponse, RowList), ReadError> {
+        let (keys, mut list) = (self.keys(), RowList::new(self.rows.clone()));
+        Ok((txn::read_with(&keys, request, |number, range| range::list(&keys, range, number, &mut list))?, list))
+    }
+
+    /// What [`View::list_txn`] takes at most.
+    pub fn txn_cost(&self, request: &TxnRequest) -> ListCost {
+        let cost = |ops| txn::ranges_of(ops).map(|range| self.range_cost(range)).sum::<ListCost>();
+        std::cmp::max_by_key(cost(&request.success), cost(&request.failure), |cost| cost.memory_bytes)
+    }
+
     /// True if the lease was granted and not revoked.
     pub fn lease_exists(&self, id: LeaseId) -> bool {
         self.leases.get(id).is_some()
@@ -237,6 +261,16 @@ impl View {
     /// [`StoreReader::v2_time`].
     pub fn v2_get(&self, path: &str, is_recursive: bool, now: i64) -> Result<v2::Event, v2::V2ReadError> {
         self.v2.get(path, is_recursive, now)
+    }
+
+    /// As [`View::v2_get`], but leaves the content of a directory to the returned walk.
+    pub fn v2_begin_get(
+        &self,
+        path: &str,
+        is_recursive: bool,
+        now: i64,
+    ) -> Result<(v2::Event, Option<v2::V2Listing>), v2::V2ReadError> {
+        self.v2.begin_get(path, is_recursive, now)
     }
 
     /// Checks a write of the v2 API against this state. A refusal counts in the statistics.
@@ -437,6 +471,13 @@ impl StoreReader {
     pub(crate) fn recent(&self) -> RecentRows {
         let state = self.published.lock();
         RecentRows { revision: state.revision, compacted: state.compacted, rows: state.rows.clone() }
+    }
+
+    /// Lets `list` go of the state from which it was made, if the newest state still has all its rows. An old state keeps
+    /// pending rows in memory, and pages in the file.
+    pub fn renew(&self, list: &mut RowList) {
+        let recent = self.recent();
+        list.move_to(recent.rows, recent.compacted);
     }
 
     /// For each key, the row that it had at the given revision. `None` if the key did not exist then, or if the

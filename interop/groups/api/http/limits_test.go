@@ -126,11 +126,11 @@ func TestABodyThatDoesNotComeCostsNothingAndEnds(t *testing.T) {
 }
 
 func TestClientsThatDoNotReadCostOnlyThemselves(t *testing.T) {
-	m := alone(t, "", "--max-inflight-bytes=33554432")
+	m := alone(t, "", "--max-inflight-bytes=1048576")
 	kv := etcdserverpb.NewKVClient(daemon.Dial(t, m.Endpoint))
 	m.putMegabytes(kv, 20)
 	all := `{"key":"` + b64("k") + `","range_end":"` + b64("l") + `"}`
-	slow := m.connect(m.Endpoint, fmt.Sprintf("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(all), all))
+	slow := m.connect(m.Endpoint, fmt.Sprintf("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(all), all))
 	m.must(slow.SetDeadline(time.Now().Add(patience)))
 	_, err := slow.Read(make([]byte, 1))
 	m.must(err)
@@ -138,7 +138,7 @@ func TestClientsThatDoNotReadCostOnlyThemselves(t *testing.T) {
 	defer cancel()
 	_, err = kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
 	m.must(err)
-	// The connection ends before the announced length, so the client cannot take the part for the whole.
+	// The JSON breaks off, so the client cannot take the part for the whole.
 	if got, err := io.Copy(io.Discard, slow); err != nil || got > 20e6 {
 		t.Errorf("the slow client got %d bytes, %v", got, err)
 	}

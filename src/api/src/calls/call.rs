@@ -29,10 +29,12 @@ use crate::calls::request_stream::RequestStream;
 use crate::errors;
 use crate::grpc::compression::Encoding;
 use crate::grpc::frame::{self, PREFIX_BYTES};
-use crate::grpc::parts;
+use crate::grpc::parts::{self, InParts};
 use crate::grpc::receive::{MessageReader, receive};
 use crate::grpc::respond;
+use crate::limits::large_answer::Content;
 use crate::limits::memory_budget::{Reservation, Reserved};
+use crate::limits::turns::Asker;
 use crate::limits::{elements, large_answer};
 use crate::metrics::MeteredCall;
 use crate::state::{Api, ClientAddress};
@@ -48,6 +50,13 @@ pub struct GrpcCall {
     /// When the client stops waiting, if it has said so.
     pub deadline: Option<Deadline>,
     pub request: Request<RequestBody>,
+}
+
+impl GrpcCall {
+    /// The client, as the queues need it.
+    pub fn asker(&self) -> Asker {
+        Asker { deadline: self.deadline.as_ref().map(Deadline::at), remote: self.remote.clone() }
+    }
 }
 
 /// Completes with the HTTP response of a call.
@@ -83,8 +92,8 @@ where
             let mut metered = metered.with_deadline(deadline.clone());
             let logged = LoggedCall::begin(Arc::clone(&api), method, remote, encoded);
             let answered = match handler(Arc::clone(&api), request).await.map(Into::into) {
-                Ok(answer) if answer.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES) => {
-                    Box::pin(encode_on_worker(&api, answer, logged)).await
+                Ok(answer) if answer.listed.is_some() || is_long(&answer.answer) => {
+                    Box::pin(encode_in_parts(&api, answer, logged)).await
                 }
                 answered => {
                     let encoded = answered.and_then(|answer| api.answers.encode(answer));
@@ -114,24 +123,49 @@ where
     })
 }
 
+/// Runs a unary call whose response may have rows, and so may have to wait in a queue.
+pub fn of_keys<Q, M, F>(
+    call: GrpcCall,
+    learner_may: fn(&Q) -> bool,
+    handler: impl FnOnce(Arc<Api>, Asker, Q) -> F + Send + 'static,
+) -> ResponseFuture
+where
+    Q: Message + Default + 'static,
+    M: Message + 'static,
+    F: Future<Output = Result<Reserved<M>, Status>> + Send + 'static,
+{
+    let asker = call.asker();
+    unary::<_, _, M, _>(call, learner_may, move |api, request| handler(api, asker, request))
+}
+
+fn is_long(answer: &impl Message) -> bool {
+    answer.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES)
+}
+
 /// Returns the size of the message, and the body.
-async fn encode_on_worker<M: Message + 'static>(
+async fn encode_in_parts<M: Message + 'static>(
     api: &Api,
     answer: Reserved<M>,
     logged: LoggedCall,
 ) -> Result<(usize, ApiBody), Status> {
-    let (size_bytes, (answer, reservation)) = (answer.encoded_len(), answer.split());
-    let encode = move || parts::encode(answer).map(|message| (message, reservation));
-    let encoded = api.member.on_reader(ReadLength::Long, encode).await.map_err(errors::status).flatten();
-    logged.end(encoded.as_ref().ok().map(|(message, _)| &message.outline), encoded.as_ref().map_or(0, |_| size_bytes));
-    encoded.map(|(message, reservation)| (size_bytes, large_answer::in_parts(&api.answers, message.parts, reservation)))
+    let Reserved { answer, reservation, listed } = answer;
+    let is_long = is_long(&answer);
+    let encode = move || parts::encode(answer, listed.as_ref().map(|it| &it.rows)).map(|message| (message, listed));
+    let begun = async {
+        let encoded = if is_long { api.member.on_reader(ReadLength::Long, encode).await } else { Ok(encode()) };
+        let (InParts { parts, size_bytes, outline }, listed) = encoded.map_err(errors::status)??;
+        Ok::<_, Status>((Content::of(&api.answers, parts, listed.map(|it| *it)).await?, size_bytes, outline))
+    };
+    let begun = begun.await;
+    logged.end(begun.as_ref().ok().map(|(.., outline)| outline), begun.as_ref().map_or(0, |(_, bytes, _)| *bytes));
+    begun.map(|(content, size_bytes, _)| (size_bytes, large_answer::in_parts(&api.answers, content, reservation)))
 }
 
 /// Runs a call with one request and many responses. `learner_may` says whether a learner may answer the request.
 pub fn server_stream<Q>(
     call: GrpcCall,
     learner_may: fn(&Q) -> bool,
-    handler: fn(Arc<Api>, Q) -> Result<Messages, Status>,
+    handler: impl FnOnce(Arc<Api>, Q) -> Result<Messages, Status> + Send + 'static,
 ) -> ResponseFuture
 where
     Q: Message + Default + 'static,

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue, Request, Response};
-use quorate_proto::etcdserverpb::{DefragmentRequest, RangeResponse, TxnResponse};
+use quorate_proto::etcdserverpb::DefragmentRequest;
 use tonic::Status;
 
 use crate::body::ApiBody;
-use crate::calls::call::{GrpcCall, ResponseFuture, bidi, now, server_stream, unary};
+use crate::calls::call::{GrpcCall, ResponseFuture, bidi, now, of_keys, server_stream, unary};
 use crate::calls::call_span::CallSpan;
 use crate::calls::deadline;
 use crate::calls::method::{CallKind, Method, knows_service};
@@ -89,11 +89,14 @@ fn erase(call: GrpcCall) -> ResponseFuture {
 /// Runs the handler of the method that is called.
 fn answer_method(mut call: GrpcCall) -> ResponseFuture {
     match call.method {
-        Method::Range => unary::<_, _, RangeResponse, _>(call, |range| range.serializable, Api::range_reserved),
-        Method::RangeStream => server_stream(call, never, Api::range_stream),
-        Method::Put => unary(call, never, Api::put),
-        Method::DeleteRange => unary(call, never, Api::delete_range),
-        Method::Txn => unary::<_, _, TxnResponse, _>(call, never, Api::txn_reserved),
+        Method::Range => of_keys(call, |range| range.serializable, Api::range_for),
+        Method::RangeStream => {
+            let asker = call.asker();
+            server_stream(call, never, |api, request| api.range_stream_for(asker, request))
+        }
+        Method::Put => of_keys(call, never, Api::put_for),
+        Method::DeleteRange => of_keys(call, never, Api::delete_range_for),
+        Method::Txn => of_keys(call, never, Api::txn_for),
         Method::Compact => unary(call, never, Api::compact),
         Method::Watch => bidi(call, Api::watch),
         Method::LeaseGrant => unary(call, never, Api::lease_grant),

@@ -60,13 +60,22 @@ impl Api {
 
     /// Proposes `request` and waits for its result. If the call is traced, both moments are events of a span.
     pub(crate) async fn propose_in_span(&self, request: Box<InternalRaftRequest>) -> Result<Response, Status> {
+        self.in_span(request, |request| self.member.propose_boxed(request)).await
+    }
+
+    /// As [`Api::propose_in_span`], with another way to `propose`.
+    pub(crate) async fn in_span<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        request: Box<InternalRaftRequest>,
+        propose: impl FnOnce(Box<InternalRaftRequest>) -> F,
+    ) -> Result<T, Status> {
         let span = self.span.as_ref().map(|call| {
             let span =
                 proposal(&request).map_or_else(|| call.clone(), |(name, attributes)| call.child(name, attributes));
             span.event("Send raft proposal", Vec::new());
             span
         });
-        let result = self.member.propose_boxed(request).await;
+        let result = propose(request).await;
         match (span, &result) {
             (Some(span), Err(error)) if has_no_result(*error) => {
                 span.event("exception", vec![text("exception.message", error.message())]);

@@ -8,7 +8,8 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes, BytesMut};
+use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::Status;
@@ -16,6 +17,7 @@ use tonic::Status;
 use super::json_request;
 use crate::calls::descriptors;
 use crate::calls::method::Method;
+use crate::grpc::frame::PREFIX_BYTES;
 use crate::limits::elements::wire_fields;
 
 /// A response of up to this size is converted in one step.
@@ -58,10 +60,112 @@ impl MessageTypes {
     /// Converts a response, without its prefix, to JSON.
     pub fn show(&self, message: Bytes) -> Result<Vec<u8>, Status> {
         let mut text = Vec::new();
-        write(&self.response, &message, &mut text)
-            .map_err(|error| Status::internal(format!("cannot convert the response to JSON: {error}")))?;
+        write(&self.response, &message, &mut text).map_err(cannot_convert)?;
         Ok(text)
     }
+
+    /// True if the response is one with keys, which [`MessageTypes::show_in_pieces`] can convert.
+    pub fn has_rows(&self) -> bool {
+        matches!(self.method, Method::Range | Method::Put | Method::DeleteRange | Method::Txn)
+    }
+
+    /// Begins to convert a response that has `message_bytes` after its prefix.
+    pub fn show_in_pieces(&self, message_bytes: usize) -> Showing {
+        let levels = vec![Level::new(self.response.clone(), message_bytes)];
+        Showing { levels, buffer: BytesMut::new(), prefix_bytes: PREFIX_BYTES }
+    }
+}
+
+fn cannot_convert(error: String) -> Status {
+    Status::internal(format!("cannot convert the response to JSON: {error}"))
+}
+
+/// Converts a response as its bytes come. Its fields must be varints or have a length, and its lists must be of messages.
+pub struct Showing {
+    /// The messages that have begun and not ended, the innermost last.
+    levels: Vec<Level>,
+    /// The beginning of the next field.
+    buffer: BytesMut,
+    /// What is still to be skipped of the prefix.
+    prefix_bytes: usize,
+}
+
+struct Level {
+    kind: MessageDescriptor,
+    left_bytes: usize,
+    /// The number of the field whose list is open.
+    list: Option<u32>,
+    separator: u8,
+}
+
+impl Level {
+    fn new(kind: MessageDescriptor, left_bytes: usize) -> Self {
+        Self { kind, left_bytes, list: None, separator: b'{' }
+    }
+}
+
+impl Showing {
+    /// Takes the next bytes of the response with its prefix, and returns the text that follows from them.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<u8>, Status> {
+        let skipped = self.prefix_bytes.min(bytes.len());
+        self.prefix_bytes -= skipped;
+        self.buffer.extend_from_slice(&bytes[skipped..]);
+        let mut text = Vec::new();
+        while self.step(&mut text).map_err(cannot_convert)? {}
+        Ok(text)
+    }
+
+    /// Converts one field, or begins or ends a message. False if that needs more bytes.
+    fn step(&mut self, text: &mut Vec<u8>) -> Result<bool, String> {
+        let Some(level) = self.levels.last_mut() else { return Ok(false) };
+        if level.left_bytes == 0 {
+            text.extend(level.list.map(|_| b']'));
+            text.extend_from_slice(if level.separator == b'{' { b"{}" } else { b"}" });
+            self.levels.pop();
+            return Ok(true);
+        }
+        let mut rest = &self.buffer[..];
+        let Ok((number, wire_type)) = decode_key(&mut rest) else { return Ok(false) };
+        let Ok(value) = decode_varint(&mut rest) else { return Ok(false) };
+        let content_bytes = if wire_type == WireType::LengthDelimited { value as usize } else { 0 };
+        let (head_bytes, is_whole) = (self.buffer.len() - rest.len(), rest.len() >= content_bytes);
+        let field = level.kind.get_field(number).ok_or("an unknown field")?;
+        let nested = field.kind().as_message().cloned();
+        if !is_whole && nested.is_none() {
+            return Ok(false);
+        }
+        level.left_bytes = level.left_bytes.checked_sub(head_bytes + content_bytes).ok_or("a field is too long")?;
+        text.extend(level.list.take_if(|open| *open != number).map(|_| b']'));
+        let Some(nested) = nested else {
+            let field = self.buffer.split_to(head_bytes + content_bytes).freeze();
+            return write_member(&level.kind, field, &mut level.separator, text).map(|()| true);
+        };
+        text.push(std::mem::replace(&mut level.separator, b','));
+        if level.list.is_none() {
+            level.list = field.is_list().then_some(number);
+            text.extend_from_slice(format!("\"{}\":", field.name()).as_bytes());
+            text.extend(level.list.map(|_| b'['));
+        }
+        self.buffer.advance(head_bytes);
+        match is_whole {
+            true => write(&nested, &self.buffer.split_to(content_bytes).freeze(), text)?,
+            false => self.levels.push(Level::new(nested, content_bytes)),
+        }
+        Ok(true)
+    }
+}
+
+/// Appends an encoded `field` of a message of this `kind` as a member of an object, unless it is zero.
+fn write_member(kind: &MessageDescriptor, field: Bytes, separator: &mut u8, text: &mut Vec<u8>) -> Result<(), String> {
+    let mut object = Vec::new();
+    write_whole(kind, field, &mut object)?;
+    if let [b'{', member @ .., b'}'] = &object[..]
+        && !member.is_empty()
+    {
+        text.push(std::mem::replace(separator, b','));
+        text.extend_from_slice(member);
+    }
+    Ok(())
 }
 
 /// Appends a message as JSON. The elements of a list must follow each other, as this server encodes them.
@@ -89,14 +193,7 @@ fn write(kind: &MessageDescriptor, message: &Bytes, text: &mut Vec<u8>) -> Resul
             text.extend_from_slice(close.as_bytes());
         } else {
             same.for_each(drop);
-            let mut object = Vec::new();
-            write_whole(kind, message.slice(start..at), &mut object)?;
-            if let [b'{', member @ .., b'}'] = &object[..]
-                && !member.is_empty()
-            {
-                text.push(std::mem::replace(&mut separator, b','));
-                text.extend_from_slice(member);
-            }
+            write_member(kind, message.slice(start..at), &mut separator, text)?;
         }
     }
     text.extend_from_slice(if separator == b'{' { b"{}" } else { b"}" });
@@ -212,6 +309,12 @@ mod tests {
         let (types, message) = (MessageTypes::of(Method::Txn, 0), Bytes::from(txn.encode_to_vec()));
         let mut whole = Vec::new();
         write_whole(&types.response, message.clone(), &mut whole).unwrap();
+        let framed = frame::encode(&txn).unwrap();
+        for piece_bytes in [1, 7, 1000, framed.len()] {
+            let mut showing = types.show_in_pieces(message.len());
+            let pieces = framed.chunks(piece_bytes).flat_map(|piece| showing.push(piece).unwrap());
+            assert!(pieces.collect::<Vec<u8>>() == whole, "{piece_bytes}");
+        }
         assert!(types.show(message).unwrap() == whole);
     }
 

@@ -24,12 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{TryStreamExt as _, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::Full;
-use quorate_member::{Credentials, ReadLength};
+use quorate_member::{Credentials, Member, ReadLength};
 use quorate_runtime::bug;
 use tonic::{Code, Status};
 
@@ -44,7 +45,7 @@ use crate::errors;
 use crate::grpc::CONTENT_TYPE_GRPC;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::limits::arrival::{self, ArrivalError};
-use crate::limits::large_answer;
+use crate::limits::large_answer::{self, LargeAnswer};
 use crate::limits::memory_budget::Reservation;
 use crate::pages::response::{self, JSON};
 use crate::state::{Api, ClientAddress};
@@ -185,11 +186,18 @@ async fn unary_response(api: &Api, response: Response<ApiBody>, types: MessageTy
         return refuse(&status);
     }
     let message = match response.into_body() {
-        ApiBody::Message(framed) => Some((framed, Reservation::default())),
+        ApiBody::Message(framed) => Ok((framed, Reservation::default())),
+        ApiBody::LargeMessage(answer) if types.has_rows() && answer.left_bytes() > api.answers.read_bytes() => {
+            let body = shown_as_it_is_read(api.member.clone(), answer, &types);
+            return came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_| body));
+        }
         ApiBody::LargeMessage(answer) => answer.into_rest().await,
         _ => return refuse(&Status::internal("a unary call has the response of a stream")),
     };
-    let Some((framed, mut reservation)) = message else { return refuse(&large_answer::dropped()) };
+    let (framed, mut reservation) = match message {
+        Ok(message) => message,
+        Err(failure) => return refuse(&failure),
+    };
     let (budget, is_small) = (&api.answers, api.answers.is_small(framed.len()));
     let show = move || types.show(framed.slice(PREFIX_BYTES..));
     let shown = if is_small { Ok(show()) } else { api.member.on_reader(ReadLength::Long, show).await };
@@ -202,6 +210,18 @@ async fn unary_response(api: &Api, response: Response<ApiBody>, types: MessageTy
         }
         Err(status) => refuse(&status),
     }
+}
+
+/// Converts a large response piece by piece, as the client takes the text.
+fn shown_as_it_is_read(member: Member, answer: LargeAnswer, types: &MessageTypes) -> ApiBody {
+    let showing = types.show_in_pieces(answer.left_bytes() - PREFIX_BYTES);
+    let text = stream::try_unfold((member, answer, showing), |(member, mut answer, mut showing)| async move {
+        let Some(piece) = answer.next().await.transpose()? else { return Ok(None) };
+        let show = move || showing.push(&piece).map(|text| (text, showing));
+        let (text, showing) = member.on_reader(ReadLength::Long, show).await.map_err(errors::status)??;
+        Ok(Some((Bytes::from(text), (member, answer, showing))))
+    });
+    ApiBody::LongPlain(Box::pin(text.try_filter(|text| std::future::ready(!text.is_empty()))))
 }
 
 fn came_over_grpc(mut response: Response<ApiBody>) -> Response<ApiBody> {

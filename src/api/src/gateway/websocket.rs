@@ -267,11 +267,21 @@ async fn send(mut body: ApiBody, sink: &mut SplitSink<Socket, Message>) -> Resul
     if let ApiBody::LargePlain(mut answer) = body {
         // One message in many frames, so that the memory budget keeps the rest, and can drop it.
         let mut kind = Data::Text;
-        while let Some(piece) = answer.next() {
+        while let Some(Ok(piece)) = answer.next().await {
             let kind = OpCode::Data(std::mem::replace(&mut kind, Data::Continue));
             sink.send(Message::Frame(SocketFrame::message(piece, kind, answer.left_bytes() == 0))).await?;
         }
         return Ok(if answer.left_bytes() == 0 { CloseCode::Normal } else { CloseCode::Policy });
+    }
+    if let ApiBody::LongPlain(mut text) = body {
+        let mut kind = Data::Text;
+        while let Some(piece) = text.next().await {
+            let Ok(piece) = piece else { return Ok(CloseCode::Policy) };
+            let kind = OpCode::Data(std::mem::replace(&mut kind, Data::Continue));
+            sink.send(Message::Frame(SocketFrame::message(piece, kind, false))).await?;
+        }
+        sink.send(Message::Frame(SocketFrame::message(Bytes::new(), OpCode::Data(kind), true))).await?;
+        return Ok(CloseCode::Normal);
     }
     if matches!(body, ApiBody::InPieces(_)) {
         // Each piece is a line, or a part of one.

@@ -63,10 +63,17 @@ pub fn refuse_path(path: &str, knows_service: impl Fn(&str) -> bool) -> Response
 pub(crate) async fn pack_within(budget: &MemoryBudget, response: Response<ApiBody>) -> Response<ApiBody> {
     let (mut head, body) = response.into_parts();
     let ApiBody::LargeMessage(answer) = body else { return pack(Encoding::Gzip, Response::from_parts(head, body)) };
-    let Some((message, mut reservation)) = answer.into_rest().await else { return refuse(large_answer::dropped()) };
+    head.headers.insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
+    // A compressed message must be whole before its length can be sent. gRPC lets each message be uncompressed.
+    if !answer.reserve_whole(budget) {
+        return Response::from_parts(head, ApiBody::LargeMessage(answer));
+    }
+    let (message, mut reservation) = match answer.into_rest().await {
+        Ok(whole) => whole,
+        Err(failure) => return refuse(failure),
+    };
     let message = compressed(message).await;
     reservation.shrink_to(message.len());
-    head.headers.insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
     Response::from_parts(head, large_answer::message(budget, message, reservation))
 }
 

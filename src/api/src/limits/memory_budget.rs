@@ -8,16 +8,13 @@
 //! - *A request* reserves memory as its bytes come (`arrival`), and keeps it until the call is answered. While it waits,
 //!   flow control stops the client. Requests that hold a part of their memory could wait for each other for ever, so
 //!   one of them at a time may exceed the budget.
-//! - *A read* does not know the size of its response in advance. It reads as much as its reservation allows. If that is
-//!   too little, it drops the result and its reservation, reserves more, and reads again. So a read never waits while
-//!   it holds a reservation. A response larger than the budget
-//!   reserves all of it.
-//! - *A write* that was applied must be answered. Its response reserves its size if that much is free. Otherwise it is
-//!   sent without a reservation.
+//! - *A read* knows its size before it reads its rows (`listing`), and reserves only what it needs at one time. A
+//!   response that needs more than the budget reserves all of it.
+//! - *A write* that was applied must be answered. If too little becomes free, it is sent without a reservation.
 //! - *The events of a stream* do not wait either. If too little is free, they are sent without a reservation, and count
 //!   as a call that has waited too long. So streams whose clients have stopped hold at most the budget.
-//! - *A response* keeps its reservation until its last byte is handed to the connection, or the connection ends
-//!   (`large_answer`).
+//! - *A response* gives its memory back as its bytes are handed to the connection (`large_answer`).
+//! - *A modest message* does not wait behind large ones: a share of the budget is kept for it.
 //!
 //! A client that sends or reads too slowly loses its message, but only while another call waits for memory
 //! ([`MemoryBudget::wanted_after`]).
@@ -29,20 +26,26 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use quorate_runtime::{Rt, mark, select};
+use quorate_runtime::{Rt, bug, mark, select, tunable};
 use quorate_types::Error;
 use tonic::Status;
 
 use crate::errors::status;
 use crate::grpc::frame;
+use crate::limits::unread::Listed;
 
 /// A message is not counted if it has at most this size, and at most the budget divided by `SMALL_PART`.
 const SMALL_BYTES: usize = 64 << 10;
 const SMALL_PART: usize = 16;
 
-/// The factor by which the reservation of a read grows with each attempt. It is high, so that the discarded attempts
-/// take little time compared with the last one.
-const GROWTH: usize = 8;
+/// A message is modest if it has at most this size, and at most the budget divided by `SMALL_PART`.
+const MODEST_BYTES: usize = 16 << 20;
+
+/// The smallest piece, for budgets so small that nearly every response is large.
+const PIECE_BYTES_MIN: usize = 1 << 10;
+
+/// A worker reads so many pieces at a time. Fewer would cost more changes of the thread.
+const READ_PIECES: usize = 4;
 
 /// A call that has waited this long for memory takes it from slow clients.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -69,6 +72,9 @@ impl From<NoRoom> for Status {
 pub struct MemoryBudget {
     rt: Rt,
     free: Arc<Semaphore>,
+    /// Memory beside `free`, for messages of up to half of it.
+    share: Arc<Semaphore>,
+    modest_bytes: usize,
     /// The right of one request to exceed the budget.
     overdraft: Arc<Semaphore>,
     /// The number of calls that have waited for longer than [`PATIENCE`].
@@ -98,10 +104,12 @@ impl Drop for Impatient {
 impl MemoryBudget {
     /// A budget of `bytes`. A call waits for free memory at most `wait_max`.
     pub fn new(rt: Rt, bytes: usize, wait_max: Duration) -> Self {
-        let all = units(bytes).max(1);
+        let modest_bytes = Some(MODEST_BYTES.min(bytes / SMALL_PART)).filter(|bytes| *bytes > SMALL_BYTES).unwrap_or(0);
+        let share_units = 2 * units(modest_bytes);
+        let (all, share) = ((units(bytes) - share_units).max(1), Arc::new(Semaphore::new(share_units as usize)));
         let small_bytes = SMALL_BYTES.min(bytes / SMALL_PART);
         let (free, overdraft) = (Arc::new(Semaphore::new(all as usize)), Arc::new(Semaphore::new(1)));
-        Self { rt, free, overdraft, impatient: watch::Sender::new(0), all, small_bytes, wait_max }
+        Self { rt, free, share, modest_bytes, overdraft, impatient: watch::Sender::new(0), all, small_bytes, wait_max }
     }
 
     /// The runtime whose clock the budget uses.
@@ -113,8 +121,16 @@ impl MemoryBudget {
     /// reservation.
     pub async fn reserve(&self, bytes: usize) -> Result<Reservation, NoRoom> {
         let mut reservation = Reservation::default();
-        if !self.try_grow(&mut reservation, bytes) {
-            Box::pin(self.grow(&mut reservation, bytes)).await?;
+        if self.try_grow(&mut reservation, bytes) {
+            return Ok(reservation);
+        }
+        let is_modest = bytes <= self.modest_bytes && !bug!("no-share-for-modest-answers");
+        select! {
+            biased;
+            Ok(units) = Arc::clone(&self.share).acquire_many_owned(units(bytes)), if is_modest => {
+                return Ok(Reservation { units: Some(units), ..Reservation::default() });
+            }
+            grown = Box::pin(self.grow(&mut reservation, bytes)) => grown?,
         }
         Ok(reservation)
     }
@@ -123,7 +139,10 @@ impl MemoryBudget {
     pub fn try_grow(&self, reservation: &mut Reservation, bytes: usize) -> bool {
         match self.missing_units(reservation, bytes) {
             0 => true,
-            missing => Arc::clone(&self.free).try_acquire_many_owned(missing).map(|more| reservation.add(more)).is_ok(),
+            missing => {
+                let from = reservation.units.as_ref().map_or(&self.free, OwnedSemaphorePermit::semaphore);
+                Arc::clone(from).try_acquire_many_owned(missing).map(|more| reservation.add(more)).is_ok()
+            }
         }
     }
 
@@ -133,11 +152,11 @@ impl MemoryBudget {
         let mut reservation = Reservation::default();
         match self.try_grow(&mut reservation, bytes) {
             true => reservation,
-            false => Reservation { _wanting: Some(Impatient::of(self)), ..reservation },
+            false => Reservation { wanting: Some(Impatient::of(self)), ..reservation },
         }
     }
 
-    /// Waits until `reservation` is large enough for a message of `bytes`.
+    /// Waits until `reservation` is large enough for a message of `bytes`. It must not be from [`Self::reserve`].
     pub async fn grow(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), NoRoom> {
         mark!("waited_for_room");
         let (missing, holds_some) = (self.missing_units(reservation, bytes), !reservation.is_empty());
@@ -174,6 +193,21 @@ impl MemoryBudget {
         self.small_bytes
     }
 
+    /// The size of the pieces in which a large message is sent.
+    pub fn piece_bytes(&self) -> usize {
+        self.small_bytes.max(PIECE_BYTES_MIN)
+    }
+
+    /// The bytes of rows that a large response reads at a time.
+    pub fn read_bytes(&self) -> usize {
+        tunable!("answer-read-pieces", READ_PIECES) * self.piece_bytes()
+    }
+
+    /// The most memory that one message can reserve.
+    pub fn bytes(&self) -> usize {
+        (self.all as usize).saturating_mul(UNIT_BYTES)
+    }
+
     /// The units that `reservation` lacks for a message of `bytes`. A message needs at most the whole budget.
     fn missing_units(&self, reservation: &Reservation, bytes: usize) -> u32 {
         if self.is_small(bytes) || reservation.overdraft.is_some() {
@@ -181,39 +215,6 @@ impl MemoryBudget {
         }
         let held = reservation.units.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         units(bytes).min(self.all).saturating_sub(u32::try_from(held).unwrap_or(u32::MAX))
-    }
-
-    /// The size for the next attempt of a read that did not fit into `bytes`. It tries the memory that is free before
-    /// it waits, and above an eighth of the budget it waits for less: otherwise a read of that size would need the
-    /// whole budget for itself.
-    fn next_attempt(&self, bytes: usize) -> usize {
-        let bytes = bytes.max(UNIT_BYTES);
-        let free = self.free.available_permits().saturating_mul(UNIT_BYTES);
-        let worth_a_wait = bytes.saturating_mul(2).max((self.all as usize).saturating_mul(UNIT_BYTES) / GROWTH);
-        let next = if free / 5 > bytes / 4 { free } else { worth_a_wait };
-        next.min(bytes.saturating_mul(GROWTH))
-    }
-
-    /// Reads with as much memory as the response needs. `read` gets the largest size that it may return, and returns
-    /// `None` if that is too small.
-    ///
-    /// # Errors
-    /// The errors of `read`, and `TooManyRequests` if not enough memory became free in time.
-    pub async fn read<A: Message, F: Future<Output = Result<Option<A>, Status>>>(
-        &self,
-        mut read: impl FnMut(usize) -> F,
-    ) -> Result<Reserved<A>, Status> {
-        let (mut bytes, mut reservation) = (self.small_bytes, Reservation::default());
-        loop {
-            let is_all = units(bytes) >= self.all;
-            if let Some(answer) = read(if is_all && !reservation.is_empty() { usize::MAX } else { bytes }).await? {
-                reservation.shrink_to(answer.encoded_len());
-                return Ok(Reserved { answer, reservation });
-            }
-            drop(reservation);
-            bytes = self.next_attempt(bytes);
-            reservation = self.reserve(bytes).await?;
-        }
     }
 
     /// Calls `make` for the body of a response and what belongs to it, and reserves memory for the body. If too little is
@@ -240,7 +241,8 @@ impl MemoryBudget {
     /// If the response has no reservation yet, it gets one only if enough memory is free. This function does not wait,
     /// because the response may belong to a write that was applied.
     pub fn encode(&self, reserved: Reserved<impl Message>) -> Result<(Bytes, Reservation), Status> {
-        let Reserved { answer, mut reservation } = reserved;
+        let Reserved { answer, mut reservation, listed } = reserved;
+        assert!(listed.is_none(), "the response has all its rows");
         let message = frame::encode(&answer)?;
         self.try_grow(&mut reservation, message.len());
         Ok((message, reservation))
@@ -252,7 +254,7 @@ impl MemoryBudget {
 pub struct Reservation {
     units: Option<OwnedSemaphorePermit>,
     overdraft: Option<OwnedSemaphorePermit>,
-    _wanting: Option<Impatient>,
+    wanting: Option<Impatient>,
 }
 
 impl Reservation {
@@ -270,6 +272,7 @@ impl Reservation {
 
     /// Gives back the memory that a message of `bytes` does not need.
     pub fn shrink_to(&mut self, bytes: usize) {
+        self.wanting.take_if(|_| bytes == 0);
         if let Some(permit) = &mut self.units {
             let spare = permit.num_permits().saturating_sub(units(bytes) as usize);
             drop(permit.split(spare));
@@ -277,33 +280,23 @@ impl Reservation {
     }
 }
 
-/// A response and the memory that is reserved for it.
-#[derive(Debug)]
+/// A response, the memory that is reserved for it, and the rows that it still lacks.
 pub struct Reserved<A> {
-    answer: A,
-    reservation: Reservation,
+    pub answer: A,
+    pub reservation: Reservation,
+    pub listed: Option<Box<Listed>>,
 }
 
 impl<A> Reserved<A> {
-    /// The response alone, for a caller that does not send it to a client.
-    pub fn into_answer(self) -> A {
-        self.answer
-    }
-
-    /// The response, and its memory.
-    pub(crate) fn split(self) -> (A, Reservation) {
-        (self.answer, self.reservation)
-    }
-
     /// The response that `change` makes of this one, with the same memory.
     pub fn map<B>(self, change: impl FnOnce(A) -> B) -> Reserved<B> {
-        Reserved { answer: change(self.answer), reservation: self.reservation }
+        Reserved { answer: change(self.answer), reservation: self.reservation, listed: self.listed }
     }
 }
 
 impl<A> From<A> for Reserved<A> {
     fn from(answer: A) -> Self {
-        Self { answer, reservation: Reservation::default() }
+        Self { answer, reservation: Reservation::default(), listed: None }
     }
 }
 

@@ -41,6 +41,11 @@ impl Pace {
         self.due
     }
 
+    /// Notes that the client could not move any bytes for `time`, which was not its fault.
+    pub fn excuse(&mut self, time: Duration) {
+        self.due = self.due + time;
+    }
+
     /// Notes that the client has moved `bytes`.
     pub fn moved(&mut self, now: MonoTime, bytes: usize) {
         let earned = Duration::from_secs_f64(bytes as f64 / self.bytes_per_sec as f64);

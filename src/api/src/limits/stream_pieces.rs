@@ -14,20 +14,17 @@ use tonic::Status;
 
 use crate::body::{ApiBody, trailers_of};
 use crate::calls::messages::Chunk;
-use crate::limits::large_answer::{self, LargeAnswer};
+use crate::grpc::parts::Part;
+use crate::limits::large_answer::{Content, LargeAnswer};
 use crate::limits::memory_budget::{MemoryBudget, Reservation};
-
-/// The error of a stream that was ended. With this code, etcd's clients resume their watches.
-fn ended() -> Status {
-    Status::unavailable("the stream was ended because the client did not read it")
-}
+use crate::limits::unread::Listed;
 
 /// Messages that are ready to send. An error says that the rest was dropped, and must end the call.
 pub enum Pieces {
     /// Too few bytes to count.
     Small(VecDeque<Chunk>),
-    /// The first piece counts all `messages`. `dropped` makes the error.
-    Large { answer: LargeAnswer, messages: u64, dropped: fn() -> Status },
+    /// The first piece counts all `messages`.
+    Large { answer: LargeAnswer, messages: u64 },
 }
 
 impl Default for Pieces {
@@ -43,8 +40,19 @@ impl Pieces {
             return Self::Small(chunks);
         }
         let messages = chunks.iter().map(|chunk| chunk.messages).sum();
-        let answer = LargeAnswer::of_stream(budget, chunks.into_iter().map(|chunk| chunk.data).collect());
-        Self::Large { answer, messages, dropped: ended }
+        let data: VecDeque<Bytes> = chunks.into_iter().map(|chunk| chunk.data).collect();
+        Self::Large { answer: LargeAnswer::of_stream(budget, data.into()), messages }
+    }
+
+    /// So many `messages` that cannot wait for memory, and lack the listed rows.
+    pub async fn of_listed(
+        budget: &MemoryBudget,
+        messages: u64,
+        parts: VecDeque<Part>,
+        listed: Listed,
+    ) -> Result<Self, Status> {
+        let content = Content::of(budget, parts, Some(listed)).await?;
+        Ok(Self::Large { answer: LargeAnswer::of_stream(budget, content), messages })
     }
 
     /// One message that was read within `reservation`. It has its prefix.
@@ -52,19 +60,15 @@ impl Pieces {
         if budget.is_small(data.len()) {
             return Self::Small([Chunk { data, messages: 1 }].into());
         }
-        Self::Large { answer: LargeAnswer::new(budget, data, reservation), messages: 1, dropped: large_answer::dropped }
+        Self::Large { answer: LargeAnswer::new(budget, VecDeque::from([data]).into(), reservation), messages: 1 }
     }
-}
 
-impl Iterator for Pieces {
-    type Item = Result<Chunk, Status>;
-
-    fn next(&mut self) -> Option<Self::Item> {
+    /// The next piece. `None` after the last one.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Chunk, Status>>> {
         match self {
-            Self::Small(chunks) => chunks.pop_front().map(Ok),
-            Self::Large { answer, .. } if answer.left_bytes() == 0 => None,
-            Self::Large { answer, messages, dropped } => {
-                Some(answer.next().map(|data| Chunk { data, messages: std::mem::take(messages) }).ok_or_else(*dropped))
+            Self::Small(chunks) => Poll::Ready(chunks.pop_front().map(Ok)),
+            Self::Large { answer, messages } => {
+                answer.poll_next(context).map_ok(|data| Chunk { data, messages: std::mem::take(messages) })
             }
         }
     }
@@ -90,13 +94,16 @@ impl BodyInPieces {
     /// The next frame.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         loop {
-            if let Some(frame) = self.frame.as_mut().filter(|frame| frame.left_bytes() > 0) {
-                if let Some(piece) = frame.next() {
-                    return Poll::Ready(Some(Frame::data(piece)));
-                }
+            if let Some(frame) = &mut self.frame
+                && let Some(piece) = ready!(frame.poll_next(context))
+            {
+                let failure = match piece {
+                    Ok(piece) => return Poll::Ready(Some(Frame::data(piece))),
+                    Err(failure) => failure,
+                };
                 self.frame = None;
                 let is_grpc = !matches!(std::mem::take(&mut self.body), ApiBody::Lines(_));
-                return Poll::Ready(is_grpc.then(|| Frame::trailers(trailers_of(&ended()))));
+                return Poll::Ready(is_grpc.then(|| Frame::trailers(trailers_of(&failure))));
             }
             self.frame = None;
             let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else {
@@ -104,7 +111,7 @@ impl BodyInPieces {
             };
             match frame.into_data() {
                 Ok(data) if self.budget.is_small(data.len()) => return Poll::Ready(Some(Frame::data(data))),
-                Ok(data) => self.frame = Some(LargeAnswer::of_stream(&self.budget, [data].into())),
+                Ok(data) => self.frame = Some(LargeAnswer::of_stream(&self.budget, VecDeque::from([data]).into())),
                 Err(trailers) => return Poll::Ready(Some(trailers)),
             }
         }

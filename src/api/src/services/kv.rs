@@ -36,6 +36,7 @@ use crate::calls::messages::Messages;
 use crate::errors::status;
 use crate::limits::memory_budget::Reserved;
 use crate::limits::stream_pieces::Pieces;
+use crate::limits::turns::{self, Asker, Turn};
 use crate::services::check;
 use crate::services::timed_read::TimedRead;
 use crate::state::Api;
@@ -56,19 +57,20 @@ const TXN_DEPTH_OF_FIRST_RELEASE: usize = 49;
 impl Api {
     /// KV.Range.
     pub async fn range(self: Arc<Self>, request: RangeRequest) -> Result<RangeResponse, Status> {
-        self.range_reserved(request).await.map(Reserved::into_answer)
+        self.range_for(Asker::default(), request).await?.whole().await
     }
 
-    /// KV.Range. The response holds the memory that was reserved for it.
-    pub(crate) async fn range_reserved(
+    /// KV.Range, for a client to which the response is sent.
+    pub(crate) async fn range_for(
         self: Arc<Self>,
+        asker: Asker,
         request: RangeRequest,
     ) -> Result<Reserved<RangeResponse>, Status> {
         check::range(&request).map_err(status)?;
         let _span = self.range_span(&request);
         let mut timed = TimedRead::begin(&self, Operation::Range, "range");
-        let read = timed.read(&request, request.serializable).await;
-        timed.end(read.is_ok(), || range_detail(&request, read.as_deref().ok()));
+        let read = timed.read(&asker, &request, request.serializable).await;
+        timed.end(read.is_ok(), || range_detail(&request, read.as_ref().ok()));
         let mut response = read?;
         self.member.metrics().keys.ranges_read(1);
         self.fill(&mut response.header);
@@ -77,49 +79,83 @@ impl Api {
 
     /// KV.RangeStream. Sends the response of a range in pieces.
     pub fn range_stream(self: Arc<Self>, request: RangeRequest) -> Result<Messages, Status> {
+        self.range_stream_for(Asker::default(), request)
+    }
+
+    pub(crate) fn range_stream_for(self: Arc<Self>, asker: Asker, request: RangeRequest) -> Result<Messages, Status> {
         check::range_stream(&request)?;
         let keys_left = if request.limit > 0 { request.limit } else { i64::MAX };
         let _span = self.range_stream_span(&request);
-        let pieces =
-            StreamedRange { api: self, request, keys_left, keys_sent: 0, held: None, username: String::new(), _span };
+        let pieces = StreamedRange {
+            api: self,
+            asker,
+            request,
+            keys_left,
+            keys_sent: 0,
+            held: None,
+            turn: None,
+            guessed_bytes: 0,
+            username: String::new(),
+            _span,
+        };
         let messages = stream::try_unfold(Some(pieces), |pieces| async move {
             let Some(pieces) = pieces else { return Ok::<_, Status>(None) };
             let budget = pieces.api.answers.clone();
             let (response, rest) = pieces.next().await?;
             let response = response.map(|response| RangeStreamResponse { range_response: Some(response) });
             let (message, reservation) = budget.encode(response)?;
-            Ok(Some((stream::iter(Pieces::of_read(&budget, message, reservation)), rest)))
+            let mut message = Pieces::of_read(&budget, message, reservation);
+            Ok(Some((stream::poll_fn(move |context| message.poll_next(context)), rest)))
         });
         Ok(Box::pin(messages.try_flatten()))
     }
 
     /// KV.Put.
     pub async fn put(self: Arc<Self>, request: PutRequest) -> Result<PutResponse, Status> {
+        self.put_for(Asker::default(), request).await?.whole().await
+    }
+
+    pub(crate) async fn put_for(
+        self: Arc<Self>,
+        asker: Asker,
+        request: PutRequest,
+    ) -> Result<Reserved<PutResponse>, Status> {
         let checked = check::put(&request);
         let request = Box::new(InternalRaftRequest { put: Some(request), ..Default::default() });
         self.member.admit_to_quota(&request).await.map_err(status)?;
         checked.map_err(status)?;
-        self.propose(request).await
+        self.propose_keys(&asker, request).await
     }
 
     /// KV.DeleteRange.
     pub async fn delete_range(self: Arc<Self>, request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
+        self.delete_range_for(Asker::default(), request).await?.whole().await
+    }
+
+    pub(crate) async fn delete_range_for(
+        self: Arc<Self>,
+        asker: Asker,
+        request: DeleteRangeRequest,
+    ) -> Result<Reserved<DeleteRangeResponse>, Status> {
         check::delete_range(&request).map_err(status)?;
         let request = Box::new(InternalRaftRequest { delete_range: Some(request), ..Default::default() });
-        self.propose(request).await
+        self.propose_keys(&asker, request).await
     }
 
     /// KV.Txn.
     pub async fn txn(self: Arc<Self>, request: TxnRequest) -> Result<TxnResponse, Status> {
-        self.txn_reserved(request).await.map(Reserved::into_answer)
+        self.txn_for(Asker::default(), request).await?.whole().await
     }
 
-    /// KV.Txn. The response holds the memory that was reserved for it.
-    pub(crate) async fn txn_reserved(self: Arc<Self>, request: TxnRequest) -> Result<Reserved<TxnResponse>, Status> {
+    pub(crate) async fn txn_for(
+        self: Arc<Self>,
+        asker: Asker,
+        request: TxnRequest,
+    ) -> Result<Reserved<TxnResponse>, Status> {
         let checked = check::txn(&request, self.member.config().max_txn_ops);
         if is_read_only(&request) {
             checked.map_err(status)?;
-            return self.read_txn(request).await;
+            return self.read_txn(&asker, request).await;
         }
         let is_deep = check::is_deeper_than(&request, TXN_DEPTH_OF_FIRST_RELEASE);
         let request = Box::new(InternalRaftRequest { txn: Some(request), ..Default::default() });
@@ -131,14 +167,14 @@ impl Api {
                  start it, upgrade it or remove it"
             )));
         }
-        Ok(self.propose::<TxnResponse>(request).await?.into())
+        self.propose_keys(&asker, request).await
     }
 
-    async fn read_txn(&self, request: TxnRequest) -> Result<Reserved<TxnResponse>, Status> {
+    async fn read_txn(&self, asker: &Asker, request: TxnRequest) -> Result<Reserved<TxnResponse>, Status> {
         let _span = self.read_txn_span(&request);
         let mut timed = TimedRead::begin(self, Operation::ReadonlyTxn, "transaction");
         let serializable = check::is_serializable(&request) || bug!("reading-transaction-asks-nobody");
-        let read = timed.read(&request, serializable).await;
+        let read = timed.read(asker, &request, serializable).await;
         timed.end(read.is_ok(), || {
             let (count, revision) = match &read {
                 Ok(response) => (response.responses.len(), response.header.map_or(0, |header| header.revision)),
@@ -169,10 +205,11 @@ impl Api {
 }
 
 /// The details of a range for the log of slow operations.
-fn range_detail(request: &RangeRequest, response: Option<&RangeResponse>) -> String {
+fn range_detail(request: &RangeRequest, response: Option<&Reserved<RangeResponse>>) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let listed = response.and_then(|response| response.listed.as_ref()).map_or(0, |listed| listed.rows.lengths().len());
     let (count, revision) =
-        response.map_or((0, 0), |response| (response.kvs.len(), response.header.map_or(0, |header| header.revision)));
+        response.map_or((0, 0), |it| (it.kvs.len() + listed, it.header.map_or(0, |header| header.revision)));
     trace::detail(&[
         ("range_begin", &text(&request.key)),
         ("range_end", &text(&request.range_end)),
@@ -184,6 +221,11 @@ fn range_detail(request: &RangeRequest, response: Option<&RangeResponse>) -> Str
 /// A streamed range, before its next piece.
 struct StreamedRange {
     api: Arc<Api>,
+    asker: Asker,
+    /// Taken when the pieces so far show that the range is very large.
+    turn: Option<Turn>,
+    /// The size of the rest, if its keys are like those of the last piece.
+    guessed_bytes: usize,
     /// The request for the next piece. Its key and its limit change with each piece. If it names no revision, it gets
     /// one when the view is first replaced.
     request: RangeRequest,
@@ -208,6 +250,11 @@ struct HeldView {
 impl StreamedRange {
     /// The next piece, and the rest of the range if there is one.
     async fn next(mut self) -> Result<(Reserved<RangeResponse>, Option<Self>), Status> {
+        if self.turn.is_none() && turns::places(self.guessed_bytes) > 0 {
+            let place = self.api.turns.take(self.asker.ticket(self.guessed_bytes), self.guessed_bytes).await;
+            self.turn = Some(Turn::new(&self.api.rt, place));
+        }
+        self.turn.iter().for_each(|turn| turn.waits_for_client(false));
         let now = self.api.rt.mono_now();
         if self.held.is_some() {
             self.api.require_still_reads(&self.username, &self.request.key, &self.request.range_end)?;
@@ -226,9 +273,7 @@ impl StreamedRange {
                 }
             }
         };
-        let (api, request) = (&*self.api, &self.request);
-        let mut piece =
-            api.answers.read(|bytes| read_on_worker(api, &held.view, request.clone(), read_piece, bytes)).await?;
+        let mut piece = self.read_piece(&held.view).await?;
         self.api.member.metrics().keys.ranges_read(1);
         if self.request.count_only {
             return Ok((piece.map(|piece| self.last(&held, Vec::new(), false, piece.count)), None));
@@ -238,8 +283,8 @@ impl StreamedRange {
             // etcd sorts each piece by itself, too. But it continues after the last key in sorted order, and so skips
             // and repeats keys.
             let sorted = RangeRequest { range_end: next_key.clone(), limit: 0, ..self.request.clone() };
-            let whole: PieceRead = |view, request, _| view.range(&request).map(Some);
-            piece.kvs = read_on_worker(api, &held.view, sorted, whole, 0).await?.unwrap_or_default().kvs;
+            let view = Arc::clone(&held.view);
+            piece.kvs = self.on_worker(move || view.range(&sorted)).await?.kvs;
         }
         let keys = i64::try_from(piece.kvs.len()).unwrap_or(i64::MAX);
         let piece_bytes = piece.encoded_len();
@@ -249,6 +294,7 @@ impl StreamedRange {
             // `count` includes all keys from the first one of this piece on, regardless of the limit.
             _ => {
                 let last = piece.map(|piece| self.last(&held, piece.kvs, piece.more, self.keys_sent + piece.count));
+                self.turn.into_iter().for_each(Turn::finish);
                 return Ok((last, None));
             }
         };
@@ -257,7 +303,46 @@ impl StreamedRange {
         let target_bytes = self.api.member.config().max_request_bytes;
         self.request.limit = next_limit(keys, piece_bytes, target_bytes).min(self.keys_left);
         self.held = Some(held);
+        let keys_to_come = (piece.count - keys).min(self.keys_left);
+        self.guessed_bytes = (piece_bytes / keys as usize).saturating_mul(keys_to_come as usize);
+        self.turn.iter().for_each(|turn| turn.waits_for_client(true));
         Ok((piece.map(|piece| RangeResponse { kvs: piece.kvs, ..Default::default() }), Some(self)))
+    }
+
+    /// Reads the next keys in their order: as many as the limit allows, and as fit into a message that clients take.
+    async fn read_piece(&self, view: &Arc<View>) -> Result<Reserved<RangeResponse>, Status> {
+        let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, ..self.request.clone() };
+        let (view, small_bytes) = (Arc::clone(view), self.api.answers.small_bytes());
+        let list = move || {
+            let (mut piece, mut rows) = view.list_range(&in_key_order)?;
+            // The rows are in the piece or in the list.
+            let lengths: Vec<usize> = piece.kvs.iter().map(Bytes::len).chain(rows.lengths()).collect();
+            let (mut count, mut bytes) = (0, 0);
+            while let Some(len) = lengths.get(count).filter(|len| count == 0 || bytes + **len <= PIECE_BYTES_MAX) {
+                (count, bytes) = (count + 1, bytes + len);
+            }
+            piece.more |= count < lengths.len();
+            piece.kvs.truncate(count);
+            rows.truncate(count);
+            if bytes <= small_bytes {
+                rows.fill(&mut piece)?;
+            }
+            Ok((piece, (bytes > small_bytes).then_some((rows, bytes))))
+        };
+        let (mut piece, unread) = self.on_worker(list).await?;
+        let Some((rows, bytes)) = unread else { return Ok(piece.into()) };
+        let reservation = self.api.answers.reserve(bytes).await?;
+        let answer = self.on_worker(move || Ok(rows.fill(&mut piece).map(|()| piece)?)).await?;
+        Ok(Reserved { answer, reservation, listed: None })
+    }
+
+    async fn on_worker<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let ticket = self.asker.ticket(self.guessed_bytes);
+        let read = self.api.member.on_reader_for(ticket, ReadLength::Long, read).await;
+        read.map_err(status)?.map_err(|failure| self.api.read_failed(failure))
     }
 
     async fn start(&mut self, now: MonoTime) -> Result<HeldView, Status> {
@@ -281,33 +366,6 @@ impl StreamedRange {
         let mut header = ResponseHeader { revision: held.revision.0, ..Default::default() };
         self.api.fill_without_revision(&mut header);
         RangeResponse { header: Some(header), kvs, more, count }
-    }
-}
-
-/// Reads a piece into so many bytes. `None` if it needs more.
-type PieceRead = fn(&View, RangeRequest, usize) -> Result<Option<RangeResponse>, ReadError>;
-
-async fn read_on_worker(
-    api: &Api,
-    view: &Arc<View>,
-    request: RangeRequest,
-    read: PieceRead,
-    reserved_bytes: usize,
-) -> Result<Option<RangeResponse>, Status> {
-    let view = Arc::clone(view);
-    let piece = api.member.on_reader(ReadLength::Long, move || read(&view, request, reserved_bytes)).await;
-    piece.map_err(status)?.map_err(|failure| api.read_failed(failure))
-}
-
-/// Reads the next keys in their order. Lowers the limit until they fit into a message that clients take.
-fn read_piece(view: &View, request: RangeRequest, reserved_bytes: usize) -> Result<Option<RangeResponse>, ReadError> {
-    let mut in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, ..request };
-    loop {
-        let bytes_max = if in_key_order.limit > 1 { PIECE_BYTES_MAX } else { usize::MAX };
-        match view.range_within(&in_key_order, bytes_max.min(reserved_bytes))? {
-            None if bytes_max < reserved_bytes => in_key_order.limit /= 2,
-            piece => return Ok(piece),
-        }
     }
 }
 

@@ -3,13 +3,18 @@
 //!
 //! The handlers of `kv`, `lease` and `maintenance` write this way.
 
+use prost::Message;
+use quorate_member::ReadLength;
 use quorate_proto::etcdserverpb::{
     AlarmResponse, CompactionResponse, DeleteRangeResponse, InternalRaftRequest, LeaseGrantResponse,
     LeaseRevokeResponse, PutResponse, ResponseHeader, TxnResponse,
 };
-use quorate_store::Response;
+use quorate_store::{KeyAnswer, Response};
 use tonic::Status;
 
+use crate::limits::memory_budget::Reserved;
+use crate::limits::turns::Asker;
+use crate::services::listing::Listing;
 use crate::state::Api;
 
 /// The response to one kind of proposal.
@@ -70,5 +75,22 @@ impl Api {
         let mut response = R::from_store(response)?;
         self.fill(response.header_mut());
         Ok(response)
+    }
+
+    /// As [`Api::propose`], for a write of keys. Many or large rows of its response are only listed.
+    pub(crate) async fn propose_keys<R: ProposalResponse + KeyAnswer + Message + 'static>(
+        &self,
+        asker: &Asker,
+        mut request: Box<InternalRaftRequest>,
+    ) -> Result<Reserved<R>, Status> {
+        self.sign(&mut request).await?;
+        let (response, unread) = self.in_span(request, |request| self.member.propose_unread(request)).await?;
+        let mut response = R::from_store(response)?;
+        self.fill(response.header_mut());
+        let Some(unread) = unread else { return Ok(response.into()) };
+        let length = if unread.is_small() { ReadLength::Short } else { ReadLength::Long };
+        let listing = Listing { api: self, asker, cost: unread.cost(), length, is_write: true };
+        // Boxed, because each call copies this future.
+        Box::pin(listing.run(move || Ok(unread.list(&mut response).map(|rows| (response, rows))?))).await
     }
 }

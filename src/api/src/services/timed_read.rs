@@ -1,11 +1,10 @@
 //! Runs a read of keys, measures it for the metrics, and logs it if it was slow. The handlers of `kv` read through it.
 //!
-//! A read is tried at once, with the rows in memory. If it needs the disk or is large, a worker repeats it.
+//! A read is tried at once, with the rows in memory. If it needs the disk or is large, a worker lists its rows (`listing`).
 //!
 //! It reads the clock when the read begins, when the member has applied all acknowledged writes (unless the read is
 //! serializable), and when the keys have been read.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
@@ -14,12 +13,14 @@ use quorate_member::{Operation, ReadLength};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse, request_op};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::mark;
-use quorate_store::{Auth, AuthInfo, ReadError, View};
+use quorate_store::{Auth, AuthInfo, KeyAnswer, ListCost, ReadError, RowList, View};
 use quorate_types::Error;
 use tonic::Status;
 
 use crate::errors::status;
 use crate::limits::memory_budget::Reserved;
+use crate::limits::turns::Asker;
+use crate::services::listing::Listing;
 use crate::state::Api;
 
 /// A read that is being measured.
@@ -42,6 +43,7 @@ impl<'a> TimedRead<'a> {
     /// view contains every write that was acknowledged before.
     pub async fn read<Q: KeyRead>(
         &mut self,
+        asker: &Asker,
         request: &Q,
         is_serializable: bool,
     ) -> Result<Reserved<Q::Answer>, Status> {
@@ -52,11 +54,12 @@ impl<'a> TimedRead<'a> {
             agreed?;
         }
         let caller = api.caller().await?;
-        let at_once = read_for(&caller, &api.member.view(), request, Q::at_once, api.answers.small_bytes());
+        let at_once =
+            read_for(&caller, &api.member.view(), request, |view| request.at_once(view, api.answers.small_bytes()));
         let read = match at_once.map_err(|failure| api.read_failed(failure)).transpose() {
             Some(read) => read.map(Reserved::from),
             // Boxed, because each call copies this future.
-            None => Box::pin(read_on_workers(api, caller, request)).await,
+            None => Box::pin(read_on_a_worker(api, asker, caller, request)).await,
         };
         let took = self.step("read the keys");
         if self.operation == Operation::Range {
@@ -85,7 +88,7 @@ impl<'a> TimedRead<'a> {
 
 /// A request that only reads keys.
 pub trait KeyRead: Clone + Send + Sync + 'static {
-    type Answer: Message + 'static;
+    type Answer: KeyAnswer + Message + 'static;
 
     /// Returns an error unless the caller may make the request.
     fn check(&self, auth: &Auth, caller: &AuthInfo) -> Result<(), Error>;
@@ -93,8 +96,11 @@ pub trait KeyRead: Clone + Send + Sync + 'static {
     /// Reads on a reactor. `None` if that needs the disk, many keys, or more than `room_bytes`.
     fn at_once(&self, view: &View, room_bytes: usize) -> Read<Self::Answer>;
 
-    /// Reads on a worker. `None` if that needs more than `room_bytes`.
-    fn within(&self, view: &View, room_bytes: usize) -> Read<Self::Answer>;
+    /// Answers on a worker, except for the rows in the list.
+    fn list(&self, view: &View) -> Result<(Self::Answer, RowList), ReadError>;
+
+    /// What [`KeyRead::list`] takes.
+    fn cost(&self, view: &View) -> ListCost;
 
     /// True if the request names single keys only.
     fn is_short(&self) -> bool;
@@ -113,8 +119,12 @@ impl KeyRead for RangeRequest {
         view.range_at_once(self, room_bytes)
     }
 
-    fn within(&self, view: &View, room_bytes: usize) -> Read<RangeResponse> {
-        view.range_within(self, room_bytes)
+    fn list(&self, view: &View) -> Result<(RangeResponse, RowList), ReadError> {
+        view.list_range(self)
+    }
+
+    fn cost(&self, view: &View) -> ListCost {
+        view.range_cost(self)
     }
 
     fn is_short(&self) -> bool {
@@ -134,8 +144,12 @@ impl KeyRead for TxnRequest {
         view.read_txn_at_once(self, room_bytes)
     }
 
-    fn within(&self, view: &View, room_bytes: usize) -> Read<TxnResponse> {
-        view.read_txn_within(self, room_bytes)
+    fn list(&self, view: &View) -> Result<(TxnResponse, RowList), ReadError> {
+        view.list_txn(self)
+    }
+
+    fn cost(&self, view: &View) -> ListCost {
+        view.txn_cost(self)
     }
 
     fn is_short(&self) -> bool {
@@ -146,30 +160,30 @@ impl KeyRead for TxnRequest {
 }
 
 /// Checks the caller's rights, and calls `read`.
-fn read_for<Q: KeyRead>(
+fn read_for<T>(
     caller: &AuthInfo,
     view: &View,
-    request: &Q,
-    read: impl FnOnce(&Q, &View, usize) -> Read<Q::Answer>,
-    room_bytes: usize,
-) -> Read<Q::Answer> {
+    request: &impl KeyRead,
+    read: impl FnOnce(&View) -> Result<T, ReadError>,
+) -> Result<T, ReadError> {
     request.check(view.auth(), caller)?;
-    let answer = read(request, view, room_bytes)?;
+    let answer = read(view)?;
     still_valid(view, caller)?;
     Ok(answer)
 }
 
-/// Each attempt reads the view that is the newest when its worker begins, so a read that waits holds no view.
-async fn read_on_workers<Q: KeyRead>(api: &Api, caller: AuthInfo, request: &Q) -> Result<Reserved<Q::Answer>, Status> {
+/// Reads the view that is the newest when the worker begins, so a read that waits holds no view.
+async fn read_on_a_worker<Q: KeyRead>(
+    api: &Api,
+    asker: &Asker,
+    caller: AuthInfo,
+    request: &Q,
+) -> Result<Reserved<Q::Answer>, Status> {
     mark!("read_on_a_worker");
     let length = if request.is_short() { ReadLength::Short } else { ReadLength::Long };
-    let shared = Arc::new((api.member.clone(), caller, request.clone()));
-    let attempt = |room_bytes| {
-        let shared = Arc::clone(&shared);
-        let read = move || read_for(&shared.1, &shared.0.view(), &shared.2, Q::within, room_bytes);
-        async move { api.member.on_reader(length, read).await.map_err(status)?.map_err(|failure| api.read_failed(failure)) }
-    };
-    api.answers.read(attempt).await
+    let (cost, member, request) = (request.cost(&api.member.view()), api.member.clone(), request.clone());
+    let list = move || read_for(&caller, &member.view(), &request, |view| request.list(view));
+    Listing { api, asker, cost, length, is_write: false }.run(list).await
 }
 
 /// Returns an error if the caller's auth revision differs from the auth revision of `view`. If the view is behind the

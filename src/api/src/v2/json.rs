@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use quorate_store::v2::{Event, Node};
+use quorate_store::v2::{Event, ListingStep, Node};
 
 /// The bytes of a string that are examined together.
 const BLOCK_BYTES: usize = 16;
@@ -125,7 +125,55 @@ pub fn action_only(event: &Event) -> String {
     json.into_text()
 }
 
+/// Writes the text of [`event`] for the read of a directory, step by step.
+pub struct ListingText {
+    pub json: Json,
+    prefix: &'static str,
+    /// For each directory that was entered: true once it has a child.
+    open: Vec<bool>,
+}
+
+impl ListingText {
+    /// Begins with the directory of `event`.
+    pub fn begin(event: &Event, prefix: &'static str) -> Self {
+        let mut json = Json::default();
+        json.raw("{\"action\":").string(event.action.name()).raw(",\"node\":");
+        begin_node(&mut json, &event.node, prefix);
+        Self { json, prefix, open: vec![false] }
+    }
+
+    pub fn write(&mut self, step: ListingStep) {
+        let Self { json, prefix, open } = self;
+        if !matches!(step, ListingStep::Leave(_)) {
+            let has_child = std::mem::replace(open.last_mut().expect("a node is in a directory"), true);
+            json.raw(if has_child { "," } else { ",\"nodes\":[" });
+        }
+        match step {
+            ListingStep::Node(shown) => node(json, &shown, prefix),
+            ListingStep::Enter(dir) => {
+                begin_node(json, &dir, prefix);
+                open.push(false);
+            }
+            ListingStep::Leave(dir) => {
+                json.raw(if open.pop() == Some(true) { "]" } else { "" });
+                end_node(json, &dir, ",");
+                json.raw(if open.is_empty() { "}\n" } else { "" });
+            }
+        }
+    }
+}
+
 fn node(json: &mut Json, shown: &Node, prefix: &str) {
+    let mut separator = begin_node(json, shown, prefix);
+    if let Some(nodes) = shown.nodes.as_deref().filter(|nodes| !nodes.is_empty()) {
+        json.raw(std::mem::replace(&mut separator, ",")).raw("\"nodes\":");
+        json.list(nodes, |json, child| node(json, child, prefix));
+    }
+    end_node(json, shown, separator);
+}
+
+/// Writes the fields before the content. Returns the separator for the next field.
+fn begin_node(json: &mut Json, shown: &Node, prefix: &str) -> &'static str {
     json.raw("{");
     let mut separator = "";
     let mut field = |json: &mut Json, name: &str| {
@@ -153,17 +201,14 @@ fn node(json: &mut Json, shown: &Node, prefix: &str) {
         field(json, "ttl");
         json.number(shown.ttl_secs);
     }
-    if let Some(nodes) = shown.nodes.as_deref().filter(|nodes| !nodes.is_empty()) {
-        field(json, "nodes");
-        json.list(nodes, |json, child| node(json, child, prefix));
-    }
-    if shown.modified_index != 0 {
-        field(json, "modifiedIndex");
-        json.raw(itoa::Buffer::new().format(shown.modified_index));
-    }
-    if shown.created_index != 0 {
-        field(json, "createdIndex");
-        json.raw(itoa::Buffer::new().format(shown.created_index));
+    separator
+}
+
+fn end_node(json: &mut Json, shown: &Node, mut separator: &str) {
+    for (name, index) in [("\"modifiedIndex\":", shown.modified_index), ("\"createdIndex\":", shown.created_index)] {
+        if index != 0 {
+            json.raw(std::mem::replace(&mut separator, ",")).raw(name).raw(itoa::Buffer::new().format(index));
+        }
     }
     json.raw("}");
 }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use http_body::Body as _;
-use quorate_member::{Member, ReadLength};
 use quorate_proto::etcdserverpb::Request;
 use quorate_store::v2::{Action, ErrorCode, Event, LEVELS_MAX};
 use quorate_types::Error;
@@ -21,11 +20,10 @@ use super::form::{self, BODY_BYTES_MAX, RequestParameters};
 use super::key_request::{self, KeyRequest};
 use super::path::KEYS;
 use super::request_head::RequestHead;
-use super::{guard, json, watch};
+use super::{guard, json, read, watch};
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival::{self, ArrivalError};
-use crate::limits::large_answer;
 use crate::limits::stream_pieces::BodyInPieces;
 use crate::pages::response::{JSON, respond};
 use crate::state::Api;
@@ -136,27 +134,13 @@ async fn try_answer(
     }
     // The age is taken before the read. The state can only become newer meanwhile, so the age is an upper bound.
     let age = api.member.read_age();
-    let read = || async {
-        if !request.recursive {
-            return read_as_text(&api.member, &request.path, false);
-        }
-        let (member, path) = (api.member.clone(), request.path.clone());
-        Box::pin(api.member.on_reader(ReadLength::Long, move || read_as_text(&member, &path, true))).await?
-    };
-    let ((text, index), reservation) = api.answers.make_text(read).await?;
-    let body = large_answer::plain(&api.answers, text, reservation);
+    let (body, index) = read::body(api, &request.path, request.recursive).await?;
     let mut response = respond(StatusCode::OK, JSON, Bytes::new()).map(|_| body);
     describe(api, index, &mut response);
     if let Some(age) = age {
         response.headers_mut().insert(READ_AGE, in_seconds(age));
     }
     Ok(response)
-}
-
-/// The body of a read, and the store's index. The nodes are always sorted.
-fn read_as_text(member: &Member, path: &str, is_recursive: bool) -> Result<(Bytes, u64), KeyError> {
-    let event = member.v2_get(path, is_recursive, true)?;
-    Ok((Bytes::from(json::event(&event, KEYS)), event.index))
 }
 
 /// Refuses a write whose new directories exceed [`NEW_DIRECTORIES_BYTES_MAX`].

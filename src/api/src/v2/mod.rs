@@ -23,6 +23,7 @@ mod loose_json;
 mod machines;
 mod members;
 mod path;
+mod read;
 mod request_head;
 mod stats;
 mod watch;

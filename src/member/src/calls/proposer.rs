@@ -66,15 +66,24 @@ impl Proposer {
     pub async fn propose_in(
         &self,
         only_in: Option<Term>,
-        mut request: Box<InternalRaftRequest>,
+        request: Box<InternalRaftRequest>,
     ) -> Result<Response, Error> {
-        let (operation, begun_at) = (Operation::of(&request), self.rt.mono_now());
-        let mut outcome = self.propose_untimed(only_in, &mut request, begun_at).await.unwrap_or_else(Into::into);
-        if outcome.unread.is_some() {
+        match self.propose_unread(only_in, request).await? {
+            (response, None) => Ok(response),
             // Boxed, because each proposal copies this future.
-            Box::pin(self.complete(&mut outcome)).await;
+            (response, Some(unread)) => Box::pin(self.complete(response, *unread)).await,
         }
-        let ProposalOutcome { result, apply_began_at, .. } = outcome;
+    }
+
+    /// As [`Proposer::propose_in`], but also returns what the answer lacks, instead of reading it.
+    pub async fn propose_unread(
+        &self,
+        only_in: Option<Term>,
+        mut request: Box<InternalRaftRequest>,
+    ) -> Result<(Response, Option<Box<UnreadAnswer>>), Error> {
+        let (operation, begun_at) = (Operation::of(&request), self.rt.mono_now());
+        let outcome = self.propose_untimed(only_in, &mut request, begun_at).await.unwrap_or_else(Into::into);
+        let ProposalOutcome { result, apply_began_at, unread } = outcome;
         let now = self.rt.mono_now();
         self.times.answered(operation, result.is_ok(), now - begun_at);
         if let Some(apply_began_at) = apply_began_at
@@ -82,24 +91,18 @@ impl Proposer {
         {
             trace::tell_of_write(&self.rt, &request, result.as_ref().ok(), [begun_at, apply_began_at, now]);
         }
-        result
+        result.map(|response| (response, unread))
     }
 
     /// Reads what the answer to an applied entry lacks. After an error the caller cannot know that it was applied.
-    async fn complete(&self, outcome: &mut ProposalOutcome) {
-        let (Some(unread), Ok(response)) = (outcome.unread.take(), &mut outcome.result) else { return };
+    async fn complete(&self, mut response: Response, unread: UnreadAnswer) -> Result<Response, Error> {
         let length = if unread.is_small() { ReadLength::Short } else { ReadLength::Long };
-        let mut response = std::mem::replace(response, Response::Empty);
-        let read =
-            self.readers.run(length, move || UnreadAnswer::fill(*unread, &mut response).map(|()| response)).await;
-        outcome.result = read.and_then(|read| {
-            read.map_err(|error| {
-                if !matches!(error, StoreError::Closed { .. }) {
-                    self.stopping.read_failed("a read", &error);
-                }
-                Error::Stopped
-            })
-        });
+        self.readers.run(length, move || unread.fill(&mut response).map(|()| response)).await?.map_err(|error| {
+            if !matches!(error, StoreError::Closed { .. }) {
+                self.stopping.read_failed("a read", &error);
+            }
+            Error::Stopped
+        })
     }
 
     /// True if so many committed entries wait to be applied that `request` must be refused.

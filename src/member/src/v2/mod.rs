@@ -141,8 +141,16 @@ impl V2Handler {
         self.reader.view().v2_get(path, is_recursive, self.clock.now(&self.rt)).map_err(|error| self.refusal(error))
     }
 
+    /// As [`Self::get`], but leaves the content of a directory to the returned walk.
+    pub fn begin_get(&self, path: &str, is_recursive: bool) -> Result<(v2::Event, Option<v2::V2Listing>), v2::Error> {
+        self.reader
+            .view()
+            .v2_begin_get(path, is_recursive, self.clock.now(&self.rt))
+            .map_err(|error| self.refusal(error))
+    }
+
     /// The error for the client. Stops the member if its database is damaged.
-    fn refusal(&self, error: V2ReadError) -> v2::Error {
+    pub fn refusal(&self, error: V2ReadError) -> v2::Error {
         match error {
             V2ReadError::Refused(error) => error,
             V2ReadError::Store(error) => {

@@ -65,6 +65,18 @@ fn zero_streams_mean_no_limit() {
 }
 
 #[test]
+fn the_memory_limit_lowers_only_what_is_not_given() {
+    let sizes = |line: &[&str]| config(line).map(|it| (it.member.inflight_bytes_max, it.member.cache_bytes)).unwrap();
+    assert_eq!(sizes(&["--memory-limit-bytes=-1"]), (256 << 20, 64 << 20));
+    assert_eq!(sizes(&["--memory-limit-bytes=99000000000"]), (256 << 20, 64 << 20));
+    assert_eq!(sizes(&["--memory-limit-bytes=268435456"]), (16 << 20, 32 << 20));
+    assert_eq!(sizes(&["--memory-limit-bytes=268435456", "--max-inflight-bytes=0"]), (usize::MAX, 32 << 20));
+    assert!(refused(&["--memory-limit-bytes=256"]).contains("too low"));
+    assert_eq!(whole_config(&["--reactors=3"]).unwrap().reactors, Some(3));
+    assert!(refused(&["--reactors=5000"]).contains("too high"));
+}
+
+#[test]
 fn settings_reach_the_member() {
     let config = config(&[
         "--name=n",

@@ -193,7 +193,19 @@ const MEMBER: &[Flag] = &[
         "max-inflight-bytes",
         Uint,
         "268435456",
-        "Memory for large requests, as much for large answers, and as much for streams, in bytes; further ones wait (0: no limit).",
+        "Memory for large requests, as much for large answers, and as much for streams, in bytes; further ones wait (0: no limit). Unless it is given, it is at most a sixteenth of the memory limit.",
+    ),
+    flag(
+        "memory-limit-bytes",
+        Int,
+        "0",
+        "Memory that the process may use, in bytes; caches and buffers are sized to fit (0: the limit of its cgroup, -1: no limit).",
+    ),
+    flag(
+        "reactors",
+        Uint,
+        "0",
+        "Number of threads that serve connections and Raft (0: one more than CPUs, and at most one for each 32 MiB of the memory limit).",
     ),
     flag("max-concurrent-streams", Uint32, "4294967295", "Highest number of requests in flight on one connection."),
     flag(

@@ -10,6 +10,7 @@
 //! - **Nobody waits for the disk on a reactor.** A read is first tried with what is in memory (`limits`), and repeated on
 //!   a worker if that is not enough. An entry has a worker read what decides its effect (`lookahead`), and leaves what
 //!   only its answer needs to its caller (`unread`).
+//! - **A large answer is never whole.** The worker only lists its rows (`row_list`), and they are read as they are sent.
 //! - **Compaction.** Reads below the compacted revision are refused at once. The rows that no read can reach any more
 //!   are deleted later, in slices (`compact`).
 
@@ -20,6 +21,7 @@ pub(crate) mod limits;
 pub(crate) mod lookahead;
 pub(crate) mod range;
 pub mod revision;
+pub(crate) mod row_list;
 pub(crate) mod txn;
 pub(crate) mod unread;
 pub(crate) mod write;

@@ -31,6 +31,7 @@ use super::KeySnapshot;
 use super::encode::KeyValueRef;
 use super::index::{KeyRange, KeyState};
 use super::revision::RowRevision;
+use super::row_list::{ListCost, RowList};
 use crate::error::{ReadError, StoreError};
 
 /// Answers a range request. The header contains only the current revision.
@@ -92,6 +93,79 @@ pub(crate) fn range(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> Resul
     }
     response.kvs = kvs;
     Ok(response)
+}
+
+/// What [`list`] takes. For an older revision it is a guess.
+pub(crate) fn cost(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> ListCost {
+    let count = snapshot.index.count(&KeyRange::from_request(&request.key, &request.range_end)) as usize;
+    ListCost::of(if request.count_only { 0 } else { count.min(RangePlan::of(request).take_max) }, request.keys_only)
+}
+
+/// Answers as [`range`] does, but adds rows with values to `list` instead of the answer. Holds two values at most.
+pub(crate) fn list(
+    snapshot: &KeySnapshot<'_>,
+    request: &RangeRequest,
+    operation: u32,
+    list: &mut RowList,
+) -> Result<RangeResponse, ReadError> {
+    let plan = RangePlan::of(request);
+    if request.count_only || plan.keys_alone {
+        return range(snapshot, request);
+    }
+    let mut response = range(snapshot, &RangeRequest { count_only: true, ..request.clone() })?;
+    let at = if request.revision <= 0 { snapshot.revision } else { request.revision };
+    let keys = KeyRange::from_request(&request.key, &request.range_end);
+    let mut chosen = plan.choose(snapshot, &keys, at)?;
+    match plan.sort {
+        None => {}
+        Some((SortTarget::Key, _)) => chosen.reverse(),
+        Some((SortTarget::Value, order)) => sort_by_value(snapshot, &mut chosen, order)?,
+        Some((_, order)) => chosen.sort_by(|a, b| directed(order, a.number.cmp(&b.number))),
+    }
+    if let Ok(limit @ 1..) = usize::try_from(request.limit) {
+        response.more = chosen.len() > limit;
+        chosen.truncate(limit);
+    }
+    let rows = chosen.iter().map(|chosen| chosen.row);
+    if plan.strip_after_sort {
+        let stripped = rows.map(|row| Ok(without_value(&snapshot.rows.get(row)?, true)));
+        response.kvs = stripped.collect::<Result<_, StoreError>>()?;
+    } else {
+        list.add(operation, at, rows)?;
+    }
+    Ok(response)
+}
+
+/// A row that has passed the filters, and the number by which it is sorted.
+#[derive(Clone, Copy)]
+struct ChosenRow {
+    row: RowRevision,
+    number: i64,
+}
+
+fn directed(order: SortOrder, ordering: Ordering) -> Ordering {
+    if order == SortOrder::Descend { ordering.reverse() } else { ordering }
+}
+
+/// A stable merge sort. It reads each row once for each level, because all values together may not fit into memory.
+fn sort_by_value(snapshot: &KeySnapshot<'_>, rows: &mut [ChosenRow], order: SortOrder) -> Result<(), StoreError> {
+    if rows.len() < 2 {
+        return Ok(());
+    }
+    let (left, right) = rows.split_at_mut(rows.len() / 2);
+    sort_by_value(snapshot, left, order)?;
+    sort_by_value(snapshot, right, order)?;
+    let mut halves = [left.to_vec(), right.to_vec()].map(Vec::into_iter);
+    let mut next = |half: usize| halves[half].next().map(|it| snapshot.rows.get(it.row).map(|kv| (it, kv))).transpose();
+    let mut heads = [next(0)?, next(1)?];
+    for place in rows {
+        let half = match &heads {
+            [Some((_, a)), Some((_, b))] => usize::from(directed(order, stored(a).value.cmp(stored(b).value)).is_gt()),
+            [left, _] => usize::from(left.is_none()),
+        };
+        *place = std::mem::replace(&mut heads[half], next(half)?).expect("each place has a row").0;
+    }
+    Ok(())
 }
 
 /// Checks the revision of a range inside a transaction, before the transaction writes anything.
@@ -176,6 +250,38 @@ impl RangePlan {
         }
     }
 
+    /// The rows at revision `at` that pass the filters, in key order.
+    fn choose(&self, snapshot: &KeySnapshot<'_>, keys: &KeyRange<'_>, at: i64) -> Result<Vec<ChosenRow>, StoreError> {
+        let (mut chosen, mut failed) = (Vec::new(), None);
+        let target = self.sort.map(|(target, _)| target);
+        let mut visit = |row: RowRevision, create: i64, version: i64| {
+            if self.filter.as_ref().is_none_or(|filter| filter.passes_mod(row.main) && filter.passes_create(create)) {
+                let number = match target {
+                    Some(SortTarget::Version) => version,
+                    Some(SortTarget::Create) => create,
+                    _ => row.main,
+                };
+                chosen.push(ChosenRow { row, number });
+            }
+            if chosen.len() < self.take_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        if at == snapshot.revision {
+            snapshot.index.scan(keys, |_, current| visit(current.row, current.create, current.version));
+        } else if self.filter.is_none() && !matches!(target, Some(SortTarget::Version | SortTarget::Create)) {
+            snapshot.index.scan_at(keys, Revision(at), |_, row| visit(row, 0, 0));
+        } else {
+            // The index knows these numbers only of the newest row.
+            snapshot.index.scan_at(keys, Revision(at), |_, row| match snapshot.rows.get(row) {
+                Ok(kv) => visit(row, stored(&kv).create_revision, stored(&kv).version),
+                Err(error) => {
+                    failed = Some(error);
+                    ControlFlow::Break(())
+                }
+            });
+        }
+        failed.map_or(Ok(chosen), Err)
+    }
+
     fn sort(&self, kvs: &mut [Bytes]) {
         let Some((target, order)) = self.sort else { return };
         if target == SortTarget::Key {
@@ -192,11 +298,10 @@ impl RangePlan {
             }
         };
         // The sort is stable in both directions: rows that compare equal stay in key order.
-        let directed = |ordering: Ordering| if order == SortOrder::Descend { ordering.reverse() } else { ordering };
         if target == SortTarget::Value {
-            kvs.sort_by(|a, b| directed(stored(a).value.cmp(stored(b).value)));
+            kvs.sort_by(|a, b| directed(order, stored(a).value.cmp(stored(b).value)));
         } else {
-            kvs.sort_by(|a, b| directed(number(a).cmp(&number(b))));
+            kvs.sort_by(|a, b| directed(order, number(a).cmp(&number(b))));
         }
     }
 }

@@ -16,7 +16,9 @@ use std::vec;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
-use quorate_proto::etcdserverpb::{Compare, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
+use quorate_proto::etcdserverpb::{
+    Compare, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+};
 use quorate_types::Error;
 
 use super::KeySnapshot;
@@ -166,20 +168,34 @@ fn check_along(state: &StoreState, request: &TxnRequest, path: &mut BranchPath) 
 
 /// Answers a read-only transaction.
 pub(crate) fn read(snapshot: &KeySnapshot<'_>, request: &TxnRequest) -> Result<TxnResponse, ReadError> {
+    read_with(snapshot, request, |_, request| range(snapshot, request))
+}
+
+/// Answers a read-only transaction. `range` answers each of its ranges, and gets its number.
+pub(crate) fn read_with(
+    snapshot: &KeySnapshot<'_>,
+    request: &TxnRequest,
+    mut range: impl FnMut(u32, &RangeRequest) -> Result<RangeResponse, ReadError>,
+) -> Result<TxnResponse, ReadError> {
     assert!(is_read_only(request), "a transaction that writes needs a log entry");
     let succeeded = all_hold(snapshot, &request.compare)?;
-    let ranges =
-        if succeeded { &request.success } else { &request.failure }.iter().filter_map(|op| match &op.request {
-            Some(Request::RequestRange(range)) => Some(range),
-            _ => None,
-        });
+    let ranges = ranges_of(if succeeded { &request.success } else { &request.failure });
     for request in ranges.clone() {
         check_revision(snapshot, request)?;
     }
     let responses = ranges
-        .map(|request| Ok(ResponseOp { response: Some(Response::ResponseRange(range(snapshot, request)?)) }))
+        .zip(0..)
+        .map(|(request, number)| Ok(ResponseOp { response: Some(Response::ResponseRange(range(number, request)?)) }))
         .collect::<Result<_, ReadError>>()?;
     Ok(TxnResponse { header: header(snapshot.revision), succeeded, responses })
+}
+
+/// The ranges among `ops`.
+pub(crate) fn ranges_of(ops: &[RequestOp]) -> impl Iterator<Item = &RangeRequest> + Clone {
+    ops.iter().filter_map(|op| match &op.request {
+        Some(Request::RequestRange(range)) => Some(range),
+        _ => None,
+    })
 }
 
 /// A transaction or a nested transaction that is being executed, with its remaining operations and its answer so far.

@@ -5,13 +5,13 @@
 
 use std::fmt;
 
-use quorate_proto::etcdserverpb::response_op::Response as OpResponse;
-use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeRequest, RangeResponse, TxnResponse};
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_runtime::mark;
 
 use super::KeptKeys;
-use super::range::range;
+use super::range;
 use super::revision::RowRevision;
+use super::row_list::{AnswerMut, KeyAnswer, ListCost, RowList};
 use crate::error::{ReadError, StoreError};
 use crate::response::Response;
 use crate::rows::Rows;
@@ -27,6 +27,8 @@ pub(crate) enum UnreadPart {
 pub struct UnreadAnswer {
     /// Each part with the number of its operation. Ranges, puts and deletes are numbered as they are executed.
     parts: Vec<(u32, UnreadPart)>,
+    /// The revision before the entry.
+    begin: i64,
 }
 
 impl fmt::Debug for UnreadAnswer {
@@ -36,7 +38,8 @@ impl fmt::Debug for UnreadAnswer {
 }
 
 impl UnreadAnswer {
-    pub(crate) fn add(&mut self, operation: u32, part: UnreadPart) {
+    pub(crate) fn add(&mut self, begin: i64, operation: u32, part: UnreadPart) {
+        self.begin = begin;
         self.parts.push((operation, part));
     }
 
@@ -52,47 +55,52 @@ impl UnreadAnswer {
         })
     }
 
+    /// What [`UnreadAnswer::list`] takes.
+    pub fn cost(&self) -> ListCost {
+        let cost = |(_, part): &(u32, UnreadPart)| match part {
+            UnreadPart::Previous(_, revisions) => ListCost::of(revisions.len(), false),
+            UnreadPart::Range(keys, request) => range::cost(&keys.snapshot(), request),
+        };
+        self.parts.iter().map(cost).sum()
+    }
+
     /// Completes `response`, which is the entry's answer. Blocks on the disk.
     pub fn fill(self, response: &mut Response) -> Result<(), StoreError> {
+        self.list(response)?.fill(response)
+    }
+
+    /// Completes `response`, which is the entry's answer, except for the rows in the returned list. Blocks on the disk.
+    pub fn list(self, response: &mut impl KeyAnswer) -> Result<RowList, StoreError> {
         mark!("answer_read_after_its_entry");
-        let mut operations = Vec::new();
-        match response {
-            Response::Put(put) => operations.push(Answer::Put(put)),
-            Response::DeleteRange(delete) => operations.push(Answer::Delete(delete)),
-            Response::Txn(txn) => list(txn, &mut operations),
-            other => unreachable!("{other:?} has no rows"),
-        }
+        let mut ranges = Vec::new();
+        flatten(response.as_answer(), &mut ranges);
+        // The last part has the rows of all earlier ones.
+        let mut list = RowList::new(match &self.parts.last().expect("something is unread").1 {
+            UnreadPart::Previous(rows, _) => rows.clone(),
+            UnreadPart::Range(keys, _) => keys.rows.clone(),
+        });
+        // A later operation of the entry may have replaced a row that a range has seen.
+        list.keep_until(self.begin);
         for (operation, part) in self.parts {
-            match (&mut operations[operation as usize], part) {
-                (Answer::Put(put), UnreadPart::Previous(rows, revisions)) => put.prev_kv = rows.get(revisions[0])?,
-                (Answer::Delete(delete), UnreadPart::Previous(rows, revisions)) => {
-                    delete.prev_kvs = revisions.into_iter().map(|row| rows.get(row)).collect::<Result<_, _>>()?;
+            match part {
+                UnreadPart::Previous(_, revisions) => list.add(operation, self.begin, revisions.into_iter())?,
+                UnreadPart::Range(keys, request) => {
+                    let answer = ranges[operation as usize].take().expect("the operation is a range");
+                    *answer =
+                        range::list(&keys.snapshot(), &request, operation, &mut list).map_err(of_checked_range)?;
                 }
-                (Answer::Range(answer), UnreadPart::Range(keys, request)) => {
-                    **answer = range(&keys.snapshot(), &request).map_err(of_checked_range)?;
-                }
-                _ => unreachable!("a part belongs to an operation of its kind"),
             }
         }
-        Ok(())
+        Ok(list)
     }
 }
 
-/// The answer to one operation.
-enum Answer<'a> {
-    Range(&'a mut RangeResponse),
-    Put(&'a mut PutResponse),
-    Delete(&'a mut DeleteRangeResponse),
-}
-
-fn list<'a>(txn: &'a mut TxnResponse, operations: &mut Vec<Answer<'a>>) {
-    for response in txn.responses.iter_mut().filter_map(|op| op.response.as_mut()) {
-        match response {
-            OpResponse::ResponseRange(range) => operations.push(Answer::Range(range)),
-            OpResponse::ResponsePut(put) => operations.push(Answer::Put(put)),
-            OpResponse::ResponseDeleteRange(delete) => operations.push(Answer::Delete(delete)),
-            OpResponse::ResponseTxn(nested) => list(nested, operations),
-        }
+/// Adds an element for each operation: its answer if it is a range.
+fn flatten<'a>(answer: AnswerMut<'a>, ranges: &mut Vec<Option<&'a mut RangeResponse>>) {
+    match answer {
+        AnswerMut::Range(range) => ranges.push(Some(range)),
+        AnswerMut::Put(_) | AnswerMut::Delete(_) => ranges.push(None),
+        AnswerMut::Txn(txn) => AnswerMut::of_txn(txn).for_each(|op| flatten(op, ranges)),
     }
 }
 

@@ -27,6 +27,9 @@ use crate::operations::Operations;
 use crate::pending::KeyValueRow;
 use crate::state::StoreState;
 
+/// A range in an entry with more bytes of rows is left to the entry's caller.
+const AT_ONCE_BYTES: usize = 64 << 10;
+
 /// The writes of one entry so far.
 pub(crate) struct EntryWrites {
     /// The revision before the entry.
@@ -72,7 +75,7 @@ impl EntryWrites {
     /// Notes that an operation is answered, and what its answer lacks.
     fn answer(&mut self, state: &mut StoreState, unread: Option<UnreadPart>) {
         if let Some(part) = unread {
-            state.unread.add(self.answered, part);
+            state.unread.add(self.begin, self.answered, part);
         }
         self.answered += 1;
     }
@@ -84,7 +87,7 @@ impl EntryWrites {
         request: RangeRequest,
     ) -> Result<(RangeResponse, usize), StoreError> {
         self.done.ranges += 1;
-        let (keys, limits) = (self.snapshot(state), ReadLimits::at_once(usize::MAX));
+        let (keys, limits) = (self.snapshot(state), ReadLimits::at_once(AT_ONCE_BYTES));
         let read = keys.within(limits, |keys| range(keys, &request)).map_err(of_checked_range)?;
         // A range may look at all keys that it counts, even if it returns fewer.
         let looked_at = read.as_ref().map_or(usize::MAX, |response| response.count.max(1) as usize);

@@ -180,7 +180,12 @@ impl Nodes {
 
     /// Iterates over the content of a directory.
     pub(super) fn children(&self, dir: &str) -> Result<NodeScan<'_>, StoreError> {
-        self.scan(path::row_key_at(path::levels(dir) + 1, &path::as_prefix(dir)), None)
+        self.children_after(dir, None)
+    }
+
+    /// Iterates over the content of a directory that follows the row `after`.
+    pub(super) fn children_after(&self, dir: &str, after: Option<&[u8]>) -> Result<NodeScan<'_>, StoreError> {
+        self.scan(path::row_key_at(path::levels(dir) + 1, &path::as_prefix(dir)), after)
     }
 
     /// The changes in memory, newest first.

@@ -14,6 +14,7 @@ use super::clock::ClusterTime;
 use super::error::Error;
 use super::event::{Action, Event, Node};
 use super::history::{Events, HistoryChanges, V2History};
+use super::listing::{ListingStep, V2Listing};
 use super::nodes::{ChangedNodes, DurableNodes, Nodes, weight_bytes};
 use super::path;
 use super::recent::RecentNodes;
@@ -242,6 +243,33 @@ pub enum V2ReadError {
 impl V2View {
     /// Reads a key. `now` is the cluster's time.
     pub(crate) fn get(&self, path: &str, is_recursive: bool, now: i64) -> Result<Event, V2ReadError> {
+        let (mut event, listing) = self.begin_get(path, is_recursive, now)?;
+        let Some(mut listing) = listing else { return Ok(event) };
+        // The content of each directory that was entered.
+        let mut open = vec![Vec::new()];
+        listing
+            .advance(usize::MAX, |step| {
+                let node = match step {
+                    ListingStep::Enter(_) => return open.push(Vec::new()),
+                    ListingStep::Node(node) => node,
+                    ListingStep::Leave(dir) => Node { nodes: open.pop(), ..dir },
+                };
+                match open.last_mut() {
+                    Some(content) => content.push(node),
+                    None => event.node = node,
+                }
+            })
+            .map_err(V2ReadError::Store)?;
+        Ok(event)
+    }
+
+    /// Reads a key. The content of a directory is left to the returned walk.
+    pub(crate) fn begin_get(
+        &self,
+        path: &str,
+        is_recursive: bool,
+        now: i64,
+    ) -> Result<(Event, Option<V2Listing>), V2ReadError> {
         let found = self.read(path, is_recursive, now);
         count(if found.is_ok() { &self.counters.gets_success } else { &self.counters.gets_fail });
         found
@@ -255,34 +283,17 @@ impl V2View {
         Err(V2ReadError::Refused(error))
     }
 
-    fn read(&self, path: &str, is_recursive: bool, now: i64) -> Result<Event, V2ReadError> {
+    fn read(&self, path: &str, is_recursive: bool, now: i64) -> Result<(Event, Option<V2Listing>), V2ReadError> {
         let path = path::clean(path);
         let record = match find(&self.nodes, &path, self.index) {
             Ok(record) => record,
             Err(RequestFailure::Refused(error)) => return Err(V2ReadError::Refused(error)),
             Err(RequestFailure::Store(error)) => return Err(V2ReadError::Store(error)),
         };
-        let mut node = record.to_node(&path, self.time, now);
-        if record.is_dir() {
-            node.nodes = Some(self.list(&path, is_recursive, now).map_err(V2ReadError::Store)?);
-        }
-        Ok(Event { action: Action::Get, node, prev_node: None, index: self.index, is_refresh: false })
-    }
-
-    /// The content of a directory, ordered by key. Paths have a limited number of levels, which limits the depth of the
-    /// recursion.
-    fn list(&self, dir: &str, is_recursive: bool, now: i64) -> Result<Vec<Node>, StoreError> {
-        let mut nodes = Vec::new();
-        let mut children = self.nodes.children(dir)?;
-        while let Some((key, record)) = children.next()? {
-            let Some(path) = path::path_of(&key).filter(|path| !path::is_hidden(path)) else { continue };
-            let mut node = record.to_node(path, self.time, now);
-            if is_recursive && record.is_dir() {
-                node.nodes = Some(self.list(path, true, now)?);
-            }
-            nodes.push(node);
-        }
-        Ok(nodes)
+        let node = record.to_node(&path, self.time, now);
+        let listing =
+            record.is_dir().then(|| V2Listing::new(self.nodes.clone(), self.time, node.clone(), is_recursive, now));
+        Ok((Event { action: Action::Get, node, prev_node: None, index: self.index, is_refresh: false }, listing))
     }
 }
 

@@ -77,7 +77,8 @@ impl WatchHub {
         let until = self.revision;
         if cursor.next_revision <= until {
             let (interests, revisions) = (&cursor.interests, cursor.next_revision..=until);
-            let gathering = Gathering { reader, recent, interests, held: &self.held, limits: self.limits, revisions };
+            let (held, limits, leaves_previous) = (&self.held, self.limits, self.reads.leaves_previous);
+            let gathering = Gathering { reader, recent, interests, held, limits, revisions, leaves_previous };
             let Some(gathered) = gather(gathering.clone(), self.reads.may_wait())? else {
                 self.reads.hand_out(ReadFor::Cursor { until }, gathering);
                 self.cursors.push_back(HistoryCursor { is_read_for: true, ..cursor });

@@ -13,6 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::encode_varint;
 
 use crate::mvcc::encode::KeyValueRef;
+use crate::mvcc::revision::RowRevision;
 
 /// The protobuf tag of the field `mod_revision` of a `KeyValue`.
 const MOD_REVISION_TAG: u8 = 3 << 3;
@@ -29,6 +30,8 @@ pub struct Event {
     /// Empty if the key did not exist before, if its previous row is compacted, or if no watcher wanted it when the
     /// event was made.
     prev_kv: Bytes,
+    /// The previous row, if the hub has left it to the streams that want it.
+    pub(super) unread_previous: Option<RowRevision>,
     held: HeldBytes,
 }
 
@@ -46,7 +49,7 @@ impl Event {
     /// Makes the event of a row. `prev_kv` is empty if the key did not exist before.
     pub(super) fn new(revision: i64, is_delete: bool, encoded: Bytes, prev_kv: Bytes, held: &HeldBytes) -> Self {
         let kv = if is_delete { with_revision(&encoded, revision) } else { encoded };
-        let event = Self { revision, is_delete, kv, prev_kv, held: held.clone() };
+        let event = Self { revision, is_delete, kv, prev_kv, unread_previous: None, held: held.clone() };
         held.0.fetch_add(event.weight_bytes(), Ordering::Relaxed);
         event
     }
@@ -78,6 +81,12 @@ impl Event {
     /// The encoded previous key-value. Empty if the key did not exist, or if the previous row is not available.
     pub fn prev_kv(&self) -> &Bytes {
         &self.prev_kv
+    }
+
+    /// True if [`Event::prev_kv`] is empty only because it was not read; see
+    /// [`StoreReader::list_previous`](crate::StoreReader::list_previous).
+    pub fn is_previous_unread(&self) -> bool {
+        self.unread_previous.is_some()
     }
 }
 

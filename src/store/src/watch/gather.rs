@@ -7,19 +7,28 @@
 //!
 //! The previous values are looked up in the writer's own index, under its lock, and once for all writes of a step. A
 //! view would work too, but after each view the writer must copy the parts of the index that it changes next.
+//!
+//! All watchers of a hub wait for its step. So a step reads only a few previous values from the disk, and leaves many or
+//! large ones to the streams that want them ([`StoreReader::list_previous`]).
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_runtime::bug;
+use quorate_runtime::{bug, mark, tunable};
 
 use super::event::{Event, HeldBytes};
 use super::interests::Interests;
 use super::limits::WatchLimits;
+use super::stream::WatchAnswer;
 use crate::error::StoreError;
 use crate::mvcc::encode::KeyValueRef;
+use crate::mvcc::revision::RowRevision;
+use crate::mvcc::row_list::RowList;
 use crate::view::{RecentRows, StoreReader};
+
+/// The most previous values that one step reads from the disk.
+const PREVIOUS_READS_MAX: usize = 8;
 
 /// The events that at least one watcher wants, in order.
 pub(super) struct GatheredEvents {
@@ -62,6 +71,8 @@ pub(super) struct Gathering<'a> {
     pub(super) held: &'a HeldBytes,
     pub(super) limits: WatchLimits,
     pub(super) revisions: RangeInclusive<i64>,
+    /// Previous values may stay unread.
+    pub(super) leaves_previous: bool,
 }
 
 /// A read for watchers that needs the disk; see [`WatchHub::take_read`](super::WatchHub::take_read).
@@ -86,11 +97,12 @@ impl std::fmt::Debug for HistoryRead {
 impl Gathering<'_> {
     /// The same read, for another thread.
     pub(super) fn for_later(self) -> HistoryRead {
-        let Self { limits, revisions, .. } = self;
+        let Self { limits, revisions, leaves_previous, .. } = self;
         let owned = (self.reader.clone(), self.recent.clone(), Arc::clone(self.interests), self.held.clone());
         HistoryRead(Box::new(move || {
             let (reader, recent, interests, held) = &owned;
-            let gathered = gather(Gathering { reader, recent, interests, held, limits, revisions }, true);
+            let gathered =
+                gather(Gathering { reader, recent, interests, held, limits, revisions, leaves_previous }, true);
             HistoryReadOutcome(gathered.map(|gathered| gathered.expect("it may wait")))
         }))
     }
@@ -99,7 +111,7 @@ impl Gathering<'_> {
 /// Reads rows and makes their events. Unless it `may_wait`, it returns `None` if it needs the disk, or meets a revision
 /// with very many rows.
 pub(super) fn gather(gathering: Gathering<'_>, may_wait: bool) -> Result<Option<GatheredEvents>, StoreError> {
-    let Gathering { reader, recent, interests, held, limits, revisions } = gathering;
+    let Gathering { reader, recent, interests, held, limits, revisions, leaves_previous } = gathering;
     if !may_wait && !recent.rows.are_pending_from(*revisions.start()) {
         return Ok(None);
     }
@@ -150,30 +162,80 @@ pub(super) fn gather(gathering: Gathering<'_>, may_wait: bool) -> Result<Option<
             None => break until,
         }
     };
-    let Some(previous) = previous_of(reader, recent, &wanted, may_wait)? else { return Ok(None) };
+    let bytes_max = (leaves_previous && !bug!("hub-reads-all-previous-values")).then_some(limits.step_bytes_max);
+    let Some(previous) = previous_of(reader, recent, &wanted, may_wait, bytes_max)? else { return Ok(None) };
     let mut previous = previous.into_iter();
     let found = wanted
         .into_iter()
         .map(|WantedRow { revision, is_delete, encoded, with_previous, wanting }| {
-            let prev_kv = if with_previous { previous.next().unwrap_or_default() } else { Bytes::new() };
-            (Arc::new(Event::new(revision, is_delete, encoded, prev_kv, held)), wanting)
+            let Previous { kv, unread } = with_previous.then(|| previous.next()).flatten().unwrap_or_default();
+            let mut event = Event::new(revision, is_delete, encoded, kv, held);
+            event.unread_previous = unread;
+            (Arc::new(event), wanting)
         })
         .collect();
     Ok(Some(GatheredEvents { found, wanting, through }))
 }
 
-/// The previous key-value for each row that needs one, in order. Empty if it is compacted. `None` if one is not in memory,
-/// unless the caller `may_wait`.
+/// The previous key-value of an event, or the row that has it. Neither if it is compacted.
+#[derive(Default)]
+struct Previous {
+    kv: Bytes,
+    unread: Option<RowRevision>,
+}
+
+/// The previous key-value for each row that needs one, in order. All are read unless there is a `bytes_max`. `None` if
+/// one must be read from the disk, unless the caller `may_wait`.
 fn previous_of(
     reader: &StoreReader,
     recent: &RecentRows,
     wanted: &[WantedRow],
     may_wait: bool,
-) -> Result<Option<Vec<Bytes>>, StoreError> {
+    bytes_max: Option<usize>,
+) -> Result<Option<Vec<Previous>>, StoreError> {
     let asking = wanted.iter().filter(|wanted| wanted.with_previous);
     let before = i64::from(!bug!("previous-value-is-the-new-one"));
     let keys =
         asking.map(|wanted| (KeyValueRef::parse(&wanted.encoded).unwrap_or_default().key, wanted.revision - before));
-    let read = |row| if may_wait { recent.rows.get(row).map(Some) } else { Ok(recent.rows.in_memory(row)) };
-    reader.rows_at(keys).into_iter().map(|row| row.map_or(Ok(Some(Bytes::new())), read)).collect()
+    let found = |row: Option<RowRevision>| match row.and_then(|row| recent.rows.in_memory(row)) {
+        Some(kv) => (row, Previous { kv, unread: None }),
+        None => (row, Previous { kv: Bytes::new(), unread: row }),
+    };
+    let all: Vec<_> = reader.rows_at(keys).into_iter().map(found).collect();
+    let missing = all.iter().filter(|(_, previous)| previous.unread.is_some()).count();
+    let reads = bytes_max.is_none() || missing <= tunable!("watch-previous-reads", PREVIOUS_READS_MAX);
+    if reads && missing > 0 && !may_wait {
+        return Ok(None);
+    }
+    let mut bytes = 0;
+    let complete = |(row, mut previous): (Option<RowRevision>, Previous)| {
+        if bytes_max.is_some_and(|max| bytes > max) {
+            previous = Previous { kv: Bytes::new(), unread: row };
+        } else if let Some(row) = previous.unread.take_if(|_| reads) {
+            previous.kv = recent.rows.get(row)?;
+        }
+        bytes += previous.kv.len();
+        Ok(previous)
+    };
+    all.into_iter().map(complete).collect::<Result<_, _>>().map(Some)
+}
+
+impl StoreReader {
+    /// Lists the previous values that `answers` lack. Also returns a length for each of
+    /// [their events](WatchAnswer::lacking_previous). As in etcd, a value that is compacted by now is left out: its length
+    /// is 0. Blocks on the disk.
+    pub fn list_previous(&self, answers: &[WatchAnswer]) -> Result<(Vec<usize>, RowList), StoreError> {
+        mark!("stream_reads_previous_values");
+        let recent = self.recent();
+        let events = || answers.iter().flat_map(WatchAnswer::lacking_previous);
+        let is_kept = |event: &&Event| event.revision() > recent.compacted;
+        let rows: Vec<_> = events().filter(is_kept).filter_map(|event| event.unread_previous).collect();
+        let at = events().filter(is_kept).map(|event| event.revision() - 1).min().unwrap_or(i64::MAX);
+        let mut list = RowList::new(recent.rows.clone());
+        list.add(0, at, rows.into_iter())?;
+        let mut listed = list.lengths();
+        let lengths = events().map(|event| is_kept(&event).then(|| listed.next()).flatten().unwrap_or(0)).collect();
+        drop(listed);
+        Ok((lengths, list))
+    }
 }

@@ -147,6 +147,11 @@ impl WatchHub {
         }
     }
 
+    /// Another hub without streams. The events of both count together against [`WatchLimits::held_bytes_max`].
+    pub fn sibling(&self) -> Self {
+        Self { held: self.held.clone(), ..Self::new(self.limits) }
+    }
+
     /// Opens a stream.
     pub fn open(&mut self) -> StreamId {
         StreamId(self.streams.insert(HubStream::default()))
@@ -375,7 +380,8 @@ impl WatchHub {
             return Ok(());
         }
         let (interests, revisions) = (&self.in_step, from..=recent.revision);
-        let gathering = Gathering { reader, recent, interests, held: &self.held, limits: self.limits, revisions };
+        let (held, limits, leaves_previous) = (&self.held, self.limits, self.reads.leaves_previous);
+        let gathering = Gathering { reader, recent, interests, held, limits, revisions, leaves_previous };
         match gather(gathering.clone(), self.reads.may_wait())? {
             Some(gathered) => self.tell_in_step(&gathered),
             None => self.reads.hand_out(ReadFor::InStep, gathering),

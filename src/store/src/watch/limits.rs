@@ -7,8 +7,8 @@ pub struct WatchLimits {
     pub stream_answers_max: usize,
     /// The size of the events that may wait on a stream, in bytes.
     pub stream_bytes_max: usize,
-    /// The limit for all events of the hub that still exist, in bytes. Above it, a stream gets a new answer only if its
-    /// queue is empty and its last take got nothing.
+    /// The limit for all events of the hub and its siblings that still exist, in bytes. Above it, a stream gets a new
+    /// answer only if its queue is empty and its last take got nothing.
     pub held_bytes_max: usize,
     /// The maximum number of revisions in one answer to a watcher that catches up. This is etcd's number.
     pub answer_revisions_max: usize,
@@ -34,7 +34,7 @@ impl Default for WatchLimits {
             stream_bytes_max: 8 << 20,
             held_bytes_max: 64 << 20,
             answer_revisions_max: 1000,
-            answer_bytes_max: 16 << 20,
+            answer_bytes_max: 2 << 20,
             cursor_watchers_max: 512,
             step_rows_max: 2000,
             step_bytes_max: 1 << 20,

@@ -24,6 +24,7 @@ pub(super) enum ReadFor {
 #[derive(Debug, Default)]
 pub(super) struct HubReads {
     are_handed_out: bool,
+    pub(super) leaves_previous: bool,
     out: Option<ReadFor>,
     untaken: Option<HistoryRead>,
 }
@@ -55,6 +56,11 @@ impl WatchHub {
     /// From now on the hub does not read the disk. The caller must call [`WatchHub::take_read`] after each step.
     pub fn hand_out_reads(&mut self) {
         self.reads.are_handed_out = true;
+    }
+
+    /// From now on events may lack their previous values. The caller must get those from [`StoreReader::list_previous`].
+    pub fn leave_previous_unread(&mut self) {
+        self.reads.leaves_previous = true;
     }
 
     /// The read for which watchers wait, if there is a new one.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_types::Error;
 
-use super::event::Events;
+use super::event::{Event, Events};
 
 /// An answer on a stream.
 #[derive(Clone, Debug)]
@@ -68,6 +68,15 @@ impl WatchAnswer {
             WatchAnswer::Events { events, .. } => events.len(),
             _ => 0,
         }
+    }
+
+    /// The events whose previous key-value is wanted and unread.
+    pub fn lacking_previous(&self) -> impl Iterator<Item = &Event> {
+        let events = match self {
+            WatchAnswer::Events { events, with_previous: true, .. } => Some(events),
+            _ => None,
+        };
+        events.into_iter().flat_map(Events::iter).filter(|event| event.is_previous_unread())
     }
 
     fn bytes(&self) -> usize {

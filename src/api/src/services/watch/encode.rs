@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
-use prost::encoding::{encode_varint, encoded_len_varint};
+use prost::encoding::encode_varint;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use quorate_runtime::{bug, mark, tunable};
 use quorate_store::watch::{Event, Refusal, WatchAnswer};
@@ -22,6 +22,7 @@ use quorate_types::Error;
 
 use crate::calls::messages::Chunk;
 use crate::grpc::frame::PREFIX_BYTES;
+use crate::grpc::parts::{Part, field_bytes};
 
 /// Small messages are combined into chunks of up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -58,13 +59,48 @@ pub struct WatchEncoder {
     /// The chunk that is being filled.
     open: BytesMut,
     open_messages: u64,
+    /// The lengths of the unread previous values in the answers that will be pushed.
+    unread_lengths: std::vec::IntoIter<usize>,
+    /// For each unread previous value, the number of chunks before it.
+    places: Vec<usize>,
+}
+
+/// An event, with the length of the previous value that is sent with it.
+#[derive(Clone, Copy)]
+struct SentEvent<'a> {
+    event: &'a Event,
+    previous_bytes: usize,
 }
 
 impl WatchEncoder {
     /// An empty encoder. A fragment with more than one event is smaller than `fragment_bytes_max`.
     pub fn new(fragment_bytes_max: usize) -> Self {
         let fragment_bytes_max = fragment_bytes_max.min(MESSAGE_BYTES_MAX);
-        Self { fragment_bytes_max, ready: VecDeque::new(), open: BytesMut::new(), open_messages: 0 }
+        Self {
+            fragment_bytes_max,
+            ready: VecDeque::new(),
+            open: BytesMut::new(),
+            open_messages: 0,
+            unread_lengths: Vec::new().into_iter(),
+            places: Vec::new(),
+        }
+    }
+
+    /// Tells the lengths of the previous values that the next answers lack. Use [`WatchEncoder::take_parts`] then.
+    pub fn expect_unread(&mut self, lengths: Vec<usize>) {
+        self.unread_lengths = lengths.into_iter();
+    }
+
+    /// Takes all chunks, with the places of the unread previous values between them. Also returns the number of messages.
+    pub fn take_parts(&mut self) -> (u64, VecDeque<Part>) {
+        let (mut messages, mut parts) = (0, VecDeque::new());
+        let mut places = std::mem::take(&mut self.places).into_iter().peekable();
+        for (before, chunk) in self.take().into_iter().enumerate() {
+            messages += chunk.messages;
+            parts.push_back(Part::Bytes(chunk.data));
+            parts.extend(places.next_if_eq(&(before + 1)).map(|_| Part::Rows { tag: PREV_KV_TAG, count: 1 }));
+        }
+        (messages, parts)
     }
 
     /// Takes all chunks. Data that was pushed after the last flush is not included.
@@ -88,12 +124,19 @@ impl WatchEncoder {
     /// Encodes an answer.
     pub fn push(&mut self, answer: &WatchAnswer, identity: HeaderIds) {
         let (head, with_previous) = head(answer, identity);
-        let WatchAnswer::Events { events, fragment, .. } = answer else { return self.message(&head, &[], false) };
-        let events: Vec<&Event> = events.iter().collect();
+        let WatchAnswer::Events { events, fragment, .. } = answer else { return self.message(&head, &[]) };
+        let previous_bytes = |event: &Event| match (with_previous, event.is_previous_unread()) {
+            (false, _) => 0,
+            (true, false) => event.prev_kv().len(),
+            (true, true) => self.unread_lengths.next().expect("the unread values were listed"),
+        };
+        let lengths = events.iter().map(previous_bytes);
+        let events: Vec<_> =
+            events.iter().zip(lengths).map(|(event, previous_bytes)| SentEvent { event, previous_bytes }).collect();
         if !*fragment {
-            return self.whole_revisions(&head, &events, with_previous);
+            return self.whole_revisions(&head, &events);
         }
-        let sizes: Vec<usize> = events.iter().map(|event| field_bytes(event_bytes(event, with_previous))).collect();
+        let sizes: Vec<usize> = events.iter().map(|event| field_bytes(event_bytes(event))).collect();
         let pieces = pieces(&head, &sizes, self.fragment_bytes_max);
         let last = pieces.len() - 1;
         if last > 0 {
@@ -101,36 +144,35 @@ impl WatchEncoder {
         }
         for (number, piece) in pieces.into_iter().enumerate() {
             let head = WatchResponse { fragment: number < last, ..head.clone() };
-            self.message(&head, &events[piece], with_previous);
+            self.message(&head, &events[piece]);
         }
     }
 
     /// Encodes `events` in messages that each have all events of their revisions.
-    fn whole_revisions(&mut self, head: &WatchResponse, events: &[&Event], with_previous: bool) {
+    fn whole_revisions(&mut self, head: &WatchResponse, events: &[SentEvent<'_>]) {
         let (mut start, mut end, mut bytes) = (0, 0, 0);
-        for revision in events.chunk_by(|left, right| left.revision() == right.revision()) {
-            let more: usize = revision.iter().map(|event| field_bytes(event_bytes(event, with_previous))).sum();
+        for revision in events.chunk_by(|left, right| left.event.revision() == right.event.revision()) {
+            let more: usize = revision.iter().map(|event| field_bytes(event_bytes(event))).sum();
             if end > start && bytes + more > MESSAGE_BYTES_MAX && !bug!("watch-answer-above-the-receive-limit") {
-                self.message(head, &events[start..end], with_previous);
+                self.message(head, &events[start..end]);
                 (start, bytes) = (end, 0);
             }
             end += revision.len();
             bytes += more;
         }
-        self.message(head, &events[start..], with_previous);
+        self.message(head, &events[start..]);
     }
 
     /// Encodes the end of a watch whose user has lost the right to its keys.
     pub fn push_forbidden(&mut self, answer: &WatchAnswer, identity: HeaderIds) {
         let (head, _) = head(answer, identity);
         let cancel_reason = reason_text(Refusal::Forbidden(Error::PermissionDenied)).into_owned();
-        self.message(&WatchResponse { cancel_reason, ..head }, &[], false);
+        self.message(&WatchResponse { cancel_reason, ..head }, &[]);
     }
 
-    fn message(&mut self, head: &WatchResponse, events: &[&Event], with_previous: bool) {
+    fn message(&mut self, head: &WatchResponse, events: &[SentEvent<'_>]) {
         let head_bytes = head.encoded_len();
-        let bytes =
-            head_bytes + events.iter().map(|event| field_bytes(event_bytes(event, with_previous))).sum::<usize>();
+        let bytes = head_bytes + events.iter().map(|event| field_bytes(event_bytes(event))).sum::<usize>();
         if !self.open.is_empty() && self.open.len() + PREFIX_BYTES + bytes > CHUNK_BYTES {
             self.flush();
         }
@@ -141,14 +183,17 @@ impl WatchEncoder {
         // that size.
         self.open.put_u32(u32::try_from(bytes).unwrap_or(u32::MAX));
         head.encode_raw(&mut self.open);
-        for event in events {
+        for sent @ SentEvent { event, previous_bytes } in events {
             self.open.put_u8(EVENTS_TAG);
-            encode_varint(event_bytes(event, with_previous) as u64, &mut self.open);
+            encode_varint(event_bytes(sent) as u64, &mut self.open);
             if event.is_delete() {
                 self.open.put_slice(&[TYPE_TAG, TYPE_DELETE]);
             }
             self.key_value(KV_TAG, event.kv());
-            if with_previous && !event.prev_kv().is_empty() {
+            if *previous_bytes > 0 && event.is_previous_unread() {
+                self.flush();
+                self.places.push(self.ready.len());
+            } else if *previous_bytes > 0 {
                 self.key_value(PREV_KV_TAG, event.prev_kv());
             }
             if self.open.len() >= CHUNK_BYTES {
@@ -169,13 +214,8 @@ impl WatchEncoder {
     }
 }
 
-/// The length of a field with `len` bytes of content, including tag and length. The field's number must be below 16.
-fn field_bytes(len: usize) -> usize {
-    1 + encoded_len_varint(len as u64) + len
-}
-
-fn event_bytes(event: &Event, with_previous: bool) -> usize {
-    let previous = if with_previous && !event.prev_kv().is_empty() { field_bytes(event.prev_kv().len()) } else { 0 };
+fn event_bytes(&SentEvent { event, previous_bytes }: &SentEvent<'_>) -> usize {
+    let previous = if previous_bytes > 0 { field_bytes(previous_bytes) } else { 0 };
     (if event.is_delete() { 2 } else { 0 }) + field_bytes(event.kv().len()) + previous
 }
 

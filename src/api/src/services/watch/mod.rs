@@ -19,12 +19,13 @@ mod encode;
 mod record;
 mod rights;
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::stream;
-use quorate_member::WatchStream;
+use quorate_member::{ReadLength, WatchStream};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
@@ -40,8 +41,11 @@ use self::rights::WatchRights;
 use crate::calls::leader_watch::LeaderLost;
 use crate::calls::messages::{Chunk, Messages};
 use crate::calls::request_stream::RequestStream;
-use crate::errors::status;
+use crate::errors::{self, status};
 use crate::limits::stream_pieces::Pieces;
+use crate::limits::turns::Asker;
+use crate::limits::unread::Listed;
+use crate::services::listing::GUESSED_ROW_BYTES;
 use crate::state::Api;
 
 /// The most requests that are read before the call takes the hub's next answers.
@@ -120,7 +124,7 @@ impl WatchCall {
     /// Waits for the next data to send.
     async fn next(&mut self) -> Result<Chunk, Status> {
         loop {
-            if let Some(chunk) = self.unsent.next() {
+            if let Some(chunk) = poll_fn(|context| self.unsent.poll_next(context)).await {
                 return chunk;
             }
             for _ in 0..tunable!("watch-requests-at-once", REQUESTS_PER_TURN) {
@@ -130,7 +134,7 @@ impl WatchCall {
             let answers_max = tunable!("watch-answers-at-once", ANSWERS_PER_TURN);
             self.watches.take(answers_max, tunable!("watch-bytes-at-once", BYTES_PER_TURN), &mut self.taken);
             if !self.taken.is_empty() {
-                self.encode();
+                self.encode().await?;
                 continue;
             }
             select! {
@@ -189,12 +193,15 @@ impl WatchCall {
         done.map_err(|failure| self.api.read_failed(failure))
     }
 
-    fn encode(&mut self) {
+    async fn encode(&mut self) -> Result<(), Status> {
         self.rights.review(&self.api.member.auth(), &mut self.taken, |watch_id| self.watches.cancel(watch_id));
         if self.taken.is_empty() {
-            return;
+            return Ok(());
         }
         self.record.answer(&self.api, &self.taken);
+        let lacking = self.taken.iter().flat_map(WatchAnswer::lacking_previous).count();
+        // Boxed, because each piece copies this future.
+        let listed = if lacking > 0 { Some(Box::pin(self.list_previous(lacking)).await?) } else { None };
         let start = self.api.rt.mono_now();
         let identity = HeaderIds {
             cluster_id: self.api.member.cluster_id().0,
@@ -210,7 +217,6 @@ impl WatchCall {
             }
         }
         self.encoder.flush();
-        self.unsent = Pieces::of_stream(&self.api.streams, self.encoder.take());
         let seconds_each = (self.api.rt.mono_now() - start).as_secs_f64() / self.taken.len() as f64;
         let metrics = &self.api.metrics.watch;
         for answer in self.taken.drain(..) {
@@ -222,6 +228,29 @@ impl WatchCall {
                 }
             }
         }
+        self.unsent = match listed {
+            None => Pieces::of_stream(&self.api.streams, self.encoder.take()),
+            Some(listed) => {
+                let (messages, parts) = self.encoder.take_parts();
+                Box::pin(Pieces::of_listed(&self.api.streams, messages, parts, *listed)).await?
+            }
+        };
+        Ok(())
+    }
+
+    /// Lists the `count` previous values that the hub has left unread. Only this stream waits for them.
+    async fn list_previous(&mut self, count: usize) -> Result<Box<Listed>, Status> {
+        let (member, answers) = (self.api.member.clone(), self.taken.clone());
+        let ticket = Asker { deadline: None, remote: self.incoming.remote.clone() }.ticket(count * GUESSED_ROW_BYTES);
+        let reader = member.store_reader().clone();
+        let listed = select! {
+            biased;
+            error = &mut self.end => Err(error),
+            listed = member.on_reader_for(ticket, ReadLength::Long, move || reader.list_previous(&answers)) => listed,
+        };
+        let (lengths, rows) = listed.map_err(status)?.map_err(|error| self.api.read_failed(error.into()))?;
+        self.encoder.expect_unread(lengths);
+        Ok(Box::new(Listed { rows, member, caller: ticket.caller, turn: None, failed: errors::read_failed }))
     }
 }
 

@@ -1,0 +1,173 @@
+//! The exam `crowds`: clients ask for more than the member has memory or time for. They read slowly, give up and try
+//! again, or want many previous values. Their answers must be right, and other clients must not wait for them.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use quorate_api::Method;
+use quorate_proto::etcdserverpb as pb;
+use serde_json::{Value, json};
+
+use super::bench::Bench;
+use super::verdict::{Verdict, demand, same, took, wait};
+use super::wire::{Ask, Call, Door, Examiner, base64, decoded, encoded};
+use crate::thresholds::{self, ThresholdOverride};
+use crate::world::dice::Latency;
+use crate::world::{World, clock};
+
+pub async fn sit(world: &Arc<World>) -> Verdict {
+    // An answer of 256 KiB takes turns as one of 32 MiB does in production.
+    thresholds::switch_to(&[ThresholdOverride { name: "turn-bytes", values: vec![Some(16 << 10)] }]);
+    let mut bench = Bench::new(world, 1);
+    bench.configure(|settings| (settings.config.inflight_bytes_max, settings.config.cache_bytes) = (4 << 20, 64 << 10));
+    bench.found().await?;
+    match bench.dice.below(5) {
+        0 => read_slowly(&mut bench).await,
+        1 => fill_the_budget(&mut bench).await,
+        2 => list_together(&mut bench).await,
+        3 => read_a_large_directory(&bench).await,
+        _ => want_previous_values(&mut bench).await,
+    }
+}
+
+fn all_keys() -> Value {
+    json!({"key": base64("k"), "range_end": base64("l")})
+}
+
+/// Writes so many keys, waits until they are in the database, and returns their rows.
+async fn fill(bench: &mut Bench, keys: usize, value_bytes: usize) -> Verdict<Vec<Bytes>> {
+    let examiner = bench.examiner(0);
+    for number in 0..keys {
+        let mut value = vec![0; value_bytes];
+        bench.dice.fill(&mut value);
+        let put = pb::PutRequest { key: format!("k{number:03}").into(), value: value.into(), ..Default::default() };
+        examiner.answer(Method::Put, encoded(&put)).await?;
+    }
+    let rows = examiner.call::<pb::RangeResponse>(Method::Range, &all_keys()).await?.kvs;
+    wait(6000).await;
+    same("the number of rows", rows.len(), keys).map(|()| rows)
+}
+
+fn slow_down_reads(bench: &Bench) {
+    let read = Latency { base_ns: 1_000_000, spread_ns: 0, tail_per_million: 0, tail_ns: 0 };
+    bench.hosts[0].machine.disk().tune(|knobs| knobs.read = read);
+}
+
+/// Begins so many lists whose clients do not read.
+async fn stalled_lists(bench: &Bench, count: usize) -> Verdict<Vec<Call>> {
+    let begin = async |_| bench.examiner(0).with_window(1000).begin(Method::Range, &all_keys()).await;
+    try_join_all((0..count).map(begin)).await
+}
+
+/// Each list is as large as the budget. Those that are not read delay no other one, and outlive their rows.
+async fn read_slowly(bench: &mut Bench) -> Verdict {
+    let (rows, examiner) = (fill(bench, 36, 100 << 10).await?, bench.examiner(0));
+    let mut stalled = stalled_lists(bench, 4).await?;
+    wait(50).await;
+    let (began, door) = (clock::now(), Door::draw(&mut bench.dice));
+    let list: pb::RangeResponse = examiner.through(door).call(Method::Range, &all_keys()).await?;
+    took("a list beside lists that are not read", began, 0..=800)?;
+    demand(list.kvs == rows, "a list has other rows")?;
+
+    let mut delete = all_keys();
+    delete["prev_kv"] = json!(true);
+    let door = Door::draw(&mut bench.dice);
+    let deleted: pb::DeleteRangeResponse = examiner.through(door).call(Method::DeleteRange, &delete).await?;
+    demand(deleted.prev_kvs == rows, "a deletion has other previous values")?;
+    let revision = deleted.header.unwrap_or_default().revision;
+    examiner.ask(Method::Compact, &json!({"revision": revision, "physical": true})).await?;
+    wait(3000).await;
+    let late: pb::RangeResponse = stalled[0].read().await?;
+    demand(late == list, "a list that is read after a compaction has other rows")
+}
+
+/// So many clients do not read that lists wait for memory. A get of 100 KiB does not.
+async fn fill_the_budget(bench: &mut Bench) -> Verdict {
+    fill(bench, 12, 100 << 10).await?;
+    let _stalled = stalled_lists(bench, 16).await?;
+    wait(1100).await;
+    let began = clock::now();
+    bench.examiner(0).ask(Method::Range, &json!({"key": base64("k001")})).await?;
+    took("a get beside lists that wait for memory", began, 0..=200)
+}
+
+/// More clients list than the disk can serve.
+async fn list_together(bench: &mut Bench) -> Verdict {
+    const AT_ONCE: u32 = 4;
+    fill(bench, 130, 2 << 10).await?;
+    slow_down_reads(bench);
+    let list = async |examiner: Examiner| examiner.ask(Method::Range, &all_keys()).await;
+    let began = clock::now();
+    try_join_all((0..AT_ONCE).map(|_| list(bench.examiner(0)))).await?;
+    let round = clock::now().since(began);
+    let round_ms = round.as_millis();
+
+    // Ten rounds of lists wait. A short list passes those of many clients, and any list passes those of one client.
+    let (one, mut short) = (bench.examiner(0), all_keys());
+    short["limit"] = json!(40);
+    one.ask(Method::Status, &json!({})).await?;
+    for (what, request, is_one) in [("a short list", short, false), ("the list of another client", all_keys(), true)] {
+        let crowd = (0..10 * AT_ONCE).map(|_| list(if is_one { one.clone() } else { bench.examiner(0) }));
+        let passing = async {
+            clock::sleep(3 * round).await;
+            let began = clock::now();
+            bench.examiner(0).ask(Method::Range, &request).await?;
+            took(what, began, 0..=4 * round_ms)
+        };
+        quorate_runtime::try_join!(try_join_all(crowd), passing)?;
+    }
+
+    // Clients give up after four rounds, and try again at once. Together they want three times the capacity.
+    const ROUNDS: u32 = 20;
+    let (answered, from) = (Cell::new(0), clock::now().plus(8 * round));
+    let until = from.plus(ROUNDS * round);
+    let retry = async |number: u32| {
+        clock::sleep(round * number / (3 * AT_ONCE) + Duration::from_millis(1)).await;
+        let impatient = bench.examiner(0).with("grpc-timeout", &format!("{}m", 4 * round_ms));
+        while clock::now() < until {
+            let is_answered = list(impatient.clone()).await.is_ok();
+            answered.update(|count| count + u32::from(is_answered && (from..until).contains(&clock::now())));
+        }
+    };
+    join_all((0..12 * AT_ONCE).map(retry)).await;
+    let (answered, capacity) = (answered.get(), ROUNDS * AT_ONCE);
+    demand(2 * answered >= capacity, &format!("{answered} lists are answered in the time of {capacity}"))
+}
+
+/// A directory of the v2 API is sent in pieces, from one state. A read with `quorum` is still built whole.
+async fn read_a_large_directory(bench: &Bench) -> Verdict {
+    let (examiner, value) = (bench.examiner(0), "v".repeat(20_000));
+    for number in 0..60 {
+        let (dir, name) = (number % 4, if number % 7 == 0 { "_hidden" } else { "k" });
+        examiner.page(&Ask::new(&format!("PUT /v2/keys/d/{dir}/{}/{name}{number}?value={value}", number % 3))).await?;
+    }
+    examiner.page(&Ask::new("PUT /v2/keys/d/1/empty?dir=true")).await?;
+    let whole = examiner.get("/v2/keys/d?recursive=true&sorted=true&quorum=true").await?;
+    let mut slow = examiner.send(&Ask::new("GET /v2/keys/d?recursive=true")).await?;
+    wait(100).await;
+    examiner.page(&Ask::new("DELETE /v2/keys/d?recursive=true")).await?;
+    let late = slow.page().await?;
+    demand(whole.body.len() > 1_000_000 && late.body == whole.body, "a directory in pieces has another text")
+}
+
+/// The previous values of a large deletion are on a slow disk. Only their watcher waits for them.
+async fn want_previous_values(bench: &mut Bench) -> Verdict {
+    let rows = fill(bench, 300, 2 << 10).await?;
+    slow_down_reads(bench);
+    // The streams of one connection share a hub.
+    let (examiner, mut keys) = (bench.examiner(0), all_keys());
+    keys["prev_kv"] = json!(true);
+    let mut wanting = examiner.begin(Method::Watch, &json!({"create_request": keys})).await?;
+    let mut other = examiner.begin(Method::Watch, &json!({"create_request": {"key": base64("other")}})).await?;
+    quorate_runtime::try_join!(wanting.more(), other.more())?;
+    examiner.ask(Method::DeleteRange, &all_keys()).await?;
+    examiner.ask(Method::Put, &json!({"key": base64("other")})).await?;
+    let began = clock::now();
+    other.more().await?;
+    took("an event beside a watcher of many previous values", began, 0..=50)?;
+    let events = decoded::<pb::WatchResponse>(wanting.more().await?)?.events;
+    demand(events.iter().map(|event| &event.prev_kv).eq(&rows), "a watcher gets other previous values")
+}

@@ -1,0 +1,117 @@
+//! Lets only a few very large answers be made at a time.
+//!
+//! Their memory would allow hundreds, because they are read as they are sent. But then all would be slow together, and
+//! all their clients would give up. So they take turns, in a [`Queue`]. A client that is slower than the member loses
+//! only its turn: its answer goes on beside the others.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_member::{Place, Queue, Ticket};
+use quorate_runtime::clock::{self, MonoTime};
+use quorate_runtime::net::Address;
+use quorate_runtime::sync::watch;
+use quorate_runtime::{Rt, bug, mark, tunable};
+
+/// An answer takes a place for each time that it has this size. A smaller answer needs no turn.
+const PLACE_BYTES: usize = 2 << 20;
+/// The most places of one answer.
+const PLACES_EACH_MAX: usize = 16;
+/// Four of the largest answers fit, and some smaller ones beside them.
+const PLACES: usize = 4 * PLACES_EACH_MAX + 8;
+
+/// An answer loses its turn once it has waited this long for its client: at one time, or in all.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+const PAUSES_MAX: Duration = Duration::from_secs(2);
+
+/// The client of a call, as the queues need it. The default is the member itself.
+#[derive(Clone, Default)]
+pub struct Asker {
+    pub deadline: Option<MonoTime>,
+    pub remote: Option<Arc<Address>>,
+}
+
+impl Asker {
+    /// The ticket for work of this size. Each connection counts as a caller.
+    pub fn ticket(&self, size_bytes: usize) -> Ticket {
+        let caller = self.remote.as_ref().map(|remote| {
+            let mut hasher = DefaultHasher::new();
+            remote.to_string().hash(&mut hasher);
+            hasher.finish()
+        });
+        Ticket { deadline: self.deadline, size_bytes, caller }
+    }
+}
+
+/// The queue of all very large answers.
+#[derive(Clone)]
+pub struct Turns(Queue);
+
+/// The places that an answer of `bytes` takes.
+pub fn places(bytes: usize) -> usize {
+    if bug!("large-answers-all-at-once") {
+        0
+    } else {
+        (bytes / tunable!("turn-bytes", PLACE_BYTES)).min(PLACES_EACH_MAX)
+    }
+}
+
+impl Turns {
+    pub fn new(rt: &Rt) -> Self {
+        Self(Queue::new(rt, PLACES))
+    }
+
+    /// Waits for the turn of an answer that has at most `bytes_max`.
+    pub async fn take(&self, ticket: Ticket, bytes_max: usize) -> Place {
+        mark!("answer_takes_a_turn");
+        self.0.enter(ticket, places(bytes_max)).await
+    }
+}
+
+/// Whose move it is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Member,
+    Client,
+    Finished,
+}
+
+/// The turn of an answer that is being sent. It ends when this is dropped, or when the client is slow.
+pub struct Turn(watch::Sender<Phase>);
+
+impl Turn {
+    pub fn new(rt: &Rt, place: Place) -> Self {
+        let (phase, watched) = watch::channel(Phase::Member);
+        let keeping = keep(rt.clone(), place, watched);
+        rt.spawn(Box::pin(async move { _ = keeping.await }));
+        Self(phase)
+    }
+
+    /// Notes whether the answer waits for its client now.
+    pub fn waits_for_client(&self, waits: bool) {
+        self.0.send_replace(if waits { Phase::Client } else { Phase::Member });
+    }
+
+    /// Ends the turn of an answer that was read to its end.
+    pub fn finish(self) {
+        self.0.send_replace(Phase::Finished);
+    }
+}
+
+async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option<()> {
+    let mut left = PAUSES_MAX;
+    loop {
+        let (now, began) = (*phase.borrow_and_update(), rt.mono_now());
+        match now {
+            Phase::Finished => break,
+            Phase::Client if !bug!("slow-reader-keeps-its-turn") => {
+                clock::timeout(&*rt, left.min(PAUSE_MAX), phase.changed()).await.ok()?.ok()?;
+                left = left.checked_sub(rt.mono_now() - began)?;
+            }
+            _ => phase.changed().await.ok()?,
+        }
+    }
+    place.finish();
+    Some(())
+}

@@ -1,0 +1,224 @@
+//! The rows of an answer that are chosen and measured, but not read yet.
+//!
+//! A list takes 16 bytes for a row of any size. So the API can tell a client the length of an answer, and then read its
+//! rows piece by piece as the client takes them. A list holds no key index.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::response_op::Response as OpResponse;
+use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
+use quorate_runtime::bug;
+
+use super::revision::RowRevision;
+use crate::error::StoreError;
+use crate::response::Response;
+use crate::rows::Rows;
+
+/// Rows in the order in which an answer has them.
+pub struct RowList {
+    rows: Rows,
+    /// A compaction up to this revision deletes none of the listed rows.
+    kept_until: i64,
+    listed: VecDeque<ListedRow>,
+    /// The number of rows for each operation that has some. Ranges, puts and deletes are numbered as they are executed.
+    counts: Vec<(u32, usize)>,
+}
+
+#[derive(Clone, Copy)]
+struct ListedRow {
+    main: i64,
+    sub: u32,
+    len: u32,
+}
+
+/// What it takes to make a [`RowList`], as far as the index tells at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ListCost {
+    /// The keys to look at.
+    pub keys: usize,
+    /// The memory for that.
+    pub memory_bytes: usize,
+}
+
+impl ListCost {
+    /// The memory for a key while it is chosen, sorted and listed.
+    const KEY_BYTES: usize = 64;
+    /// The memory for a key without its value. It stands in the answer itself.
+    const KEY_ALONE_BYTES: usize = 160;
+
+    pub(crate) fn of(keys: usize, is_keys_only: bool) -> Self {
+        Self { keys, memory_bytes: keys * if is_keys_only { Self::KEY_ALONE_BYTES } else { Self::KEY_BYTES } }
+    }
+}
+
+impl std::iter::Sum for ListCost {
+    fn sum<I: Iterator<Item = Self>>(costs: I) -> Self {
+        costs.fold(Self::default(), |sum, cost| Self {
+            keys: sum.keys + cost.keys,
+            memory_bytes: sum.memory_bytes + cost.memory_bytes,
+        })
+    }
+}
+
+impl fmt::Debug for RowList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} listed rows", self.listed.len())
+    }
+}
+
+impl RowList {
+    /// An empty list. `rows` must have all rows that are added.
+    pub(crate) fn new(rows: Rows) -> Self {
+        Self { rows, kept_until: i64::MAX, listed: VecDeque::new(), counts: Vec::new() }
+    }
+
+    /// Adds the rows of an operation. They are visible at the revision `at`, or newer. Blocks on the disk.
+    pub(crate) fn add(
+        &mut self,
+        operation: u32,
+        at: i64,
+        rows: impl ExactSizeIterator<Item = RowRevision>,
+    ) -> Result<(), StoreError> {
+        self.keep_until(at);
+        self.counts.push((operation, rows.len()));
+        self.listed.reserve(rows.len());
+        for row in rows {
+            let len = u32::try_from(self.rows.len_of(row)?).expect("the database takes no row of 4 GiB");
+            self.listed.push_back(ListedRow { main: row.main, sub: row.sub, len });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn keep_until(&mut self, revision: i64) {
+        self.kept_until = self.kept_until.min(revision);
+    }
+
+    /// The length of each encoded row.
+    pub fn lengths(&self) -> impl ExactSizeIterator<Item = usize> {
+        self.listed.iter().map(|row| row.len as usize)
+    }
+
+    /// The number of rows that the list had for an operation when it was made.
+    pub fn count_of(&self, operation: u32) -> usize {
+        self.counts.binary_search_by_key(&operation, |(number, _)| *number).map_or(0, |at| self.counts[at].1)
+    }
+
+    /// The memory of the list itself.
+    pub fn memory_bytes(&self) -> usize {
+        self.listed.capacity() * size_of::<ListedRow>()
+    }
+
+    /// Keeps only the first `count` rows of a single range.
+    pub fn truncate(&mut self, count: usize) {
+        self.listed.truncate(count);
+        self.counts.iter_mut().for_each(|(_, rows)| *rows = count.min(*rows));
+    }
+
+    /// Moves the first `count` rows to a list of their own, for [`RowList::read`].
+    pub fn take_first(&mut self, count: usize) -> Self {
+        let listed = self.listed.drain(..count).collect();
+        if self.listed.len() < self.listed.capacity() / 2 {
+            self.listed.shrink_to_fit();
+        }
+        Self { rows: self.rows.clone(), kept_until: self.kept_until, listed, counts: Vec::new() }
+    }
+
+    /// Reads from `rows` from now on, unless their compaction may have deleted a listed row.
+    pub(crate) fn move_to(&mut self, rows: Rows, compacted: i64) {
+        if compacted <= self.kept_until || bug!("answer-outlives-its-rows") {
+            self.rows = rows;
+        }
+    }
+
+    /// Reads the rows. Each step may block on the disk.
+    pub fn read(&self) -> impl Iterator<Item = Result<Bytes, StoreError>> {
+        self.listed.iter().map(|row| self.rows.get(RowRevision::new(row.main, row.sub)))
+    }
+
+    /// Reads all rows into the answer for which they were listed. Blocks on the disk.
+    pub fn fill(&self, answer: &mut impl KeyAnswer) -> Result<(), StoreError> {
+        self.fill_from(&mut 0, &mut self.read(), answer.as_answer())
+    }
+
+    fn fill_from(
+        &self,
+        operation: &mut u32,
+        rows: &mut dyn Iterator<Item = Result<Bytes, StoreError>>,
+        answer: AnswerMut<'_>,
+    ) -> Result<(), StoreError> {
+        let count = self.count_of(*operation);
+        match answer {
+            AnswerMut::Txn(txn) => {
+                return AnswerMut::of_txn(txn).try_for_each(|op| self.fill_from(operation, rows, op));
+            }
+            _ if count == 0 => {}
+            AnswerMut::Range(range) => range.kvs = rows.take(count).collect::<Result<_, _>>()?,
+            AnswerMut::Put(put) => put.prev_kv = rows.next().expect("it was counted")?,
+            AnswerMut::Delete(delete) => delete.prev_kvs = rows.take(count).collect::<Result<_, _>>()?,
+        }
+        *operation += 1;
+        Ok(())
+    }
+}
+
+/// An answer that may have rows.
+pub enum AnswerMut<'a> {
+    /// The answer to a range.
+    Range(&'a mut RangeResponse),
+    /// The answer to a put.
+    Put(&'a mut PutResponse),
+    /// The answer to a delete.
+    Delete(&'a mut DeleteRangeResponse),
+    /// The answer to a transaction.
+    Txn(&'a mut TxnResponse),
+}
+
+impl<'a> AnswerMut<'a> {
+    /// The answers to the operations of a transaction.
+    pub(super) fn of_txn(txn: &'a mut TxnResponse) -> impl Iterator<Item = Self> {
+        txn.responses.iter_mut().filter_map(|op| op.response.as_mut()).map(KeyAnswer::as_answer)
+    }
+}
+
+/// The answer to a range, a put, a delete or a transaction.
+pub trait KeyAnswer {
+    /// Tells which of them it is.
+    fn as_answer(&mut self) -> AnswerMut<'_>;
+}
+
+macro_rules! key_answers {
+    ($($variant:ident $type:ident),*) => {$(
+        impl KeyAnswer for $type {
+            fn as_answer(&mut self) -> AnswerMut<'_> {
+                AnswerMut::$variant(self)
+            }
+        }
+    )*};
+}
+
+key_answers!(Range RangeResponse, Put PutResponse, Delete DeleteRangeResponse, Txn TxnResponse);
+
+impl KeyAnswer for OpResponse {
+    fn as_answer(&mut self) -> AnswerMut<'_> {
+        match self {
+            Self::ResponseRange(range) => AnswerMut::Range(range),
+            Self::ResponsePut(put) => AnswerMut::Put(put),
+            Self::ResponseDeleteRange(delete) => AnswerMut::Delete(delete),
+            Self::ResponseTxn(txn) => AnswerMut::Txn(txn),
+        }
+    }
+}
+
+/// Only for the answer to an entry that has left something unread.
+impl KeyAnswer for Response {
+    fn as_answer(&mut self) -> AnswerMut<'_> {
+        match self {
+            Self::Put(put) => AnswerMut::Put(put),
+            Self::DeleteRange(delete) => AnswerMut::Delete(delete),
+            Self::Txn(txn) => AnswerMut::Txn(txn),
+            other => unreachable!("{other:?} has no rows"),
+        }
+    }
+}
