@@ -3,6 +3,18 @@
 use quorate_sim::run::{EXAM, Options, examine};
 use quorate_sim::{bugs, exams};
 
+const OF_CROWDS: &[&str] = &[
+    "answer-reserves-its-whole-size",
+    "answer-outlives-its-rows",
+    "no-share-for-modest-answers",
+    "large-answers-all-at-once",
+    "slow-reader-keeps-its-turn",
+    "work-begun-too-late",
+    "small-work-waits-behind-large",
+    "one-caller-fills-the-queue",
+    "hub-reads-all-previous-values",
+];
+
 #[test]
 fn the_same_seed_gives_the_same_exam() {
     for seed in 0..exams::ALL.len() as u64 {
@@ -14,10 +26,15 @@ fn the_same_seed_gives_the_same_exam() {
 
 #[test]
 fn exams_find_their_seeded_bugs() {
-    let has_bugs = |seed: &u64| ["limits", "outage", "top", "corruption"].contains(&exams::of_seed(*seed).0);
     for bug in bugs::ALL.iter().filter(|bug| bug.checker == EXAM) {
+        // A seed plays only one of the five parts of `crowds`.
+        let (names, seeds): (&[_], _) = match OF_CROWDS.contains(&bug.name) {
+            true => (&["crowds"], 800),
+            false => (&["limits", "outage", "top", "corruption"], 200),
+        };
+        let has_bugs = |seed: &u64| names.contains(&exams::of_seed(*seed).0);
         let is_caught = |seed| !examine(&Options { bug: Some(bug.name), ..Options::new(seed) }).is_good();
-        assert!((0..200).filter(has_bugs).any(is_caught), "no exam finds {}", bug.name);
+        assert!((0..seeds).filter(has_bugs).any(is_caught), "no exam finds {}", bug.name);
     }
 }
 

@@ -17,7 +17,7 @@ impl View {
         let range = KeyRange::from_request(start, end);
         self.index().visit_history(&range, self.compact_revision(), |key, row| {
             let encoded_len = match row {
-                Some(row) => self.rows().encoded_len(row)?,
+                Some(row) => self.rows().len_without_caching(row)?,
                 None => KeyValueRef { key, ..KeyValueRef::default() }.encoded_len(),
             };
             visit(key, ROW_OVERHEAD_BYTES + encoded_len as u64);

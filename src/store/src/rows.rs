@@ -104,15 +104,39 @@ impl DurableRows {
         Ok(encoded)
     }
 
+    /// The length of a row's encoded value. A packed row is not unpacked for that. Another row has to be read, and goes
+    /// to the cache.
+    fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
+        if let Some(encoded) = self.cache.get(revision) {
+            return Ok(encoded.len());
+        }
+        let keep = |encoded: &[u8]| {
+            self.cache.put(revision, &Bytes::copy_from_slice(encoded));
+            encoded.len()
+        };
+        guarded(&self.file, format_args!("reading table key, row {revision}"), || {
+            self.look_up(revision, keep, |packed| Ok(packed.encoded_len))
+        })
+    }
+
     /// Reads a row from the table and verifies its checksum.
     fn read(&self, revision: RowRevision) -> Result<Vec<u8>, StoreError> {
+        self.look_up(revision, <[u8]>::to_vec, |packed| self.unpack(revision, packed))
+    }
+
+    fn look_up<T>(
+        &self,
+        revision: RowRevision,
+        of_plain: impl FnOnce(&[u8]) -> T,
+        of_packed: impl FnOnce(&PackedRow<'_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         let key = format::row_key(revision);
         let value = self.table.get(&key).map_err(|error| self.failed(KEY_TABLE, revision, error))?;
         let value = value.ok_or_else(|| self.damaged(KEY_TABLE, revision, "missing"))?;
         match self.verified(&key, value.value())? {
-            StoredRow::Plain { tombstone: false, encoded } => Ok(encoded.to_vec()),
+            StoredRow::Plain { tombstone: false, encoded } => Ok(of_plain(encoded)),
             StoredRow::Plain { .. } => Err(self.damaged(KEY_TABLE, revision, "a tombstone, not a value")),
-            StoredRow::Packed(packed) => self.unpack(revision, &packed),
+            StoredRow::Packed(packed) => of_packed(&packed),
         }
     }
 
@@ -227,17 +251,18 @@ impl Rows {
         self.find_pending(revision).map_or_else(|| self.durable.get(revision), Ok)
     }
 
-    /// The length of the result of [`Rows::get`]. Reads no pieces, and leaves the cache as it is.
-    pub(crate) fn encoded_len(&self, revision: RowRevision) -> Result<usize, StoreError> {
-        if let Some(encoded) = self.find_pending(revision) {
-            return Ok(encoded.len());
+    /// The length of the result of [`Rows::get`].
+    pub(crate) fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
+        self.find_pending(revision).map_or_else(|| self.durable.len_of(revision), |encoded| Ok(encoded.len()))
+    }
+
+    /// As [`Rows::len_of`], for a row that will not be read.
+    pub(crate) fn len_without_caching(&self, revision: RowRevision) -> Result<usize, StoreError> {
+        let look_up = || self.durable.look_up(revision, <[u8]>::len, |packed| Ok(packed.encoded_len));
+        match self.find_pending(revision) {
+            Some(encoded) => Ok(encoded.len()),
+            None => guarded(&self.durable.file, format_args!("reading table key, row {revision}"), look_up),
         }
-        let (durable, key) = (&*self.durable, format::row_key(revision));
-        guarded(&durable.file, format_args!("reading table key, row {revision}"), || {
-            let value = durable.table.get(&key).map_err(|error| durable.failed(KEY_TABLE, revision, error))?;
-            let value = value.ok_or_else(|| durable.damaged(KEY_TABLE, revision, "missing"))?;
-            Ok(durable.verified(&key, value.value())?.encoded_len())
-        })
     }
 
     /// The result of [`Rows::get`], if that needs no read of the database.
