@@ -46,9 +46,10 @@ def upgrade(release: Release) -> None:
 def through_the_service(release: Release) -> None:
     """Each connection to the Service reaches any member."""
     for _ in range(6):
-        found = release.ask("doctor")
+        passed, said = release.ctl("doctor --write-out json")
+        found = json.loads(said) if passed else {}
         states = sorted(each["state"] for each in found.get("members", []))
-        release.check("doctor finds a healthy cluster", states == ["follower", "follower", "leader"] and not found["findings"], found)
+        release.check("doctor finds a healthy cluster", states == ["follower", "follower", "leader"] and not found["findings"], said)
     endpoint = f"--endpoints quorate.{release.namespace}.svc:2379 {release.files_of('root')}"
     said = release.run(f"""quoratectl {endpoint} watch /watched >/dev/null & trap "kill $!" EXIT; sleep 3
         for _ in $(seq 8); do quoratectl {endpoint} top --interval 1s --write-out json; done""")

@@ -181,7 +181,7 @@ impl RaftLoop {
             elections: ElectionReport::new(context.rt.mono_now()),
             slow_disk: SlowDisk::default(),
             record: HealthRecord::default(),
-            queues: EntryQueues::default(),
+            queues: EntryQueues::new(context.limits.memory_limit_bytes),
             led_term: Term(0),
             delayed_commit: None,
             snapshot_index,

@@ -20,6 +20,8 @@ pub struct RaftLimits {
     pub snapshot_segments: u64,
     /// The most bytes of entries that are kept in memory. Older entries are only in the log's files.
     pub log_memory_bytes: usize,
+    /// See [`MemberConfig::memory_limit_bytes`].
+    pub memory_limit_bytes: Option<usize>,
     /// A commit index is written alone after this long without another write.
     pub commit_written_after: Duration,
     /// The longest time that a caller waits for its proposal.
@@ -38,6 +40,7 @@ impl RaftLimits {
             catchup_entries: config.snapshot_catchup_entries,
             snapshot_segments: (config.wal_bytes_max / config.wal_segment_bytes / 2).max(1),
             log_memory_bytes: config.log_memory_bytes,
+            memory_limit_bytes: config.memory_limit_bytes,
             commit_written_after: config.commit_written_after,
             request_timeout: config.request_timeout(),
             fast_failover: config.fast_failover,

@@ -17,6 +17,9 @@ use crate::health::Backlog;
 /// The limit of each queue.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
+/// Under a memory limit, each queue gets at most the limit divided by this number.
+const MEMORY_PART: usize = 16;
+
 /// The memory of an entry besides its data: in Raft's log, and in the queue.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
 
@@ -26,6 +29,7 @@ const LAG_TICKS_MAX: usize = 1 << 16;
 /// The sizes of the two queues, and the age of the first.
 #[derive(Default)]
 pub struct EntryQueues {
+    memory_limit_bytes: Option<usize>,
     /// What the apply loop has got and not finished.
     to_apply: Batches,
     /// What was appended and is not applied, committed or not.
@@ -61,10 +65,15 @@ impl Batches {
 }
 
 impl EntryQueues {
+    /// Empty queues of a member with this memory limit.
+    pub fn new(memory_limit_bytes: Option<usize>) -> Self {
+        Self { memory_limit_bytes, ..Self::default() }
+    }
+
     /// Notes entries that go to the apply loop.
     pub fn on_committed(&mut self, entries: &[Committed]) {
         let data_bytes = |entry: &Committed| if let Payload::Request(data) = &entry.payload { data.len() } else { 0 };
-        let bytes = entries.iter().map(|entry| weight_bytes(data_bytes(entry))).sum();
+        let bytes = entries.iter().map(|entry| self.weight_bytes(data_bytes(entry))).sum();
         self.to_apply.push(entries.last().map(|last| last.index), bytes);
         self.committed = entries.last().map_or(self.committed, |last| last.index);
     }
@@ -94,7 +103,7 @@ impl EntryQueues {
 
     /// Notes entries that wait for the log's next write.
     pub fn on_appended(&mut self, entries: &[raftpb::Entry]) {
-        let bytes = entries.iter().map(|entry| weight_bytes(entry.data().len())).sum();
+        let bytes = entries.iter().map(|entry| self.weight_bytes(entry.data().len())).sum();
         self.unapplied.push(entries.last().map(|last| LogIndex(last.index())), bytes);
         self.to_write_bytes += bytes;
     }
@@ -106,22 +115,27 @@ impl EntryQueues {
 
     /// True if the entries that wait to be applied have reached their limit.
     pub fn is_apply_full(&self) -> bool {
-        self.to_apply.bytes >= bytes_max()
+        self.to_apply.bytes >= self.bytes_max()
     }
 
     /// True if a follower must take no more entries.
     pub fn is_any_full(&self) -> bool {
         // Entries that are not committed count only behind committed ones: their commit may need a further entry.
-        let is_filling = self.to_apply.bytes > 0 && self.unapplied.bytes >= bytes_max();
-        self.is_apply_full() || is_filling || self.to_write_bytes >= bytes_max()
+        let is_filling = self.to_apply.bytes > 0 && self.unapplied.bytes >= self.bytes_max();
+        self.is_apply_full() || is_filling || self.to_write_bytes >= self.bytes_max()
     }
-}
 
-/// One entry alone never fills a queue, or a member that applies it would refuse the next small write.
-fn weight_bytes(data_bytes: usize) -> usize {
-    (ENTRY_OVERHEAD_BYTES + data_bytes).min(bytes_max().div_ceil(2))
-}
+    /// One entry alone never fills a queue, or a member that applies it would refuse the next small write.
+    fn weight_bytes(&self, data_bytes: usize) -> usize {
+        (ENTRY_OVERHEAD_BYTES + data_bytes).min(self.bytes_max().div_ceil(2))
+    }
 
-fn bytes_max() -> usize {
-    if bug!("apply-queue-without-a-limit") { usize::MAX } else { tunable!("apply-queue-bytes", QUEUE_BYTES_MAX) }
+    fn bytes_max(&self) -> usize {
+        let share_bytes = self.memory_limit_bytes.map_or(usize::MAX, |limit| limit / MEMORY_PART);
+        if bug!("apply-queue-without-a-limit") {
+            usize::MAX
+        } else {
+            tunable!("apply-queue-bytes", QUEUE_BYTES_MAX).min(share_bytes)
+        }
+    }
 }
