@@ -244,10 +244,10 @@ impl WatchCall {
         let reader = member.store_reader().clone();
         let listed = select! {
             biased;
-            error = &mut self.end => Err(error),
+            error = &mut self.end => return Err(error),
             listed = member.on_reader_for(ticket, ReadLength::Long, move || reader.list_previous(&answers)) => listed,
         };
-        let (lengths, rows) = listed.map_err(status)?.map_err(|error| self.api.read_failed(error.into()))?;
+        let (lengths, rows) = listed.map_err(errors::status)?.map_err(|error| self.api.read_failed(error.into()))?;
         self.encoder.expect_unread(lengths);
         Ok(Box::new(Listed { rows, member, caller: ticket.caller, turn: None, failed: errors::read_failed }))
     }
