@@ -109,7 +109,7 @@ pub const ALL: &[Bug] = &[
     Bug {
         name: "leader-stays-without-applying",
         source: "found here: on real processes",
-        what: "a leader whose database hangs stays, and renews no lease",
+        what: "a leader whose database hangs stays, and tells no lease's time",
         checker: service::BYSTANDER,
         membership: false,
     },

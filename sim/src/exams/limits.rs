@@ -72,6 +72,8 @@ async fn take_all_descriptors(world: &Arc<World>) -> Verdict {
 async fn fall_behind(world: &Arc<World>) -> Verdict {
     const KEYS: usize = 5;
     let mut bench = Bench::new(world, 1);
+    // Current events reach a stream in answers of any size. Here old ones do.
+    bench.configure(|host| host.config.watch_limits.answer_bytes_max = 16 << 20);
     bench.found().await?;
     let examiner = bench.examiner(0);
     for key in 0..KEYS {

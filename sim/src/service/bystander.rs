@@ -1,4 +1,4 @@
-//! The bystanders of one member: they put, get and renew, and each call must succeed within a bound.
+//! The bystanders of one member: they put, get, renew and ask about a lease, and each call must succeed within a bound.
 //!
 //! The bound is 8 round trips, 8 syncs, 8 reads of a file and 50 ms. A sick leader may add three election timeouts. A
 //! call at a member that is sick itself is not judged.
@@ -61,10 +61,16 @@ pub async fn call(scene: &Scene, machine: MachineId) {
         }
         Ok(())
     };
+    // Unlike a renewal, this needs a leader that applies.
+    let ask = async |connection: &Connection| {
+        let mut leases = LeaseClient::with_origin(connection.clone(), connection.origin());
+        leases.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 1, keys: false }).await.map(drop)
+    };
     quorate_runtime::join!(
         repeat(scene, machine, ("put", 300), put),
         repeat(scene, machine, ("get", 200), get),
         repeat(scene, machine, ("renewal", 500), renew),
+        Box::pin(repeat(scene, machine, ("question about a lease", 900), ask)),
     );
 }
 

@@ -72,21 +72,27 @@ async fn beside_holders(scene: &Scene, work: impl Future<Output = ()>) {
 async fn answers_per_sec(scene: &Scene, load: Load, clients: u64, timeout: Duration, lasts: Duration) -> f64 {
     let machines: Vec<MachineId> = if load == Load::Writes { scene.voters().collect() } else { vec![1] };
     let connections = join_all(machines.iter().map(|machine| scene.kv(*machine))).await;
+    let keys = if load == Load::Writes { 10 } else { 30 };
     let (answers, calls) = (Cell::new(0_u32), Cell::new(0));
     let client = async |number: u64| {
         let mut kv = connections[number as usize % connections.len()].clone();
         // The clients come one after the other, at the rate of the load.
         clock::sleep(if timeout < lasts { timeout * number as u32 / clients as u32 } else { Duration::ZERO }).await;
         loop {
-            // Each call takes other keys, and finds none of them in the cache.
-            let first = calls.replace(calls.get() + 1) * 30 % SMALL_KEYS;
+            // The calls go round all keys, which no cache holds. So each member has about the same work.
+            let first = calls.replace(calls.get() + 1) * keys % SMALL_KEYS;
             let calling = async {
                 if load == Load::Writes {
-                    return kv.txn(slow_txn(first, 10)).await.is_ok();
+                    return kv.txn(slow_txn(first, keys)).await.is_ok();
                 }
-                let range =
-                    pb::RangeRequest { key: small_key(first), range_end: small_key(first + 30), ..Default::default() };
-                kv.range(range).await.is_ok()
+                let range = pb::RangeRequest {
+                    key: small_key(first),
+                    range_end: small_key(first + keys),
+                    ..Default::default()
+                };
+                let mut request = tonic::Request::new(range);
+                request.set_timeout(timeout);
+                kv.range(request).await.is_ok()
             };
             match by(clock::now().plus(timeout), calling).await {
                 Some(true) => answers.update(|count| count + 1),

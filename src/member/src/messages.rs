@@ -15,7 +15,7 @@ use quorate_store::{AuthInfo, KeyAccess, Response, UnreadAnswer};
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Term};
 
 use crate::calls::write_queue::Admission;
-use crate::leases::regrants::LeaseDecision;
+use crate::leases::ahead::LeaseDecision;
 
 /// The result of a proposal, as its caller gets it. `LeaderChanged` means that it will never be applied.
 #[derive(Debug)]

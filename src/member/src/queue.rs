@@ -157,8 +157,11 @@ impl Place {
 
     /// Tells the queue how long such work takes. Work that was given up must not call this: it would seem fast.
     pub fn finish(self) {
+        if self.size_bytes == 0 {
+            return;
+        }
         let took: Duration = self.queue.rt.mono_now() - self.taken_at;
-        let (sample, mut state) = (took.as_secs_f64() / self.size_bytes.max(1) as f64, self.queue.lock());
+        let (sample, mut state) = (took.as_secs_f64() / self.size_bytes as f64, self.queue.lock());
         state.secs_per_byte = Some(state.secs_per_byte.map_or(sample, |mean| mean + (sample - mean) / 4.0));
     }
 }

@@ -503,6 +503,7 @@ impl RaftLoop {
         );
         self.heard.tick(now, &self.raft_status, &self.node);
         self.queues.on_tick();
+        self.context.status.revocations.on_applied(self.applied.0);
         self.context.status.writes.on_tick(self.queues.backlog(limits.heartbeat));
         self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {
@@ -647,6 +648,7 @@ impl RaftLoop {
             self.slow_disk.on_sent(|| self.context.rt.mono_now(), LogIndex(last.index()));
         }
         self.queues.on_appended(&work.entries);
+        self.context.status.revocations.on_appended(&work.entries);
         let next = &mut self.log.next;
         if let Some(snapshot) = work.snapshot {
             // The snapshot replaces everything that was to be written before it.

@@ -100,7 +100,7 @@ impl WorkerPool {
             let result = job();
             Box::new(move || {
                 pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(own);
-                drop(place);
+                place.finish();
                 // The caller may have gone away.
                 let _ = reply.send(result);
             })

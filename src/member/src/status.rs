@@ -12,6 +12,7 @@ use quorate_types::{LogIndex, MemberId, Term};
 
 use crate::calls::write_queue::WriteQueue;
 use crate::health::SharedHealth;
+use crate::leases::ahead::Revocations;
 use crate::mending::promises::Promises;
 use crate::peers::append_traffic::AppendTraffic;
 use crate::raft_loop::read_age::ReadAge;
@@ -54,6 +55,7 @@ pub struct PublishedStatus {
     /// be asked.
     pub reads_need_no_round: AtomicBool,
     pub health: SharedHealth,
+    pub revocations: Revocations,
     /// Where clients' writes wait while this member is overloaded.
     pub writes: Arc<WriteQueue>,
     /// True once a peer has asked for this member's vote.
@@ -97,6 +99,7 @@ impl PublishedStatus {
             is_learner: AtomicBool::default(),
             reads_need_no_round: AtomicBool::default(),
             health: SharedHealth::default(),
+            revocations: Revocations::default(),
             writes: Arc::default(),
             was_asked_to_vote: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),

@@ -27,6 +27,8 @@ const HOPED_SECS: u64 = 15;
 #[derive(Clone, Copy, Debug)]
 enum Mishap {
     Late,
+    /// All volumes are missing, and one comes back without its WAL.
+    LateWithoutWal,
     Lost,
     Swapped,
     RolledBack,
@@ -54,6 +56,7 @@ pub async fn play(world: &Arc<World>) -> Verdict {
         let dice = &mut site.bench.dice;
         let mishap =
             *dice.pick(&[Late, Late, Lost, Swapped, RolledBack, RolledBack, DatabasesVanish, Cloned, Forced, Restored]);
+        let mishap = if is_last && world.dice("without a WAL").percent(15) { LateWithoutWal } else { mishap };
         let mut hosts = HOSTS;
         hosts.rotate_left(dice.below(3) as usize);
         let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
@@ -92,6 +95,20 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
                 site.start(*host);
             }
             Ok(site.joins())
+        }
+        Mishap::LateWithoutWal => {
+            for host in hosts {
+                volumes.push(site.mount(host, None)?);
+                site.start(host);
+            }
+            site.pass(20).await?;
+            site.mount(hosts[0], volumes.into_iter().next())?;
+            site.delete_wal(hosts[0]);
+            site.start(hosts[0]);
+            // The second start must not take the volume for an empty one.
+            site.pass(8).await?;
+            site.start(hosts[0]);
+            Ok(false)
         }
         Mishap::Swapped => {
             for _ in 0..2 {

@@ -8,6 +8,7 @@ use quorate_api::Method;
 use quorate_archive::{ArchiveSettings, Location};
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
+use quorate_runtime::disk::Disk as _;
 use serde_json::json;
 
 use super::ledger::{self, Ledger, Writes};
@@ -129,6 +130,20 @@ impl Site {
             held
         });
         Ok(old)
+    }
+
+    /// Deletes the WAL on `host`, whose member is stopped. The writes that only the WAL had are given up.
+    pub fn delete_wal(&mut self, host: usize) {
+        let (disk, config) = (self.bench.hosts[host].machine.disk(), &self.bench.hosts[host].settings.config);
+        let (names, process) = (disk.names_in(&config.wal_path()).unwrap_or_default(), disk.begin_process());
+        for name in names.iter().filter(|name| name.ends_with(".wal")) {
+            process.remove_file(&config.wal_path().join(name)).expect("a healthy disk");
+        }
+        disk.end_process(Death::Exit, clock::now());
+        let has_database =
+            disk.names_in(&config.snap_dir()).unwrap_or_default().iter().any(|name| name == "quorate.redb");
+        let content = if has_database { disk.content_of(&config.database_path()) } else { Vec::new() };
+        self.ledger.held[host] = &self.ledger.held[host] & &Writes::from_iter(ledger::writes_in(&content));
     }
 
     /// Searches all volumes for the writes. Files that were moved aside do not count.

@@ -24,7 +24,7 @@ use crate::calls::trace;
 use crate::calls::write_queue::Caller;
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
-use crate::leases::regrants::LeaseDecision;
+use crate::leases::ahead::LeaseDecision;
 use crate::maintenance::disk_room::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::metrics::{Operation, RequestTimes};

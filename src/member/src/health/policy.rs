@@ -71,7 +71,7 @@ pub struct Peer {
 pub enum Reason {
     /// The leader puts nothing new into the log meanwhile, so the whole cluster waits.
     WalHangs,
-    /// It renews and revokes no lease in time.
+    /// It revokes no lease in time, and its own clients wait.
     CannotApply,
     NoRoom,
     /// It can send no snapshot, and its own repair may wait for the members that need one.

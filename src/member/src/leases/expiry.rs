@@ -19,8 +19,8 @@ use quorate_runtime::{Rt, bug, mark, select, tunable};
 use quorate_store::StoreReader;
 use quorate_types::{Error, LeaseId, Term};
 
+use super::ahead::LeaseDecision;
 use super::lessor::{Lessor, now};
-use super::regrants::LeaseDecision;
 use crate::auth::root_header;
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;

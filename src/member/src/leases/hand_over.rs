@@ -81,7 +81,7 @@ impl LeaseHandler {
         let (came_at, least) = (now(&self.rt), self.config.election_timeout());
         // The count begins with the first applied entry of the term.
         let has_begun =
-            self.lessor.counts_in(&self.status).is_some() || self.confirm_lead(limit, || limit).await.is_ok();
+            self.lessor.counts_in(&self.status).is_some() || self.confirm_lead(limit, || Some(limit)).await.is_ok();
         let mut count = self.lessor.lock();
         if !has_begun || count.term() != handed.term.checked_add(1).map(Term) {
             return false;

@@ -21,18 +21,18 @@
 //!    time again.
 //! 5. *Only in its own term.* Revocations and checkpoints enter the log only while the leader that decided on them
 //!    leads in the same term. Otherwise a later leader might have renewed the lease meanwhile. And they are
-//!    dropped if the id has been granted to another lease (`regrants`).
+//!    dropped if the id has been granted to another lease (`ahead`).
 //! 6. *Other members* pass renewals and questions on to the leader's peer port (`forward`).
 //!
 //! Source: etcd `server/lease/lessor.go`, `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`).
 
+pub mod ahead;
 mod connections;
 mod count;
 mod expiry;
 mod forward;
 mod hand_over;
 mod lessor;
-pub mod regrants;
 mod renewals;
 
 use std::sync::Arc;
@@ -52,9 +52,9 @@ use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::messages::ApplyCommand;
 use crate::status::PublishedStatus;
+use ahead::LeaseDecision;
 use count::{CheckpointNumber, Renewal};
 use expiry::propose_checkpoints;
-use regrants::LeaseDecision;
 
 pub use connections::LeaderConnections;
 pub use expiry::LeaseRevoker;
@@ -135,15 +135,27 @@ impl LeaseHandler {
 
     /// Renews a lease if this member leads.
     ///
-    /// The quorum has `limit` to answer. Then this member has `limit` to apply what was committed, but at most
+    /// The quorum has `limit` to answer. If a revocation of the lease waits to be applied, this member then has `limit`
+    /// to apply what was committed. It has at most
     /// [`LeasePeerAnswer::LIMIT`] if the renewal did not count at once ([`MemberConfig::renewals_count_at_once`]), for
     /// example because the member knows of no such lease.
     ///
     /// # Errors
     /// `NotPrimary` if this member does not lead; otherwise as [`LeaseHandler::renew`].
     pub async fn renew_here(&self, id: LeaseId, limit: Duration) -> Result<i64, Error> {
-        let count_at_once = || self.config.renewals_count_at_once && self.count_renewal(id);
-        self.confirm_lead(limit, || if count_at_once() { limit } else { limit.min(LeasePeerAnswer::LIMIT) }).await?;
+        let mut renewed = None;
+        let once_confirmed = || {
+            // Looked up first: once a revocation is no longer listed, the count has followed it.
+            let may_be_revoked = self.status.revocations.may_wait_for(id);
+            let Some(ttl_secs) = self.count_renewal(id) else { return Some(limit.min(LeasePeerAnswer::LIMIT)) };
+            renewed = Some(ttl_secs).filter(|_| !may_be_revoked);
+            may_be_revoked.then_some(limit)
+        };
+        self.confirm_lead(limit, once_confirmed).await?;
+        if let Some(ttl_secs) = renewed {
+            self.renewed.inc();
+            return Ok(ttl_secs);
+        }
         let deadline = self.rt.mono_now() + self.config.request_timeout();
         let mut news = self.lessor.news.subscribe();
         loop {
@@ -178,7 +190,7 @@ impl LeaseHandler {
     /// # Errors
     /// `NotPrimary` if this member does not lead; otherwise as [`LeaseHandler::time_to_live`].
     pub async fn time_to_live_here(&self, id: LeaseId, with_keys: bool, limit: Duration) -> Result<TimeToLive, Error> {
-        self.confirm_lead(limit, || limit.min(LeasePeerAnswer::LIMIT)).await?;
+        self.confirm_lead(limit, || Some(limit.min(LeasePeerAnswer::LIMIT))).await?;
         let keys = if with_keys { self.keys_on(id).await? } else { Vec::new() };
         if self.lessor.counts_in(&self.status).is_none() {
             return Err(Error::NotPrimary);
@@ -189,24 +201,21 @@ impl LeaseHandler {
     }
 
     /// Renews a lease before this member has applied everything committed. Called as soon as a quorum has confirmed the
-    /// lead, so that the lease of a living holder does not end while this member is behind with applying. The holder
-    /// gets its answer only when everything committed is applied, because the lease may have been revoked. Returns
-    /// false if this member knows of no such lease that can be renewed.
-    fn count_renewal(&self, id: LeaseId) -> bool {
-        let is_renewed = self.lessor.counts_in(&self.status).is_some()
-            && matches!(self.lessor.lock().renew(id, now(&self.rt)), Renewal::Renewed(_));
-        if is_renewed {
-            mark!("renewal_counted_before_applied");
-        }
-        is_renewed
+    /// lead, so that the lease of a living holder does not end while this member is behind with applying. Returns
+    /// its time to live; `None` if this member knows of no such lease that can be renewed now.
+    fn count_renewal(&self, id: LeaseId) -> Option<i64> {
+        let term = self.lessor.counts_in(&self.status).filter(|_| self.config.renewals_count_at_once)?;
+        let Renewal::Renewed(ttl_secs) = self.lessor.lock_in(term)?.renew(id, now(&self.rt)) else { return None };
+        mark!("renewal_counted_before_applied");
+        Some(ttl_secs)
     }
 
     /// Waits until a quorum has confirmed that this member leads, for at most `limit`. Then calls `confirmed`, and
-    /// waits for at most the returned time until this member has applied everything that was committed before.
+    /// waits for at most the returned time, if there is one, until this member has applied everything that was committed before.
     ///
     /// # Errors
     /// `NotPrimary`, `TimeoutWaitAppliedIndex`, `Stopped`.
-    async fn confirm_lead(&self, limit: Duration, confirmed: impl FnOnce() -> Duration) -> Result<(), Error> {
+    async fn confirm_lead(&self, limit: Duration, confirmed: impl FnOnce() -> Option<Duration>) -> Result<(), Error> {
         let rt = &*self.rt;
         if self.status.leads_in().is_none() {
             return Err(Error::NotPrimary);
@@ -220,7 +229,8 @@ impl LeaseHandler {
         let answer = select! {
             biased;
             Ok(()) = told => {
-                let answer = clock::timeout(rt, confirmed(), applied).await.unwrap_or(Err(Error::Timeout));
+                let Some(limit) = confirmed() else { return Ok(()) };
+                let answer = clock::timeout(rt, limit, applied).await.unwrap_or(Err(Error::Timeout));
                 return answer.map_err(|error| if error == Error::Timeout { Error::TimeoutWaitAppliedIndex } else { error });
             }
             answer = clock::timeout(rt, limit, applied.as_mut()) => answer.unwrap_or(Err(Error::Timeout)),

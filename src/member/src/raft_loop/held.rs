@@ -19,7 +19,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, mark, tunable};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
-use crate::leases::regrants;
+use crate::leases::ahead;
 use crate::messages::{Proposal, ProposalBody, ProposalWaiter};
 
 /// The most requests, and the most bytes, that are proposed as one batch. A batch takes one write and one sync.
@@ -170,7 +170,7 @@ impl HeldProposals {
         let mut regranted = BTreeMap::new();
         for (data, waiter) in std::mem::take(&mut self.requests) {
             let holds = waiter.decision.as_ref().is_none_or(|decision| {
-                let find = || Some(regrants::regranted(log_after(decision.applied)?.into_iter().chain(batch.clone())));
+                let find = || Some(ahead::regranted(log_after(decision.applied)?.into_iter().chain(batch.clone())));
                 let found = regranted.entry(decision.applied).or_insert_with(find).as_ref();
                 decision.ids.iter().all(|id| found.is_some_and(|found| !found.contains(id)))
             });
