@@ -42,6 +42,8 @@ const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 
 /// Longest election timeout; etcd refuses longer ones as useless (etcd `server/embed/config.go`).
 const ELECTION_MS_MAX: u64 = 50_000;
+/// Clients see how the events of a catch-up are grouped into responses. Up to this size they are grouped as by etcd.
+const CATCH_UP_BYTES: usize = 16 << 20;
 /// A lower `--memory-limit-bytes` was meant in another unit.
 const MEMORY_LIMIT_BYTES_MIN: i64 = 32 << 20;
 /// Each reactor is a thread, and has descriptors of its own.
@@ -221,6 +223,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     member.snapshot_catchup_entries = settings.uint("snapshot-catchup-entries");
     member.quota_bytes = quota(settings.int("quota-backend-bytes"));
     member.max_request_bytes = request_bytes(settings.uint("max-request-bytes"));
+    member.watch_limits.answer_bytes_max = CATCH_UP_BYTES;
     if let Some(limit_bytes) = memory_limit(settings.int("memory-limit-bytes"))? {
         member.fit_into_memory(limit_bytes);
     }

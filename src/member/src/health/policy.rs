@@ -14,9 +14,6 @@ use super::{Backlog, Fitness, Health, Room};
 /// A peer applies better if its worst recent lag is less than the leader's lag divided by this number.
 const BETTER_TIMES: u32 = 2;
 
-/// A leader that still applies entries is in trouble from a lag of this many election timeouts on. Overload lags less.
-const LAG_TIMEOUTS_MAX: u32 = 3;
-
 /// The settings that the decisions depend on.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
@@ -71,7 +68,8 @@ pub struct Peer {
 pub enum Reason {
     /// The leader puts nothing new into the log meanwhile, so the whole cluster waits.
     WalHangs,
-    /// It revokes no lease in time, and its own clients wait.
+    /// It has applied nothing for an election timeout, so it revokes no lease. A leader that only lags stays: under overload
+    /// one member is always the slowest.
     CannotApply,
     NoRoom,
     /// It can send no snapshot, and its own repair may wait for the members that need one.
@@ -93,10 +91,9 @@ pub fn health(of: &Symptoms, patience: &Patience) -> Health {
 
 /// What a leader with these symptoms suffers from, the most urgent first.
 pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reason> + use<> {
-    let is_late = of.backlog.stall >= patience.election || of.backlog.lag >= LAG_TIMEOUTS_MAX * patience.election;
     let all = [
         (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
-        (Reason::CannotApply, is_late && !bug!("leader-stays-without-applying")),
+        (Reason::CannotApply, of.backlog.stall >= patience.election && !bug!("leader-stays-without-applying")),
         (Reason::NoRoom, of.room == Room::Spared),
         (Reason::Damaged, of.is_damaged && !of.is_pausing),
         (Reason::SlowWal, of.faster_wal.is_some() && !of.is_pausing),
@@ -190,8 +187,8 @@ mod tests {
             (stalls, silent, None),
             (stalls, unfit, None),
             (stalls, behind, None),
-            (late(2900, 900), well, None),
-            (late(3000, 0), lags(1400, 0), Some(CannotApply)),
+            (late(9000, 900), well, None),
+            (late(3000, 1000), lags(1400, 0), Some(CannotApply)),
             (Symptoms { write_age: ms(1100), ..stalls }, writing, Some(CannotApply)),
             (pausing(full), silent, Some(NoRoom)),
             (full, behind, None),
