@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb as pb;
 
+use super::plan::Load;
 use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
 use super::{HAND_OVERS, OVERLOAD, bystander, watchman};
 use crate::actions::Action;
@@ -21,15 +22,6 @@ const LASTS: Duration = Duration::from_secs(12);
 /// So long after the load, small calls must be as quick as ever.
 const RECOVERY: Duration = Duration::from_secs(5);
 const HANG: Duration = Duration::from_millis(2500);
-
-/// What the clients of an overload ask for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Load {
-    /// Transactions at all voters, whose comparisons each member must read from its file.
-    Writes,
-    /// Ranges at one voter.
-    Reads,
-}
 
 /// Measures the capacity with few patient clients, and then sends three times as much from clients that time out and retry.
 pub async fn overload(scene: &Scene, load: Load) {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use quorate_member::MemberConfig;
 
-use super::overload::Load;
 use crate::thresholds::ThresholdOverride;
 use crate::world::dice::Dice;
 use crate::world::settings;
@@ -14,6 +13,15 @@ pub const SCALE: u64 = 64;
 
 /// The manual's limit for entries that wait to be applied.
 pub const APPLY_QUEUE_BYTES: u64 = (64 << 20) / SCALE;
+
+/// What the clients of an overload ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Transactions at all voters, whose comparisons each member must read from its file.
+    Writes,
+    /// Ranges at one voter.
+    Reads,
+}
 
 /// What a heavy client asks for, again and again.
 #[derive(Clone, Copy, Debug)]
