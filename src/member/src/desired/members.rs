@@ -1,5 +1,7 @@
 //! Chooses the member that leaves next. Missing members come by themselves, with `--auto-join`.
 
+use std::cmp::Reverse;
+
 use quorate_store::Member;
 
 /// The member to remove so that `members` get nearer to `names`. `running` has the ids of those that answer.
@@ -13,8 +15,8 @@ pub fn surplus<'a>(members: &'a [Member], names: &[String], running: &[u64]) -> 
     if kept.iter().filter(|member| !member.is_learner && runs(member)).count() <= kept.len() / 2 {
         return Err("too few of the members that stay are running voters".to_owned());
     }
-    // The quorum may still need those that run.
-    Ok(others.into_iter().min_by_key(|member| runs(member)))
+    // The quorum may still need those that run. Of those the highest id stops first, counting on the lower ones to vote.
+    Ok(others.into_iter().min_by_key(|member| (runs(member), Reverse(member.id.0))))
 }
 
 #[cfg(test)]
@@ -35,6 +37,7 @@ mod tests {
             surplus(&members, &names, running).ok().flatten().map(|member| member.id.0)
         };
         assert_eq!(next("1", &[1, 2, 4]), Some(3));
+        assert_eq!(next("1", &[1, 2, 3, 4]), Some(4), "the order in which members stop");
         assert_eq!(next("1 2 3", &[1, 2, 4]), Some(4));
         assert_eq!(next("1 2", &[1, 3, 4]), None);
         assert_eq!(next("4", &[1, 2, 3, 4]), None);
