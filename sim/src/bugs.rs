@@ -1619,6 +1619,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "wal-replayed-onto-another-database",
+        source: "Quorate 0.3.0",
+        what: "a member applies its WAL to the database of another cluster with the same ids",
+        checker: LAST_COPY,
+        membership: false,
+    },
+    Bug {
         name: "ready-before-authentication",
         source: "Quorate 0.3.0",
         what: "a new cluster serves before its users exist",

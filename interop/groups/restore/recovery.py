@@ -39,6 +39,7 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(recovery_losses.check_traces, tools)
     report.test(recovery_losses.check_drill, tools)
     report.test(recovery_losses.check_heirs, tools)
+    report.test(recovery_losses.check_forced_retention, tools)
     report.test(recovery_losses.check_encryption, tools)
     report.test(recovery_losses.check_habits, tools)
     report.test(recovery_losses.check_policies, tools)

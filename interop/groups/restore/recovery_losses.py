@@ -6,6 +6,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 from groups.restore.recovery_fussy_s3 import ROLE, SESSION_SECS, fussy_s3
@@ -243,6 +244,24 @@ def check_heirs(report: Report, tools: Tools) -> None:
     state.write_text(json.dumps({"members": ["m1"], "restore": {"flags": ["--series=1"]}}))
     ended = tools.run(["timeout", "10", *Server(tools.server, tools.work / "forgotten", free_ports(2), flags).command()])
     report.check("an old instruction does not drop the later writes", "this state was restored before" in ended.error, ended)
+
+
+def check_forced_retention(report: Report, tools: Tools) -> None:
+    """The last write before a forced start is much older than the retention, but its state has lasted until that start."""
+    archive, retention_secs = tools.work / "forced", 12
+    flags = [f"--archive={archive}", "--archive-snapshot-interval=1s", f"--archive-retention={retention_secs}s"]
+    with tools.member("survivor", *flags) as member:
+        tools.do(member.endpoint, "member", "add", "lost", "--learner", f"--peer-urls=http://127.0.0.1:{free_ports(1)[0]}")
+        tools.await_archived(archive, revision := write(tools, member, 3))
+        time.sleep(2 * retention_secs + 1)
+        moment = datetime.now(UTC).isoformat()
+        time.sleep(1)
+        member.stop()
+    with tools.member("survivor", *flags, "--force-new-cluster") as member:
+        tools.await_archived(archive, write(tools, member, 30))
+        found = restorable(tools, archive, "--to-time", moment)
+        report.check("after a forced start, a state within the retention can be restored", found == revision, tools.series(archive))
+        until("the old series goes after the retention", lambda: write(tools, member, 1) and len(tools.series(archive)) == 1)
 
 
 def check_encryption(report: Report, tools: Tools) -> None:

@@ -434,8 +434,8 @@ impl ApplyLoop {
             }
         };
         let is_v2 = matches!(command, Command::V2(_));
+        let id = if is_v2 || matches!(command, Command::Request(_)) { request_id } else { 0 };
         if term != self.noted_term {
-            let id = if is_v2 || matches!(command, Command::Request(_)) { request_id } else { 0 };
             self.note_in_history(index, term, id);
             if self.context.history.is_contradicted(index.0, term.0, id) {
                 // After the start, the handshakes tell the two histories apart.
@@ -470,6 +470,9 @@ impl ApplyLoop {
                 }
             }
         };
+        if id != 0 {
+            self.store.note_request(id);
+        }
         if let Some((before, Payload::Request(request))) = noted
             && self.store.revision() != before
         {

@@ -18,6 +18,7 @@
 //! | `meta` | `alarms` | crc, encoded `AlarmResponse` |
 //! | `meta` | `auth` | crc, users and roles (`auth/record.rs`); from format 2 on |
 //! | `meta` | `carried` | crc, a key of the table `key` (`carry_over`); may be missing |
+//! | `meta` | `request` | crc, index u64 and id u64 of a request that the file contains; may be missing |
 //! | `meta`, `v2_…` | | the keys of the v2 API (`v2/tables.rs`); from format 3 on |
 //!
 //! A narrow row has everything that the index needs, but no value. A tombstone has bit 0 of its flags set. Its
@@ -50,6 +51,7 @@ pub(crate) const ALARMS: &str = "alarms";
 pub(crate) const AUTH: &str = "auth";
 pub(crate) const V2: &str = "v2";
 pub(crate) const CARRIED: &str = "carried";
+pub(crate) const REQUEST: &str = "request";
 
 /// The newest version of this format. It must be raised when the layout changes.
 ///
@@ -209,6 +211,16 @@ pub(crate) fn read_narrow<'a>(key: &RowKey, value: &'a [u8]) -> Option<NarrowRow
         _ => return None,
     };
     Some(NarrowRow { key: rest, live })
+}
+
+/// The payload of the record [`REQUEST`].
+pub(crate) fn write_request((index, id): (LogIndex, u64)) -> [u8; 16] {
+    (u128::from(index.0) << 64 | u128::from(id)).to_be_bytes()
+}
+
+pub(crate) fn read_request(payload: &[u8]) -> Option<(LogIndex, u64)> {
+    let both = u128::from_be_bytes(payload.try_into().ok()?);
+    Some((LogIndex((both >> 64) as u64), both as u64))
 }
 
 /// The record that every transaction writes. It names the last entry that the file contains, the current and the

@@ -95,6 +95,7 @@ pub(crate) struct Flush {
     /// The number of these rows, and their size in bytes. The size includes the v2 keys that have changed.
     pub(crate) totals: RowTotals,
     pub(crate) record: StateRecord,
+    pub(crate) last_request: Option<(LogIndex, u64)>,
     pub(crate) conf_state: Arc<ConfState>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) alarms: ActiveAlarms,
@@ -304,6 +305,9 @@ impl Flush {
         }
         if let Some(v2) = &self.v2 {
             v2.write(&transaction, file)?;
+        }
+        if let Some(request) = self.last_request {
+            tables::put_meta(&transaction, file, format::REQUEST, &format::write_request(request))?;
         }
         tables::put_state(&transaction, file, &record, &self.conf_state, &self.membership, &self.alarms)?;
         tables::commit(transaction, file)?;

@@ -47,6 +47,7 @@ pub(crate) struct OpenedStore {
     pub(crate) file: FileName,
     pub(crate) record: StateRecord,
     pub(crate) carried: Carried,
+    pub(crate) last_request: Option<(LogIndex, u64)>,
     pub(crate) state: StoreState,
 }
 
@@ -157,7 +158,12 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
             Some(key) => Carried(key.try_into().map_err(|_| reader.damaged("meta", format::CARRIED, "not a key"))?),
             None => Carried::NOTHING,
         };
-        Ok(OpenedStore { database: Arc::new(database), cache, file: file.clone(), record, carried, state })
+        let read_request = |payload: Vec<u8>| {
+            format::read_request(&payload).ok_or_else(|| reader.damaged("meta", format::REQUEST, "not a request"))
+        };
+        let last_request = reader.optional_meta(format::REQUEST)?.map(read_request).transpose()?;
+        let database = Arc::new(database);
+        Ok(OpenedStore { database, cache, file: file.clone(), record, carried, last_request, state })
     })
 }
 

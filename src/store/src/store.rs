@@ -51,6 +51,7 @@ pub struct Store {
     v2_admission: Arc<ArcSwap<V2Admission>>,
     /// Index and term of the last entry that is completely applied.
     applied: (LogIndex, Term),
+    last_request: Option<(LogIndex, u64)>,
     /// The entry that is applied in part, with its index and term.
     under_way: Option<(LogIndex, Term, Box<SlicedEntry>)>,
     /// See [`Store::leave_answers_unread`].
@@ -140,7 +141,8 @@ impl Store {
     }
 
     pub(crate) fn open_on(disk: &(dyn Disk + '_), path: &Path, options: StoreOptions) -> Result<Store, StoreError> {
-        let open::OpenedStore { database, cache, file, record, carried, state } = open::open(disk, path, &options)?;
+        let open::OpenedStore { database, cache, file, record, carried, last_request, state } =
+            open::open(disk, path, &options)?;
         let file_bytes = database.file().occupied_bytes().unwrap_or_default();
         let flushed_membership = Arc::clone(&state.membership);
         Ok(Self {
@@ -150,6 +152,7 @@ impl Store {
             auth: Arc::new(ArcSwap::new(Arc::clone(&state.auth))),
             v2_admission: Arc::new(ArcSwap::from_pointee(V2Admission::of(&state.v2, &state.membership))),
             applied: (state.applied_index, state.applied_term),
+            last_request,
             published: Arc::new(PublishedState::new(state, View::of)),
             under_way: None,
             leaves_unread: false,
@@ -202,6 +205,17 @@ impl Store {
     /// Index and term of the last entry that is applied in memory.
     pub fn applied(&self) -> (LogIndex, Term) {
         self.applied
+    }
+
+    /// Notes the id of the request in the last applied entry. The next flush saves it.
+    pub fn note_request(&mut self, id: u64) {
+        self.last_request = Some((self.applied.0, id));
+    }
+
+    /// The index and the id of the last noted request. Other than indexes and terms, they tell which log this state comes
+    /// from. `None` for the state of a snapshot, and for a file of release 0.3.0.
+    pub fn last_request(&self) -> Option<(LogIndex, u64)> {
+        self.last_request
     }
 
     /// The newest revision. It may not be published yet.

@@ -62,6 +62,12 @@ impl History {
         }
     }
 
+    /// False if this log has certainly begun with another revision.
+    pub fn may_begin_with(&self, revision: i64) -> bool {
+        // With the top bit set, `base` is no revision.
+        self.base == 0 || revision == self.base.cast_signed().max(1)
+    }
+
     /// Begins a child of this history after the entry `last`, for a forced start.
     pub fn branch(&mut self, last: u64) {
         if self.id != 0 {
@@ -328,6 +334,16 @@ mod tests {
         assert!(log.conflict(&unknown).is_none() && !log.contains(&unknown));
         unknown.note_founders(&[7, 8, 9]);
         assert_conflict(&log, &unknown);
+    }
+
+    #[test]
+    fn a_log_knows_the_revision_with_which_it_began() {
+        let mut with_founders = newborn(1);
+        with_founders.note_founders(&[7]);
+        let fitting = |log: &History| [1, 7, 40].map(|revision| log.may_begin_with(revision));
+        assert_eq!(fitting(&newborn(40)), [false, false, true]);
+        assert_eq!(fitting(&with_founders), [true, false, false]);
+        assert_eq!(fitting(&History::default()), [true; 3]);
     }
 
     #[test]

@@ -173,6 +173,27 @@ func TestOutdatedPageOfV2KeysDoesNotSpread(t *testing.T) {
 	answers(t, c, donor, wanted)
 }
 
+func TestFlippedBitInAV2NameFreesNoLock(t *testing.T) {
+	c := filled(t, "--scrub-interval=0")
+	m, name := c.Members[0], []byte("/1/lock-7")
+	putV2(c, "owner")
+	wanted := answers(t, c, m, nil)
+	c.Must(m.Stop())
+	if !bytes.Contains(content(c, m), name) {
+		t.Fatal("the database lacks the name")
+	}
+	c.Must(os.WriteFile(database(m), bytes.ReplaceAll(content(c, m), name, []byte("/1/lock-w")), 0o600))
+	c.Must(m.Spawn())
+	await(t, c, "a try to take the lock", func(context.Context) error {
+		answer, err := v2(m, "PUT", "lock-7?value=thief&prevExist=false")
+		if err == nil && !strings.Contains(answer, "Key already exists") {
+			t.Fatalf("the lock has a second owner: %s", answer)
+		}
+		return err
+	})
+	answers(t, c, m, wanted)
+}
+
 func TestTwoDamagedMembersKeepTheirVotes(t *testing.T) {
 	twoDamaged(t, func(m *cluster.Member) { m.Client().Get(t.Context(), victimKey) })
 }

@@ -33,6 +33,8 @@ enum Mishap {
     Swapped,
     RolledBack,
     DatabasesVanish,
+    /// The database of an earlier cluster with the same flags is copied onto a member's.
+    OtherDatabase,
     Cloned,
     Forced,
     Restored,
@@ -57,6 +59,7 @@ pub async fn play(world: &Arc<World>) -> Verdict {
         let mishap =
             *dice.pick(&[Late, Late, Lost, Swapped, RolledBack, RolledBack, DatabasesVanish, Cloned, Forced, Restored]);
         let mishap = if is_last && world.dice("without a WAL").percent(15) { LateWithoutWal } else { mishap };
+        let mishap = if !is_last && world.dice("another database").percent(12) { OtherDatabase } else { mishap };
         let mut hosts = HOSTS;
         hosts.rotate_left(dice.below(3) as usize);
         let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
@@ -143,6 +146,28 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
                 site.ledger.held[*host].clear();
                 site.start(*host);
             }
+            Ok(true)
+        }
+        Mishap::OtherDatabase => {
+            for host in hosts {
+                volumes.push(site.mount(host, None)?);
+                site.start(host);
+            }
+            site.pass(12).await?;
+            let other = site.database(hosts[0]);
+            for (host, volume) in hosts.into_iter().zip(volumes) {
+                site.mount(host, Some(volume))?;
+            }
+            site.ledger.held[hosts[0]].clear();
+            let (rt, config) = (site.shell(hosts[0]), &site.bench.hosts[hosts[0]].settings.config);
+            let file = rt.open(&config.snap_dir().join("db"), OpenMode::ReadWrite).expect("a healthy disk");
+            file.set_len(0).and_then(|()| file.write_all_at(&other, 0)).expect("a healthy disk");
+            drop(file);
+            hosts.into_iter().for_each(|host| site.start(host));
+            site.pass(20).await?;
+            site.bench.delete_database(hosts[0]).ok();
+            site.ledger.held[hosts[0]].clear();
+            site.start(hosts[0]);
             Ok(true)
         }
         Mishap::Cloned => {

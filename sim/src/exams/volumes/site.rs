@@ -140,10 +140,14 @@ impl Site {
             process.remove_file(&config.wal_path().join(name)).expect("a healthy disk");
         }
         disk.end_process(Death::Exit, clock::now());
-        let has_database =
-            disk.names_in(&config.snap_dir()).unwrap_or_default().iter().any(|name| name == "quorate.redb");
-        let content = if has_database { disk.content_of(&config.database_path()) } else { Vec::new() };
-        self.ledger.held[host] = &self.ledger.held[host] & &Writes::from_iter(ledger::writes_in(&content));
+        self.ledger.held[host] = &self.ledger.held[host] & &Writes::from_iter(ledger::writes_in(&self.database(host)));
+    }
+
+    /// The content of the database on `host`; empty if there is none.
+    pub fn database(&self, host: usize) -> Vec<u8> {
+        let (disk, config) = (self.bench.hosts[host].machine.disk(), &self.bench.hosts[host].settings.config);
+        let is_there = disk.names_in(&config.snap_dir()).unwrap_or_default().iter().any(|name| name == "quorate.redb");
+        if is_there { disk.content_of(&config.database_path()) } else { Vec::new() }
     }
 
     /// Searches all volumes for the writes. Files that were moved aside do not count.
@@ -168,8 +172,7 @@ impl Site {
     /// Copies the database of a member of a healthy cluster.
     pub async fn back_up(&mut self) -> Verdict<Vec<u8>> {
         self.bench.stop(0).await?;
-        let host = &self.bench.hosts[0];
-        let copy = host.machine.disk().content_of(&host.settings.config.database_path());
+        let copy = self.database(0);
         self.start(0);
         demand(self.settles(&HOSTS, HEALS_SECS).await?, "a restarted member does not serve").map(|()| copy)
     }

@@ -42,8 +42,8 @@ use quorate_types::{ClusterId, LogIndex, MemberId};
 
 use crate::apply_loop::testify;
 use crate::config::{ClusterState, MemberConfig};
-use crate::history::LogOutline;
 use crate::history::file::{self as history_file, HistoryFile};
+use crate::history::{self, LogOutline};
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::etcd_db;
 use crate::maintenance::files_guard::{self, PinnedDirs};
@@ -378,7 +378,8 @@ fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Res
     })?;
     let mut of_database = History::default();
     of_database.reach(applied.0.0, applied.1.0);
-    if let Some(why) = history.conflict(&of_database).filter(|_| saved.id() != 0) {
+    let why = history.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| foreign_database(found, &saved));
+    if let Some(why) = why.filter(|_| !bug!("wal-replayed-onto-another-database")) {
         let what = format!(
             "this is another database than that of the WAL: {why}. If a file was copied onto member/snap/db, move both \
              names out of the directory, and peers repair the database. To use that file's data instead, also move \
@@ -388,6 +389,18 @@ fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Res
     }
     history.adopt(&of_database);
     Ok(history)
+}
+
+/// Why the database is not a state of this log, although it may end in the right term.
+fn foreign_database(found: &StoppedMember, saved: &History) -> Option<String> {
+    let (store, revision) = (&found.store, found.store.revision());
+    // A database that was just bootstrapped or restored has no request yet.
+    if store.applied().1.0 == 1 && saved.id() != 0 && !saved.may_begin_with(revision.0) {
+        return Some(format!("it was bootstrapped or restored at revision {revision}, and the WAL's cluster was not"));
+    }
+    let (index, id) = store.last_request()?;
+    let entry = found.entries.iter().find(|entry| entry.index() == index.0)?;
+    (history::request_id(entry) != id).then(|| format!("they have different requests at index {index}"))
 }
 
 /// The log, with its content. `base` is the position before the first of `entries`.

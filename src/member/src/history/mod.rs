@@ -90,6 +90,12 @@ impl OwnHistory {
     }
 }
 
+/// The id of the entry's request; 0 if it has none.
+pub fn request_id(entry: &Entry) -> u64 {
+    let data = entry.data.clone().filter(|_| entry.r#type() == EntryType::EntryNormal);
+    data.and_then(|data| LoggedRequest::decode(data).ok()).map_or(0, |request| request.id())
+}
+
 /// The entries of a WAL that matter for its history: those up to the first request of each term, and the last one.
 #[derive(Default)]
 pub struct LogOutline {
@@ -116,11 +122,7 @@ impl LogOutline {
         self.cut_after(index.saturating_sub(1));
         match self.runs.last_mut() {
             Some((_, last, of_term, id)) if *of_term == term && *id != 0 => *last = index,
-            _ => {
-                let data = entry.data.clone().filter(|_| entry.r#type() == EntryType::EntryNormal);
-                let request = data.and_then(|data| LoggedRequest::decode(data).ok());
-                self.runs.push((index, index, term, request.map_or(0, |request| request.id())));
-            }
+            _ => self.runs.push((index, index, term, request_id(entry))),
         }
     }
 

@@ -314,18 +314,47 @@ fn a_database_without_its_wal_is_no_empty_volume_at_any_start() {
 #[test]
 fn the_wal_is_not_replayed_onto_a_database_of_another_history() {
     let dir = tempfile::tempdir().unwrap();
-    // Each start begins a term. So the saved file ends in term 3, at an index that the second cluster has in term 2.
-    (0..2).for_each(|_| write_a_key(dir.path()));
-    sh(dir.path(), "cp data/member/snap/db saved.db; rm -r data");
+    // Each start begins a term. The last cluster has the indexes of all these files in term 2.
+    for name in ["same-term.db", "later-term.db"] {
+        write_a_key(dir.path());
+        sh(dir.path(), &format!("cp data/member/snap/db {name}"));
+    }
+    assert!(
+        utl(quorate(dir.path()), "snapshot restore same-term.db --skip-hash-check --data-dir new").status.success()
+    );
+    sh(dir.path(), "rm -r data");
     let mut daemon = start(dir.path());
     let address = serving(&mut daemon);
-    (0..20).for_each(|_| drop(send(&address, "POST", "/v3/kv/put", r#"{"key":"Yg=="}"#)));
+    let put = |_| drop(send(&address, "POST", "/v3/kv/put", r#"{"key":"Yg=="}"#));
+    (0..20).for_each(put);
     daemon.signal("-TERM");
     drop(daemon.wait());
-    sh(dir.path(), "cp saved.db data/member/snap/db");
-    let ended = start(dir.path()).wait_until("the end", |line| {
-        assert_ne!(line["msg"], "ready to serve client requests");
-        line["msg"] == "cannot start the member"
-    });
-    assert!(ended["error"].as_str().unwrap().contains("is another database"), "{ended}");
+    sh(dir.path(), "cp data/member/snap/db own.db");
+    write_a_key(dir.path());
+    for file in ["same-term.db", "later-term.db", "new/member/snap/db"] {
+        sh(dir.path(), &format!("cp {file} data/member/snap/db"));
+        let ended = start(dir.path()).wait_until("the end", |line| {
+            assert_ne!(line["msg"], "ready to serve client requests", "{file}");
+            line["msg"] == "cannot start the member"
+        });
+        assert!(ended["error"].as_str().unwrap().contains("is another database"), "{file}: {ended}");
+    }
+    sh(dir.path(), "cp own.db data/member/snap/db");
+    assert_has_the_key(start(dir.path()));
+}
+
+#[test]
+fn a_defragmentation_leaves_a_copy_under_way_its_data() {
+    let dir = tempfile::tempdir().unwrap();
+    write_a_key(dir.path());
+    let mut daemon = start(dir.path());
+    let address = serving(&mut daemon);
+    let mut source = File::open(dir.path().join("data/member/snap/db")).unwrap();
+    // The second one begins only when the file that the first has replaced is closed.
+    for _ in 0..2 {
+        assert!(send(&address, "POST", "/v3/maintenance/defragment", "{}").0.starts_with("HTTP/1.1 200"));
+    }
+    std::io::copy(&mut source, &mut File::create(dir.path().join("copy.db")).unwrap()).unwrap();
+    let status = utl(quorate(dir.path()), "snapshot status copy.db --write-out=json");
+    assert!(status.stdout.contains(r#""revision":2,"totalKey":1"#), "{}{}", status.stdout, status.stderr);
 }

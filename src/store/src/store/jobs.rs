@@ -312,6 +312,7 @@ impl Store {
             rows: state.rows.seal(),
             totals: RowTotals { row_bytes: sealed.row_bytes + v2_bytes, ..sealed },
             record,
+            last_request: self.last_request,
             conf_state: state.conf_state.clone(),
             membership: state.membership.clone(),
             alarms: state.alarms.clone(),

@@ -31,7 +31,7 @@ fn file_of(mut bench: TestBench) -> Vec<u8> {
 
 /// Opens the fixture of a format. `today` makes the same content with today's program, for a new format.
 #[expect(clippy::disallowed_methods, reason = "fixtures are real files")]
-fn open(format: u32, today: fn() -> TestBench) -> Store {
+fn open(format: impl std::fmt::Display, today: fn() -> TestBench) -> Store {
     let path = format!("fixtures/format-{format}.redb.gz");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() && !Path::new(&path).exists() {
         let mut packed = GzEncoder::new(Vec::new(), Compression::best());
@@ -94,6 +94,19 @@ fn a_database_of_format_4_opens_whole() {
     assert_eq!(view.hash_kv(Revision(0)).unwrap(), today.store.reader().view().hash_kv(Revision(0)).unwrap());
     assert_eq!(view.replicated(), today.store.replicated());
     assert_eq!(view.key_count(), 24);
+}
+
+#[test]
+fn a_database_with_the_record_of_a_request_opens_whole() {
+    let today = || {
+        let mut bench = with_large_rows();
+        bench.apply(crate::Command::Empty);
+        bench.store.note_request(77);
+        bench
+    };
+    let store = open("4-request", today);
+    assert_eq!(store.last_request(), Some((store.applied().0, 77)));
+    assert_eq!(store.replicated(), today().store.replicated());
 }
 
 /// Version 0.1.0 has written this file, and has told its hash.
