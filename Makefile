@@ -157,7 +157,7 @@ $(TOOLS)/installed: scripts/tools.txt
 	touch $@
 
 lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a search for import cycles in the crates
-	$(STEP) "ruff" $(TOOLS)/bin/ruff check --no-cache interop packaging scripts
+	$(STEP) "ruff" $(TOOLS)/bin/ruff check --no-cache interop packaging scenarios scripts
 	$(STEP) "ty" scripts/types.sh $(TOOLS)/bin
 	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run scripts/*.sh packaging/*.sh packaging/quorate.init packaging/service/*.sh packaging/service/prepare packaging/service/quorate-take-over packaging/deb/*inst packaging/deb/*rm interop/harness/machine/*.sh
 	$(STEP) "gofmt and go vet" scripts/vet.sh

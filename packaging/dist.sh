@@ -36,7 +36,7 @@ if [ -n "${3:-}" ]; then
     strip --strip-debug "$stage/$name/quorate-sim"
     "$here/help.sh" "$stage/$name/share" "$stage/$name/quorate-sim"
     install -D -m 0644 -t "$stage/$name/scenarios" "$here"/../scenarios/*.{scenario,md}
-    install -D -m 0644 -t "$stage/$name/scenarios/programs" "$here"/../scenarios/programs/*.scenario
+    install -D -m 0644 -t "$stage/$name/scenarios/programs" "$here"/../scenarios/programs/*.{scenario,py}
 fi
 "$here/licences.py" quorate ${3:+quorate-sim} >"$stage/$name/LICENSES-OF-LIBRARIES"
 install -m 0644 "$here"/../docs/*.{md,png} "$stage/$name/docs"

@@ -11,6 +11,6 @@ install -D -m 0755 "$1" "$root/usr/bin/quorate-sim"
 strip --strip-debug "$root/usr/bin/quorate-sim"
 "$here/help.sh" "$root/usr/share" "$root/usr/bin/quorate-sim"
 install -D -m 0644 -t "$root/usr/share/quorate-sim/scenarios" "$here"/../scenarios/*.{scenario,md}
-install -D -m 0644 -t "$root/usr/share/quorate-sim/scenarios/programs" "$here"/../scenarios/programs/*.scenario
+install -D -m 0644 -t "$root/usr/share/quorate-sim/scenarios/programs" "$here"/../scenarios/programs/*.{scenario,py}
 install -d "$root/usr/share/doc/quorate-sim"
 "$here/licences.py" quorate-sim >"$root/usr/share/doc/quorate-sim/copyright"

@@ -6,6 +6,11 @@ use quorate_sim::scenario::budget::Harm;
 use quorate_sim::scenario::catalogue::{self, Coverage};
 use quorate_sim::scenario::{Scenario, parse};
 
+use crate::configuration;
+
+/// The key of the header that names a member's configuration.
+const CONFIG: &str = "config:";
+
 /// The extension of scenario files.
 const EXTENSION: &str = "scenario";
 
@@ -49,11 +54,36 @@ fn read(file: &Path) -> Result<Scenario, String> {
     let path = file.display().to_string();
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     let source = std::fs::read_to_string(file).map_err(|error| format!("cannot read {path}: {error}"))?;
-    let scenario = parse(&path, &source).map_err(|error| error.render(&path, &source))?;
+    // `parse` reads no files, so it gets that line as a comment.
+    let config = source.lines().take_while(|line| !line.trim().is_empty()).find(|line| line.starts_with(CONFIG));
+    let rest = config.map_or_else(|| source.clone(), |line| source.replacen(line, "#", 1));
+    let mut scenario = parse(&path, &rest).map_err(|error| error.render(&path, &source))?;
+    if let Some(line) = config {
+        let config = file.with_file_name("").join(line[CONFIG.len()..].trim());
+        configure(&mut scenario, &config).map_err(|why| format!("{path}: {}: {why}", config.display()))?;
+    }
     // That workload lists all leases, and its checker does not know the one with which the budget is measured.
     let has_lease = scenario.budget.iter().flatten().any(|limit| matches!(limit, Harm::LeasesLost(..)));
     if has_lease && scenario.load.clients.contains(&Some("leases")) {
         return Err(format!("{path}: a budget of leases does not work with the workload `leases`: remove one of them"));
     }
     Ok(scenario)
+}
+
+/// Adds the settings of a member's real configuration.
+fn configure(scenario: &mut Scenario, config: &Path) -> Result<(), String> {
+    // A scenario scales the quota down to its own small data.
+    let is_scaled = |name| name == "quota-backend-bytes" && scenario.settings.iter().any(|own| own.name == name);
+    if let Some(own) = scenario.settings.iter().find(|own| configuration::decides(own.name) && !is_scaled(own.name)) {
+        return Err(format!("remove the line `option: {own}`, which would hide a change of this file"));
+    }
+    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
+    let text = std::fs::read_to_string(config).map_err(|error| error.to_string())?;
+    let mut settings = configuration::settings(&text)?;
+    settings.retain(|setting| !is_scaled(setting.name));
+    let taken = Vec::from_iter(settings.iter().map(ToString::to_string)).join(", ");
+    let taken = if taken.is_empty() { "only defaults" } else { &taken };
+    eprintln!("{}: from {}: {taken}. Its other settings are not played", scenario.path, config.display());
+    scenario.settings.extend(settings);
+    Ok(())
 }

@@ -1,11 +1,22 @@
 //! The program `quorate-sim`. It plays one seed or many, plays scenarios, hunts seeded bugs, and judges recorded
 //! histories of real processes.
 
+/// As the standard macros, but a closed pipe ends the program silently. SIGPIPE would also come from a socket.
+macro_rules! print {
+    ($($text:tt)*) => { $crate::print(format_args!($($text)*)) };
+}
+macro_rules! println {
+    () => { print!("\n") };
+    ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
+}
+
 mod commands;
+mod configuration;
 mod files;
 mod interrupt;
 mod real;
 
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
@@ -28,6 +39,16 @@ const COMMANDS: &[Entry] = &[
     (commands::import::command, commands::import::execute),
     (commands::check_history::command, commands::check_history::execute),
 ];
+
+fn print(text: std::fmt::Arguments<'_>) {
+    if let Err(error) = std::io::stdout().write_fmt(text) {
+        if error.kind() == std::io::ErrorKind::BrokenPipe {
+            let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGPIPE);
+        }
+        eprintln!("cannot write the output: {error}");
+        std::process::exit(1);
+    }
+}
 
 fn main() -> ExitCode {
     let matches = Command::new("quorate-sim")

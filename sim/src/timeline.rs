@@ -191,11 +191,13 @@ pub enum ProgramDeed {
     SaveCluster,
     /// Kills all members, and starts them with the copy.
     RestoreCluster,
+    /// Writes one key of each of its watches again.
+    ChangeWatched,
 }
 
 impl ProgramDeed {
     /// Each deed with its words in a scenario.
-    pub const WORDS: [(Self, &str); 8] = [
+    pub const WORDS: [(Self, &str); 9] = [
         (Self::Disconnect, "disconnect the program"),
         (Self::Reconnect, "reconnect the program"),
         (Self::RevokeLeases, "revoke the leases of the program"),
@@ -204,6 +206,7 @@ impl ProgramDeed {
         (Self::RaiseAlarm, "raise the alarm NOSPACE"),
         (Self::SaveCluster, "save the cluster"),
         (Self::RestoreCluster, "restore the cluster"),
+        (Self::ChangeWatched, "change the keys that the program watches"),
     ];
 }
 

@@ -124,6 +124,7 @@ fn an_import_fails_until_it_has_its_cure() {
     std::fs::copy(logs, directory.path().join("a.log.gz")).unwrap();
     let (code, said) = program(directory.path(), "import a.log.gz --seeds 1 --save a.scenario");
     assert!(code == 0 && said.contains("keeps the budget: quota-backend-bytes="), "{said}");
+    assert!(said.contains("This is the incident: the logs have 0 unplanned elections"), "{said}");
     let (code, said) = program(directory.path(), "scenario a.scenario");
     assert!(code == 1 && said.contains("this is the incident"), "{said}");
     let cured = read(directory.path(), "a.scenario").replace("#option:", "option:");
@@ -166,6 +167,52 @@ fn a_cure_has_a_margin_and_holds_on_twenty_seeds() {
     let (code, said) = program(directory.path(), "scenario a.scenario --find-cure --seeds 1");
     let timeout = said.split_once("election-timeout=").and_then(|(_, rest)| rest.lines().next()?.parse::<u64>().ok());
     assert!(code == 0 && timeout > Some(3500) && said.contains("at worst on 20 seeds"), "{said}");
+}
+
+#[test]
+fn a_risky_change_of_the_real_configuration_fails_a_scenario() {
+    let directory = tempfile::tempdir().unwrap();
+    let play = |option: &str, config: &str| {
+        let text = format!(
+            "title: T\nsource: none\nthen: nothing\nconfig: etcd.env\n{option}budget: at most 0 elections\n\n\
+             then expect all serves within 60s\nthen let Old be the leader\nafter 1s pause Old\nafter 3s resume Old\n"
+        );
+        std::fs::create_dir_all(directory.path().join("ci")).unwrap();
+        std::fs::write(directory.path().join("ci/a.scenario"), text).unwrap();
+        std::fs::write(directory.path().join("ci/etcd.env"), config).unwrap();
+        program(directory.path(), "scenario ci")
+    };
+    for (option, config, wanted) in [
+        ("", "ETCD_ELECTION_TIMEOUT=8000\n", (0, "from ci/etcd.env: election-timeout 8000")),
+        ("", "ETCD_DATA_DIR=/data\n#ETCD_ELECTION_TIMEOUT=8000\n", (1, "it costs 1 election")),
+        ("option: election-timeout 8000\n", "ETCD_DATA_DIR=/data\n", (1, "remove the line `option: election-timeout")),
+        ("", "", (1, "it has no flag")),
+    ] {
+        let (code, said) = play(option, config);
+        assert!(code == wanted.0 && said.contains(wanted.1), "{config}: {said}");
+    }
+}
+
+#[test]
+fn a_recovery_is_written_as_on_a_command_line_and_a_member_that_is_left_behind_is_named() {
+    let recovery = |end: &str| {
+        let timeline = format!(
+            "cluster: 3 members\n\nthen put x = 1\nthen {end} m2, m3\nthen stop m1\n\
+             then start m1 with --force-new-cluster --election-timeout 2000\nthen declare lost what m1 lacks\nthen put x = 2 at m1\n"
+        );
+        run(&options_of(&timeline, 0)).to_string()
+    };
+    assert!(!recovery("lose").contains("FAIL"), "{}", recovery("lose"));
+    assert!(recovery("stop").contains("m2 was at revision"), "{}", recovery("stop"));
+}
+
+#[test]
+fn no_seeds_are_no_soak_and_a_closed_pipe_is_no_panic() {
+    assert_eq!(program(Path::new("."), "soak --seeds 0").0, 2);
+    let (_, closed) = std::io::pipe().map(|(reader, writer)| (drop(reader), writer)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-sim"));
+    let done = command.args(["run", "--seed=1", "--seconds=1", "--operations=0"]).stdout(closed).output().unwrap();
+    assert_eq!((done.status.code(), &done.stderr[..]), (None, &b""[..]));
 }
 
 #[test]

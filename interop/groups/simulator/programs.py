@@ -36,6 +36,13 @@ register /services/db &
 while :; do register /services/web; sleep 1; done
 """
 
+TWO_WORKERS = """
+work() { "$CTL" lock --ttl 5 jobs -- sh -c 'while :; do "$CTL" put work 1; sleep 1; done'; }
+work &
+sleep 1
+while :; do work; done
+"""
+
 Command = Callable[[Path], list[str]]
 
 
@@ -107,17 +114,24 @@ def check(report: Report, options: Namespace, work: Path) -> None:
 def check_ends(report: Report, options: Namespace, work: Path) -> None:
     file, server = READY / "lease-ends.scenario", ["--real", str(options.server)]
     junit, shell = work / "missing.xml", ["--", "env", f"CTL={options.ctl}", "sh", "-c"]
+    service = ["--", sys.executable, str(READY / "my-service.py")]
     for name, arguments, status, words in [
         ("the command's status is passed on", [*server, "--", "sh", "-c", "echo $ETCD_ENDPOINTS; exit 7"], 7, "| http://127."),
         ("a program that makes no call fails", [*server, "--", "true"], 1, "proves nothing"),
         ("a missing program is named", [*server, "--junit", str(junit), "--", str(work / "nothing")], 1, "cannot run"),
         ("a check that fails after SIGTERM counts", [*server, "--grace", "0s", *shell, FAILS_AT_ITS_END], 3, "status 3 after SIGTERM"),
         ("a dead lease beside a new one is named", [*server, *shell, FORGETS_ONE_LEASE], 1, '"/services/db" with it'),
+        ("a program that the fault misses is not judged", [*server, *shell, '"$CTL" get a; sleep 999'], 1, "not judged"),
+        ("a worker that goes on without its lock does not pass", [*server, *shell, TWO_WORKERS], 1, "lease"),
+        ("the README's service is named", [*server, *service], 1, "dead-lease"),
+        ("its fixed form passes", [*server, *service, "--fixed"], 0, "has recovered"),
         ("such a scenario needs a program", server, 1, "it needs your program"),
         ("a program needs real processes", ["--", "true"], 2, "--real"),
     ]:
         done = real.play(options, file, work, *arguments)
         report.check(name, done.returncode == status and words in done.stdout, done.stdout)
+    done = real.play(options, READY / "restore.scenario", work, *server, *shell, '"$CTL" put a 1; exec "$CTL" watch a --rev 1')
+    report.check("a restore misleads a watcher of a quiet key", done.returncode == 1, done.stdout)
     report.check("JUnit names a missing program", junit.exists() and "cannot run" in junit.read_text())
     child = work / "child"
     script = f'"$0" -c "import time; time.sleep(600)" & echo $! >{child}; "$1" get x; wait'

@@ -30,6 +30,12 @@ ON_QUORATE = [
 ]
 WITH_ETCD = ["F-14", "F-21", "F-16", "F-22", "F-23", "F-30", "F-45"]
 
+RECOVERY = [
+    "put x = saved", "get x at m1", "back up m1", "put x = lost", "kill all", "restore the snapshot on m1, m2, m3", "start all",
+    "declare lost what m1 lacks", "expect get x at m2 = saved", "lose m2, m3", "stop m1", "start m1 with --force-new-cluster --election-timeout 2000",
+    "declare lost what m1 lacks", "expect get x at m1 = saved",
+]
+
 HEADER = "title: A test\nsource: interop/groups/simulator/real.py\nthen: Nothing.\n"
 
 
@@ -86,6 +92,11 @@ def check_player(report: Report, options: Namespace, work: Path) -> None:
     done = play(options, wrong, work, *real)
     named = done.returncode == 1 and "line 7: expect revision of m1 is 7: the revision of m1 is" in done.stdout
     report.check("a line that does not hold fails the run, whose logs are kept", named and (work / "wrong-0/m1.log").stat().st_size > 0, done.stdout)
+
+    recovery = written("recovery", "cluster: 3 members\nload: 1 register\n\n" + "".join(f"then {line}\n" for line in RECOVERY))
+    for program in (options.server, install.etcd37()):
+        done = play(options, recovery, work, "--real", str(program))
+        report.check(f"a backup, a forced start and a restore are played on {program.name}", done.returncode == 0, done.stdout)
 
     never = work / "never"
     for name, file, arguments, words in [

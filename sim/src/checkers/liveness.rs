@@ -20,9 +20,15 @@ impl Checker for LivenessChecker {
             return Err("the membership did not settle: a change was refused, or a learner was not promoted".to_owned());
         }
         if evidence.straggling {
-            return Err(
-                "a member did not catch up with the others, or did not run, though all faults were over".to_owned()
-            );
+            let standing = |(name, revision): &(String, Option<i64>)| match revision {
+                Some(revision) => format!("{name} was at revision {revision}"),
+                None => format!("{name} did not answer"),
+            };
+            return Err(format!(
+                "a member did not catch up with the others, or did not run, though all faults were over: {}. A member that \
+                 is left behind on purpose needs a line with `lose`",
+                Vec::from_iter(evidence.revisions.iter().map(standing)).join(", ")
+            ));
         }
         let by = evidence.healed_at.plus_nanos(evidence.recovery_limit_ns);
         for &client in &evidence.clients {
@@ -70,7 +76,8 @@ mod tests {
         evidence.recovery_limit_ns = u64::MAX;
         evidence.operations.pop();
         assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("no linearizable read"));
-        evidence.straggling = true;
+        (evidence.straggling, evidence.revisions) = (true, vec![("m2".to_owned(), None)]);
+        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("m2 did not answer"));
         assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("catch up"));
         evidence.unsettled = true;
         assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("membership"));

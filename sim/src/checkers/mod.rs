@@ -163,6 +163,8 @@ pub struct Evidence {
     pub tellings: Vec<Telling>,
     /// True if a member of the healed cluster did not catch up with the others in time.
     pub straggling: bool,
+    /// Each member with its revision when the wait for them has ended. `None` if it did not answer.
+    pub revisions: Vec<(String, Option<i64>)>,
     /// True if the healed cluster could not reach a membership in which all members vote and run.
     pub unsettled: bool,
 }

@@ -18,7 +18,7 @@ pub fn command() -> Command {
         .about(
             "Lets one trouble strike a steady cluster for each seed, and compares outages with --fast-failover=false",
         )
-        .arg(number("seeds", "Number of seeds").default_value("200"))
+        .arg(number("seeds", "Number of seeds").value_parser(clap::value_parser!(u64).range(1..)).default_value("200"))
         .arg(number("from", "The first seed").default_value("0"))
         .arg(bug("Switch on this seeded bug"))
         .arg(jobs())

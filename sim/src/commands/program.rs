@@ -21,6 +21,7 @@ use super::results::{self, Case, Results};
 use crate::real::Worlds;
 use crate::real::guest::journal::{Call, End, Journal};
 use crate::real::guest::mistakes::{self, Mistake, PATIENCE};
+use crate::real::guest::recovery;
 use crate::real::guest::visit::{Invitation, Visit};
 
 const SEEDS_NOTE: &str = "A seed repeats the faults, not the program's threads: another run may end otherwise.";
@@ -113,7 +114,7 @@ fn judge(scenario: &Scenario, report: &Report, visit: &Visit, mistakes: &[Mistak
         .extend(visit.status.filter(|code| *code != 0).map(|code| format!("The program ended with status {code}.")));
     complaints
         .extend(report.violations.iter().map(|found| format!("The incident could not be played: {}", found.what)));
-    let mut notes = visit.notes.clone();
+    let mut notes = Vec::new();
     let is_v2 = |call: &Call| call.method == "v2 API";
     notes.extend(journal.calls.iter().any(is_v2).then(|| "Its calls of the v2 API were not judged.".to_owned()));
     let unjudged = if let Some(why) = &journal.gap {
@@ -124,19 +125,24 @@ fn judge(scenario: &Scenario, report: &Report, visit: &Visit, mistakes: &[Mistak
         Some("It called only the v2 API, which is not judged.".to_owned())
     } else if visit.left_early {
         Some("It ended before the incident did, so the rest was not played.".to_owned())
+    } else if !journal.had_time_after(Duration::ZERO) {
+        Some(format!("It ran for less than {PATIENCE:?} after the incident, too short to say what it never does."))
+    } else if !visit.notes.is_empty() {
+        Some(visit.notes.join("\n"))
     } else {
-        let short =
-            || format!("It ran for less than {PATIENCE:?} after the incident, too short to say what it never does.");
-        (!journal.had_time_after(Duration::ZERO)).then(short)
+        // A mistake says more.
+        recovery::lacking(journal, visit.began).filter(|_| mistakes.is_empty())
     };
     // A test suite that used the cluster, outlasted the incident and then passed has judged itself.
     let has_called = !journal.calls.is_empty() || journal.gap.is_some();
     let has_judged_itself = has_called && !visit.left_early && !visit.was_stopped;
     let proves_nothing = complaints.is_empty() && unjudged.is_some() && !has_judged_itself;
     let (verdict, headline) = match (&complaints[..], mistakes.len(), &unjudged) {
-        _ if proves_nothing => (Verdict::Bad, "the run proves nothing.".to_owned()),
-        ([], _, None) => (Verdict::Good, "no mistake was seen.".to_owned()),
-        ([], _, Some(_)) => (Verdict::Open, "the program has not failed, but this proves little.".to_owned()),
+        _ if proves_nothing => (Verdict::Bad, "not judged: the run proves nothing.".to_owned()),
+        ([], _, None) => (Verdict::Good, "the program has recovered, and no mistake was seen.".to_owned()),
+        ([], _, Some(_)) => {
+            (Verdict::Open, "not judged: the program has not failed, but this proves little.".to_owned())
+        }
         (_, 0, _) => (Verdict::Bad, "the run has failed.".to_owned()),
         (_, number, _) => (Verdict::Bad, format!("the program made {}.", count(number, "mistake"))),
     };

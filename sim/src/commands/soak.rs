@@ -34,7 +34,10 @@ const SEEDS_A_LINE: u64 = 100;
 pub fn command() -> Command {
     let command = Command::new("soak").about("Plays many seeds, and cuts down the first failing run");
     with_results(with_reducing(with_choices(command)))
-        .arg(number("seeds", "Number of seeds [default: 200, or as many as fit into --minutes]"))
+        .arg(
+            number("seeds", "Number of seeds [default: 200, or as many as fit into --minutes]")
+                .value_parser(value_parser!(u64).range(1..)),
+        )
         .arg(number("minutes", "Begin no run after this many minutes"))
         .arg(number("first", "The first seed").default_value("0"))
         .arg(jobs())

@@ -24,8 +24,6 @@ const MARGIN_PERCENT: u64 = 25;
 /// A simulated cure must keep the budget on as many seeds as the workflow in docs/ci.md plays.
 const CI_SEEDS: u64 = 20;
 
-pub(super) const IS_THE_INCIDENT: &str = "This is the incident.";
-
 /// Where and how often scenarios are played.
 pub struct Trials<'a> {
     /// The world. `None` is the simulator.
@@ -128,7 +126,7 @@ impl Trials<'_> {
         if let Some(bytes) = config.quota_bytes.filter(|_| has_quota && any(|it| it.failed_calls > 0, as_written)) {
             switches.push(setting("quota-backend-bytes", (bytes * QUOTA_FACTOR).min(i64::MAX as u64).to_string()));
         }
-        // Each ladder is climbed until its elections end. A still longer timeout would change nothing.
+        // Each ladder is climbed to its end: a trial ends at its first failing seed, which may be one without an election.
         let mut ladders: Vec<Vec<Vec<Setting>>> = switches.iter().map(|one| vec![vec![one.clone()]]).collect();
         ladders.extend((switches.len() > 1).then(|| vec![switches.clone()]));
         if elects(as_written) {
@@ -166,11 +164,7 @@ impl Trials<'_> {
                 if trial.keeps(budget) {
                     return Search { in_vain, cure: Some(trial) };
                 }
-                let is_top = !elects(&trial);
                 in_vain.push(trial);
-                if is_top {
-                    break;
-                }
             }
         }
         Search { in_vain, cure: None }
@@ -179,7 +173,7 @@ impl Trials<'_> {
 
 /// Says whether the runs `as_written` keep `budget`, and what the search has found if they do not.
 pub fn verdict(budget: &[Harm], as_written: &Trial, search: Option<&Search>) -> String {
-    verdict_meaning(IS_THE_INCIDENT, budget, as_written, search)
+    verdict_meaning("So the file fails.", budget, as_written, search)
 }
 
 /// A verdict in which the sentence `meaning` follows a broken budget.

@@ -7,6 +7,7 @@
 mod acts;
 mod cast;
 pub mod cure;
+mod logged;
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +18,7 @@ use quorate_explain::{Micros, Night, SECOND, count, span};
 use self::acts::Step;
 use self::cast::Cast;
 use self::cure::{Search, Trial, Trials};
+use self::logged::Logged;
 use crate::run::{EXPECT, Report};
 use crate::scenario::budget::Harm;
 use crate::scenario::{Scenario, parse};
@@ -105,11 +107,15 @@ impl<'a> Draft<'a> {
         let mut summary = summary(self.night, &self.cast, &self.steps, &self.left_out);
         if as_written.failure.is_none() {
             let budget = self.budget.map(|limit| limit.to_string()).join(", ");
-            let meaning = match acts::plays_cause(self.night, &self.cast) {
-                true => cure::IS_THE_INCIDENT,
-                false => "The likely cause is not played, so this is not the incident.",
+            let logged = Logged::of(self.night);
+            let meaning = if !acts::plays_cause(self.night, &self.cast) {
+                "The likely cause is not played, so this is not the incident.".to_owned()
+            } else if as_written.impacts.iter().any(|(_, impact)| logged.resembles(impact)) {
+                format!("This is the incident: the logs have {logged}.")
+            } else {
+                format!("But the logs have {logged}, so this is not shown to be the incident.")
             };
-            let verdict = cure::verdict_meaning(meaning, &self.budget, &as_written, search.as_ref());
+            let verdict = cure::verdict_meaning(&meaning, &self.budget, &as_written, search.as_ref());
             let _ = write!(summary, "\nBudget: at most {budget}.\n{verdict}");
         }
         if let Some(trial) = hidden {
@@ -192,18 +198,13 @@ fn write(
     left_out: &[String],
     header: impl Iterator<Item = String>,
 ) -> (String, Vec<Option<usize>>) {
-    let unplanned = night.elections.iter().filter(|election| !election.is_planned).count();
     let title = night.cause().map_or("no incident", |cause| cause.cause.title());
     let logs = count(night.members.iter().filter(|member| member.has_log()).count(), "member");
     let mut lines = vec![
         format!("title:   From the logs: {title}"),
         format!("source:  the logs of {logs}, imported"),
         format!("then:    {}", cause(night, cast)),
-        format!(
-            "         The logs have {}, and {} without a leader.",
-            count(unplanned, "unplanned election"),
-            span(night.leaderless())
-        ),
+        format!("         The logs have {}.", Logged::of(night)),
     ];
     lines.extend(left_out.iter().map(|what| format!("         Not played: {what}.")));
     let spares = if cast.spares == 0 { String::new() } else { format!(" and {}", count(cast.spares, "spare machine")) };

@@ -88,6 +88,9 @@ pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
         if let Deed::Act(Action::Crash(_) | Action::CrashAfter(..)) | Deed::CrashInCall(..) = line.deed {
             limits.weaker.insert("`crash` is a `kill`: data that was written and not synced is kept".to_owned());
         }
+        if let Deed::Call { call: TimelineCall::BackUp(_), .. } = line.deed {
+            limits.weaker.insert("a backup is a `snapshot save`, and is restored with `snapshot restore`".to_owned());
+        }
         if !can_play(&line.deed, &used) || harms_another(&line.deed, &machines) {
             limits.impossible.push(format!("line {}: these real processes cannot play `{}`", line.number, line.deed));
         }
@@ -141,6 +144,7 @@ fn can_play(deed: &Deed, programs: &[&Program]) -> bool {
         Deed::Partition { .. } | Deed::Isolate(_) | Deed::CrashInCall(..) | Deed::FlipBit(_) => true,
         Deed::Stop(_) | Deed::Lose(_) | Deed::Wipe(_) | Deed::SetApart(_) | Deed::DeclareLost(_) => true,
         Deed::OpenWatch { .. } | Deed::WaitForCalls | Deed::Program(_) => true,
+        Deed::RestoreBackup(_) | Deed::RestoreSnapshot { is_cut_short: false, .. } => true,
         Deed::Meanwhile(call) => can_play(call, programs),
         Deed::LetNumber(_, quantity, _) => can_read(quantity, programs),
         Deed::Act(action) => can_perform(action),
@@ -164,7 +168,7 @@ fn can_call(call: &TimelineCall, programs: &[&Program]) -> bool {
     use TimelineCall::*;
     match call {
         Put(..) | PutMany(_) | Grant(..) | Get { .. } | Delete(_) | Compact | Defragment(_) | Users(_) => true,
-        PutWith(..) | Lock(..) | ListAlarms | DisarmAlarms => true,
+        PutWith(..) | Lock(..) | ListAlarms | DisarmAlarms | BackUp(_) => true,
         Add(..) | Remove(_) | Promote(_) | UpdatePeerUrl(_) | MoveLeader(_) => true,
         Start(_, flags) => flags.iter().all(|flag| programs.iter().all(|program| program.flag_for(flag).is_some())),
         _ => false,

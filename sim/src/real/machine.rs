@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_runtime::Rt;
 use quorate_sim::scenario::processes::RaftView;
+use quorate_sim::world::backup::KeptBackup;
 use quorate_sim::world::loss::DeclaredLoss;
 use tokio::time::{sleep, timeout};
 
@@ -46,6 +47,8 @@ pub struct State {
     /// While the process is paused: what it knew before.
     pub paused: Option<Option<RaftView>>,
     pub clock_offset_ns: i64,
+    /// What the next start restores first.
+    pub backup: Option<KeptBackup>,
     pub kept_when_forced: Option<DeclaredLoss>,
 }
 

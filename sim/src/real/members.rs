@@ -3,6 +3,7 @@
 
 mod launch;
 mod program;
+mod restore;
 
 use std::future::ready;
 use std::io;
@@ -15,6 +16,7 @@ use quorate_sim::actions::Action;
 use quorate_sim::faults::Stage;
 use quorate_sim::scenario::processes::{Processes, RaftView};
 use quorate_sim::scenario::{Deed, MachineSelector, ProgramDeed, Quantity, Scenario, Setting, rot};
+use quorate_sim::world::backup::KeptBackup;
 use quorate_sim::world::clock::{self, SimTime};
 use quorate_sim::world::cluster::{Cluster, machine_name};
 use quorate_sim::world::dice::Dice;
@@ -267,6 +269,18 @@ impl Processes for Members {
         Box::pin(async move {
             self.wipe(number, Death::Kill).await;
             self.cluster().assign(self.cluster().machine(number), members);
+        })
+    }
+
+    fn back_up(&self, number: MachineId) -> BoxFuture<'_, Result<KeptBackup, String>> {
+        Box::pin(async move { self.machine(number).observer.snapshot().await.map(KeptBackup::saved) })
+    }
+
+    fn restore(&self, number: MachineId, backup: KeptBackup) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.wipe(number, Death::Kill).await;
+            self.cluster().restore(self.cluster().machine(number), backup.clone());
+            lock(&self.machine(number).state).backup = Some(backup);
         })
     }
 

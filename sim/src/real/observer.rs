@@ -74,6 +74,34 @@ impl Observer {
         revoked.map(drop).or_else(|why| if why.contains("lease not found") { Ok(()) } else { Err(why) })
     }
 
+    /// Writes the first of these keys again, with its value and its lease: any other value could upset its owner. False if
+    /// there is none.
+    pub async fn rewrite_one(&self, key: &[u8], end: &[u8]) -> Result<bool, String> {
+        let [key, range_end] = [key, end].map(Bytes::copy_from_slice);
+        let first = pb::RangeRequest { key, range_end, limit: 1, keys_only: true, ..Default::default() };
+        let Some(row) = ask!(self, KvClient.range(first.clone())).await?.kvs.pop() else { return Ok(false) };
+        let key = KeyValue::decode(row).map_err(|error| error.to_string())?.key;
+        let put = pb::PutRequest { key, ignore_value: true, ignore_lease: true, ..Default::default() };
+        let written = ask!(self, KvClient.put(put.clone())).await;
+        written.map(|_| true).or_else(|why| if why.contains("key not found") { Ok(false) } else { Err(why) })
+    }
+
+    /// The file of `snapshot save`.
+    pub async fn snapshot(&self) -> Result<Vec<u8>, String> {
+        let saving = self.ask(&|connection| {
+            let client = MaintenanceClient::with_origin(connection.clone(), connection.origin());
+            Box::pin(async move {
+                let mut client = client.max_decoding_message_size(usize::MAX);
+                let (mut parts, mut file) = (client.snapshot(pb::SnapshotRequest {}).await?.into_inner(), Vec::new());
+                while let Some(part) = parts.message().await? {
+                    file.extend_from_slice(&part.blob);
+                }
+                Ok(file)
+            })
+        });
+        saving.await
+    }
+
     pub async fn raise_no_space(&self) -> Result<(), String> {
         let member_id = self.status().await?.header.unwrap_or_default().member_id;
         let (action, alarm) = (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());

@@ -200,6 +200,11 @@ async fn play(
         hashes = by(healed_at.plus(RECOVERY_LIMIT), ending) => hashes,
         () = complained(&cluster) => None,
     };
+    let mut revisions = Vec::new();
+    for known in cluster.members().iter().filter(|_| hashes.is_none()) {
+        let status = members.machine(known.machine).observer.status().await;
+        revisions.push((known.name.clone(), status.ok().map(|status| revision_of(status.header.as_ref()))));
+    }
     members.kill_all();
 
     let evidence = Evidence {
@@ -222,6 +227,7 @@ async fn play(
         clients: numbers,
         complaints: cluster.complaints(),
         straggling: hashes.is_none() && cluster.complaints().is_empty(),
+        revisions,
         hashes: hashes.unwrap_or_default(),
         ..Evidence::default()
     };

@@ -238,6 +238,8 @@ async fn play(
         None => Some(versions::tell(&cluster)),
     };
     let hashes = by(deadline, hashes(&cluster)).await;
+    let revision = |machine: &crate::world::cluster::MemberMachine| Some(machine.member()?.view().revision().0);
+    let revisions = cluster.members().iter().map(|machine| (machine.name.clone(), revision(machine))).collect();
     let told = by(deadline, tellings::of_all(&cluster, LogIndex(0))).await;
     if let Some(auditor) = &archive_auditor {
         auditor.await_last_revision().await;
@@ -325,6 +327,7 @@ async fn play(
         unwatched,
         // If a member has failed for good, the run did not wait for it, so it does not count as straggling.
         straggling: (hashes.is_none() && cluster.complaints().is_empty()) || !all_came_back,
+        revisions,
         hashes: hashes.unwrap_or_default(),
         unsettled,
     };

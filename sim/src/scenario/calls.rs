@@ -21,7 +21,6 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
-use quorate_runtime::sync::oneshot;
 use quorate_types::Error;
 
 use super::processes::Processes;
@@ -37,7 +36,6 @@ use crate::workloads::connection::Connection;
 use crate::workloads::users::{self, UserLogin};
 use crate::world::backup::KeptBackup;
 use crate::world::clock;
-use crate::world::cluster::MemberMachine;
 use crate::world::net::MachineId;
 
 /// A call that must succeed is tried again for this long.
@@ -274,24 +272,14 @@ impl TimelineCaller {
                 let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![about.peer_url.clone()] };
                 answered(self.cluster(at).await?.member_update(request).await).map(drop)
             }
-            TimelineCall::BackUp(_) => self.back_up(&about.expect("it is about a member")).await,
+            TimelineCall::BackUp(_) => {
+                self.last_backup = Some(self.processes.back_up(about.expect("it is about a member").machine).await?);
+                Ok(())
+            }
             TimelineCall::MoveLeader(_) => self.move_leader(&about.expect("it is about a member"), at).await,
             TimelineCall::Users(change) => self.change_users(change, at).await,
             TimelineCall::Start(..) => unreachable!("the player starts members"),
         }
-    }
-
-    /// Takes a backup of the member on `machine`. The code of the backup tool runs in the member's own process, because
-    /// a simulated disk serves one process at a time.
-    async fn back_up(&mut self, machine: &MemberMachine) -> Result<(), String> {
-        let running = machine.server().zip(machine.member());
-        let (server, member) = running.ok_or_else(|| format!("{} does not run", machine.name))?;
-        let (rt, data_dir) = (server.rt.clone(), member.config().data_dir.clone());
-        let (reply, taken) = oneshot::channel();
-        server.rt.spawn(Box::pin(async move { drop(reply.send(KeptBackup::take(&rt, &data_dir).await)) }));
-        let taken = taken.await.map_err(|_| format!("{} has died", machine.name))?;
-        self.last_backup = Some(taken.map_err(|error| error.to_string())?);
-        Ok(())
     }
 
     async fn change_users(&mut self, change: &UserChange, at: Option<MachineId>) -> Result<(), String> {

@@ -27,6 +27,9 @@ use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::net::MachineId;
 
+/// How long `declare lost` waits until the survivor serves.
+const FORCED_WITHIN: Duration = Duration::from_secs(60);
+
 /// How long a process may take to end by itself, if the scenario demands that.
 const END_WAIT: Duration = Duration::from_secs(30);
 
@@ -198,7 +201,7 @@ impl Player {
             Deed::RestoreBackup(who) => {
                 let backup = self.caller.last_backup().ok_or("no backup was made")?;
                 let machine = self.one(who).await?;
-                self.stage.cluster.restore(self.stage.cluster.machine(machine), backup);
+                self.processes.restore(machine, backup).await;
             }
             Deed::RestoreSnapshot { on, among, bump, is_cut_short } => {
                 let backup = self.caller.last_backup().ok_or("no backup was made")?;
@@ -211,7 +214,7 @@ impl Player {
                 let backup = backup.as_snapshot(SnapshotRestore { members, bump: *bump, is_cut_short: *is_cut_short });
                 for machine in machines {
                     let is_apart = machine.is_spare();
-                    self.stage.cluster.restore(&machine, backup.clone());
+                    self.processes.restore(machine.machine, backup.clone()).await;
                     if is_apart {
                         self.stage.cluster.retire(&machine);
                         found_apart(&machine, machine.cluster_token());
@@ -251,8 +254,14 @@ impl Player {
             Deed::DeclareLost(who) => {
                 let survivor = self.one(who).await?;
                 let survivor = self.stage.cluster.machine(survivor);
-                let kept = self.processes.kept_when_forced(survivor.machine);
-                let kept = kept.ok_or_else(|| format!("{} was not started with --force-new-cluster", survivor.name))?;
+                let (kept, end) =
+                    (|| self.processes.kept_when_forced(survivor.machine), clock::now().plus(FORCED_WITHIN));
+                while kept().is_none() && clock::now() < end {
+                    clock::sleep(self.processes.look_every()).await;
+                }
+                let name = &survivor.name;
+                let kept = kept()
+                    .ok_or_else(|| format!("{name} was not started with --force-new-cluster, or does not serve"))?;
                 // From here on, the survivor's history differs from that of the lost members.
                 witness::forget();
                 self.stage.recorder.declare_lost(kept);

@@ -7,6 +7,7 @@ use quorate_runtime::{BoxFuture, Rt};
 
 use super::{ProgramDeed, Quantity, Setting};
 use crate::actions::Action;
+use crate::world::backup::KeptBackup;
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
@@ -63,6 +64,16 @@ pub trait Processes: Send + Sync {
     /// Prepares the machine, with an empty disk, for a member that was added. `members` has the peer URLs of each
     /// member, including the new one.
     fn assign(&self, machine: MachineId, members: Vec<Vec<String>>) -> BoxFuture<'_, ()>;
+
+    /// Takes a backup of the running member.
+    fn back_up(&self, _machine: MachineId) -> BoxFuture<'_, Result<KeptBackup, String>> {
+        Box::pin(async { Err("these processes make no backups".to_owned()) })
+    }
+
+    /// Ends the process, and makes `backup` the data of its next start.
+    fn restore(&self, machine: MachineId, _backup: KeptBackup) -> BoxFuture<'_, ()> {
+        self.wipe(machine, Death::Kill)
+    }
 
     /// Performs an action. False if there was no process or connection to act on.
     fn act<'a>(&'a self, action: &'a Action) -> BoxFuture<'a, Result<bool, String>>;

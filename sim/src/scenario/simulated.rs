@@ -9,6 +9,7 @@ use prost::Message as _;
 use quorate_member::Member;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_runtime::sync::oneshot;
 use quorate_runtime::{BoxFuture, Rt};
 
 use super::processes::{Processes, RaftView};
@@ -17,6 +18,7 @@ use crate::actions::Action;
 use crate::faults::Stage;
 use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::run::LogCollector;
+use crate::world::backup::KeptBackup;
 use crate::world::cluster::{MemberMachine, client_runtime};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
@@ -109,6 +111,24 @@ impl Processes for Simulated {
 
     fn assign(&self, machine: MachineId, members: Vec<Vec<String>>) -> BoxFuture<'_, ()> {
         self.stage.cluster.assign(self.machine(machine), members);
+        Box::pin(ready(()))
+    }
+
+    /// The code of the backup tool runs in the member's own process, because a simulated disk serves one process at a time.
+    fn back_up(&self, machine: MachineId) -> BoxFuture<'_, Result<KeptBackup, String>> {
+        let machine = self.machine(machine);
+        Box::pin(async move {
+            let running = machine.server().zip(machine.member());
+            let (server, member) = running.ok_or_else(|| format!("{} does not run", machine.name))?;
+            let (rt, data_dir) = (server.rt.clone(), member.config().data_dir.clone());
+            let (reply, taken) = oneshot::channel();
+            server.rt.spawn(Box::pin(async move { drop(reply.send(KeptBackup::take(&rt, &data_dir).await)) }));
+            taken.await.map_err(|_| format!("{} has died", machine.name))?.map_err(|error| error.to_string())
+        })
+    }
+
+    fn restore(&self, machine: MachineId, backup: KeptBackup) -> BoxFuture<'_, ()> {
+        self.stage.cluster.restore(self.machine(machine), backup);
         Box::pin(ready(()))
     }
 

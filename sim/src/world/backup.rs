@@ -55,23 +55,43 @@ impl KeptBackup {
         Self { cluster_id: self.cluster_id, snapshot, as_snapshot: Some(restore) }
     }
 
+    /// The backup in a file of `snapshot save`.
+    pub fn saved(mut file: Vec<u8>) -> Self {
+        file.truncate(file.len().saturating_sub(Sha256::output_size()));
+        Self { cluster_id: ClusterId(0), snapshot: file, as_snapshot: None }
+    }
+
+    /// The content of `file`, and the words of `quorateutl` that make the member of `config` from it.
+    pub fn restore_command(&self, file: &Path, config: &MemberConfig) -> (&[u8], Vec<String>) {
+        let urls = config.advertise_peer_urls.join(",");
+        let members = self.as_snapshot.as_ref().map(|restore| restore.members.join(","));
+        let mut words = vec![
+            "snapshot".to_owned(),
+            "restore".to_owned(),
+            file.display().to_string(),
+            format!("--data-dir={}", config.data_dir.display()),
+            format!("--name={}", config.name),
+            format!("--initial-cluster={}", members.unwrap_or_else(|| format!("{}={urls}", config.name))),
+            format!("--initial-cluster-token={}", config.initial_cluster_token),
+            format!("--initial-advertise-peer-urls={urls}"),
+        ];
+        match self.as_snapshot {
+            None => words.push("--skip-hash-check".to_owned()),
+            Some(SnapshotRestore { bump: 0, .. }) => {}
+            Some(SnapshotRestore { bump, .. }) => {
+                words.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
+            }
+        }
+        (&self.snapshot, words)
+    }
+
     /// Writes the data directory for `config` on an empty disk.
     pub fn restore(&self, rt: &Rt, config: &MemberConfig) -> Result<(), Box<dyn Error + Send + Sync>> {
         let snapshot = Path::new(SNAPSHOT);
         rt.open(snapshot, OpenMode::CreateNew)?.write_all_at(&self.snapshot, 0)?;
-        if let Some(SnapshotRestore { members, bump, .. }) = &self.as_snapshot {
-            let mut flags = vec![
-                format!("--data-dir={}", config.data_dir.display()),
-                format!("--name={}", config.name),
-                format!("--initial-cluster={}", members.join(",")),
-                format!("--initial-cluster-token={}", config.initial_cluster_token),
-                format!("--initial-advertise-peer-urls={}", config.advertise_peer_urls.join(",")),
-            ];
-            if *bump > 0 {
-                flags.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
-            }
-            let words: Vec<_> =
-                ["snapshot", "restore", SNAPSHOT].into_iter().chain(flags.iter().map(String::as_str)).collect();
+        if self.as_snapshot.is_some() {
+            let words = self.restore_command(snapshot, config).1;
+            let words = Vec::from_iter(words.iter().map(String::as_str));
             return tools::command(rt, &words).map_err(|error| error.to_string().into());
         }
         rt.create_dir_all(&config.snap_dir())?;

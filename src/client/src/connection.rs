@@ -173,11 +173,12 @@ impl Connection {
 
     /// Makes calls name the server as `endpoint` does, and not by its address. Proxies route by that name.
     pub fn named(mut self, endpoint: &Endpoint) -> Self {
-        if let Place::Tcp(host, port) = &endpoint.place
-            && !host.contains(':')
-        {
-            self.name = format!("{host}:{port}").try_into().ok();
-        }
+        self.name = match &endpoint.place {
+            Place::Tcp(host, port) if !host.contains(':') => format!("{host}:{port}").try_into().ok(),
+            Place::Tcp(..) => None,
+            // As in etcd's client, if that is a valid name.
+            Place::Unix(path) => path.file_name().and_then(|name| name.to_str()?.parse().ok()),
+        };
         self
     }
 

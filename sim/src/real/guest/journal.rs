@@ -126,6 +126,8 @@ pub struct Call {
     /// The revision in the request, and the one in the header of the first answer.
     pub asked_revision: i64,
     pub told_revision: i64,
+    /// When the watch got its last event.
+    pub event_at: Option<Duration>,
     pub is_serializable: bool,
     pub requires_leader: bool,
     /// The lease that it grants, renews or revokes, and the seconds that the answer gives it.
@@ -153,6 +155,7 @@ impl Call {
 struct Stream {
     method: String,
     requires_leader: bool,
+    deadline: Option<Duration>,
     /// The requests without an answer, in order.
     waiting: VecDeque<usize>,
     /// The watches that were created, by their ids.
@@ -182,6 +185,9 @@ pub struct Journal {
     pub loses_answer: bool,
     /// When the program was disconnected.
     pub disconnections: Vec<Duration>,
+    /// When the incident has revoked each lease.
+    pub revoked: BTreeMap<i64, Duration>,
+    pub saved_at: Option<Duration>,
     pub restored_at: Option<Duration>,
     /// The times in which a member had no leader, while another member led.
     pub cut_off: Vec<(MachineId, Duration, Duration)>,
@@ -199,9 +205,11 @@ impl Journal {
         }
         let member = streams.member;
         match (step, streams.open.get_mut(&number)) {
-            (Step::Opened { method, requires_leader }, _) => {
-                let (waiting, watches) = Default::default();
-                streams.open.insert(number, Stream { method, requires_leader, waiting, watches, has_request: false });
+            (Step::Opened { method, requires_leader, timeout }, _) => {
+                let ((waiting, watches, has_request), deadline) = (Default::default(), timeout.map(|time| now + time));
+                streams
+                    .open
+                    .insert(number, Stream { method, requires_leader, deadline, waiting, watches, has_request });
             }
             (_, None) => {}
             (Step::Request(bytes), Some(stream)) => self.request(stream, member, bytes, now),
@@ -228,8 +236,15 @@ impl Journal {
         }
         for index in stream.waiting.into_iter().chain(stream.watches.into_values()) {
             let call = &mut self.calls[index];
-            let is_cut = call.watched.is_some() && *end == End::Answered;
-            call.close(if is_cut { End::Failed("the stream has ended".to_owned()) } else { end.clone() }, now);
+            let end = match end {
+                // The member may notice the program's deadline before the program does.
+                _ if call.watched.is_some() && stream.deadline.is_some_and(|deadline| now >= deadline) => {
+                    End::Abandoned
+                }
+                End::Answered if call.watched.is_some() => End::Failed("the stream has ended".to_owned()),
+                end => end.clone(),
+            };
+            call.close(end, now);
         }
     }
 
@@ -313,6 +328,9 @@ impl Journal {
             self.calls[index].told_revision = revision_of(answer.header.as_ref());
             stream.watches.insert(answer.watch_id, index);
         }
+        if let Some(index) = stream.watches.get(&answer.watch_id).filter(|_| !answer.events.is_empty()) {
+            self.calls[*index].event_at = Some(now);
+        }
         if (answer.canceled || answer.compact_revision > 0)
             && let Some(index) = stream.watches.remove(&answer.watch_id)
         {
@@ -331,4 +349,27 @@ fn hash(bytes: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(bytes);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_that_ends_by_its_own_deadline_has_not_failed() {
+        let end_at = |secs| {
+            let (mut journal, mut streams) = (Journal::default(), Streams::to(1));
+            let timeout = Some(Duration::from_secs(5));
+            let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(Default::default())) };
+            for (step, at) in [
+                (Step::Opened { method: "Watch".to_owned(), requires_leader: false, timeout }, 0),
+                (Step::Request(create.encode_to_vec().into()), 0),
+                (Step::Ended(Some("over".to_owned())), secs),
+            ] {
+                journal.note(&mut streams, (1, step), Duration::from_secs(at));
+            }
+            journal.calls.remove(0).end
+        };
+        assert_eq!([end_at(4), end_at(5)], [End::Failed("over".to_owned()), End::Abandoned]);
+    }
 }

@@ -112,12 +112,12 @@ impl Journal {
         &self.calls[self.calls.partition_point(|call| call.at < at)..]
     }
 
-    fn watches(&self) -> impl DoubleEndedIterator<Item = (&Call, &Keys)> {
+    pub(super) fn watches(&self) -> impl DoubleEndedIterator<Item = (&Call, &Keys)> {
         self.calls.iter().filter_map(|call| Some((call, call.watched.as_ref()?)))
     }
 
     /// The answered calls from this time on that read some of `keys`.
-    fn reads_since(&self, at: Duration, keys: &Keys) -> impl Iterator<Item = &Call> {
+    pub(super) fn reads_since(&self, at: Duration, keys: &Keys) -> impl Iterator<Item = &Call> {
         let reads = |call: &&Call| call.end == End::Answered && call.effect.reads.iter().any(|read| read.overlap(keys));
         self.calls.iter().filter(move |call| call.ended_at >= at).filter(reads)
     }

@@ -1,10 +1,12 @@
 //! The *guest*: the user's own program, which uses the real cluster while a scenario is played.
 //!
 //! The members advertise a third port, the *tap*. It passes all bytes on unchanged, and reads a copy of them (`wire`) into
-//! a `journal`, in which `mistakes` looks for what clients of etcd usually get wrong.
+//! a `journal`, in which `mistakes` looks for what clients of etcd usually get wrong, and
+//! `recovery` for the evidence that the program has survived.
 
 pub mod journal;
 pub mod mistakes;
+pub mod recovery;
 pub mod visit;
 mod wire;
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -47,6 +48,8 @@ pub enum Step {
     Opened {
         method: String,
         requires_leader: bool,
+        /// The time that the program gives the call.
+        timeout: Option<Duration>,
     },
     /// A message of the program, encoded as in gRPC.
     Request(Bytes),
@@ -184,7 +187,8 @@ impl Half {
         }
         // The health service has a method `Watch`, too.
         let method = if path.starts_with("/grpc.") { &path } else { path.rsplit('/').next().unwrap_or_default() };
-        Ok(Some(Step::Opened { method: method.to_owned(), requires_leader: field("hasleader").is_some() }))
+        let timeout = field("grpc-timeout").and_then(|text| grpc_timeout(&text));
+        Ok(Some(Step::Opened { method: method.to_owned(), requires_leader: field("hasleader").is_some(), timeout }))
     }
 
     /// Reads the next part of an HTTP/1 message. False if it has not arrived.
@@ -270,7 +274,8 @@ impl Half {
             methods.extend(all.find(|method| name == Some(method.name())).map(|method| (self.call, method)));
             let method = name.unwrap_or(if path.starts_with("/v2/") { "v2 API" } else { path }).to_owned();
             let requires_leader = field("grpc-metadata-hasleader").is_some();
-            steps.push((self.call, Step::Opened { method, requires_leader }));
+            let timeout = field("grpc-timeout").and_then(|field| grpc_timeout(str::from_utf8(field.value).ok()?));
+            steps.push((self.call, Step::Opened { method, requires_leader, timeout }));
         }
         self.unread.advance(length);
         Ok(true)
@@ -298,6 +303,18 @@ impl Half {
         pending.advance(read);
         Ok(())
     }
+}
+
+fn grpc_timeout(text: &str) -> Option<Duration> {
+    let units = [
+        ('n', 1),
+        ('u', 1_000),
+        ('m', 1_000_000),
+        ('S', 1_000_000_000),
+        ('M', 60_000_000_000),
+        ('H', 3_600_000_000_000),
+    ];
+    units.into_iter().find_map(|(unit, ns)| Some(Duration::from_nanos(ns) * text.strip_suffix(unit)?.parse().ok()?))
 }
 
 /// Takes the first gRPC message from `pending`, if it is whole.
@@ -330,7 +347,7 @@ mod tests {
     fn a_call_of_the_gateway_is_read_in_any_pieces() {
         let mut wire = Wire::default();
         let request = b"POST /v3beta/lease/keepalive HTTP/1.1\r\nContent-Length: 10\r\n\r\n{\"ID\":\"7\"}";
-        let opened = Step::Opened { method: "LeaseKeepAlive".to_owned(), requires_leader: false };
+        let opened = Step::Opened { method: "LeaseKeepAlive".to_owned(), requires_leader: false, timeout: None };
         let renewal = pb::LeaseKeepAliveRequest { id: 7 }.encode_to_vec().into();
         assert_eq!(bytewise(&mut wire, Side::Program, request), [opened, Step::Request(renewal)]);
         let response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\

@@ -35,6 +35,7 @@ impl Members {
             return Ok(());
         }
         machine.is_free().await;
+        self.restore_if_asked(number, flags).await?;
         let mut command = self.command(number, flags).await;
         let disk = abilities::needs_disk_calls(&self.scenario).then(|| Arc::clone(&machine.disk));
         machine.disk.set_fuse(Fuse::Out);

@@ -1,5 +1,6 @@
 //! Plays the lines of a timeline that are about the user's program.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -34,9 +35,23 @@ impl Members {
                 if leases.is_empty() {
                     note("The program had no lease, so none was revoked.");
                 }
+                let now = guest.now();
                 for lease in leases {
+                    guest.journal().revoked.insert(lease, now);
                     let revoked = join_all(self.machines.iter().map(|machine| machine.observer.revoke(lease))).await;
                     revoked.into_iter().reduce(Result::or).expect("there is a machine")?;
+                }
+            }
+            ProgramDeed::ChangeWatched => {
+                let open = |call: &Call| call.watched.clone().filter(|_| call.end == End::Open);
+                let watched = BTreeSet::from_iter(guest.journal().calls.iter().filter_map(open));
+                let running = self.machines.iter().find(|machine| machine.process().is_some());
+                let mut has_changed = false;
+                for keys in watched {
+                    has_changed |= running.ok_or("no member runs")?.observer.rewrite_one(&keys.key, &keys.end).await?;
+                }
+                if !has_changed {
+                    note("The program watched no key that exists, so none was changed.");
                 }
             }
             ProgramDeed::LoseAnswer => {
@@ -75,6 +90,7 @@ impl Members {
                 let copied = self.on_data(|data| replace(data, &data.with_extension(SAVED))).await;
                 processes.iter().for_each(|process| process.signal(Signal::CONT));
                 copied?;
+                guest.journal().saved_at = Some(guest.now());
             }
             ProgramDeed::RestoreCluster => {
                 if !self.machines.iter().any(|machine| machine.data_dir.with_extension(SAVED).exists()) {

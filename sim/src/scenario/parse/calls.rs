@@ -178,6 +178,15 @@ pub(super) fn flag(words: &mut LineWords) -> Result<Setting, ScenarioError> {
     if words.is_quoted() {
         return words.text("a flag").map(Setting::verbatim);
     }
+    // As on a command line, the value may be the next word.
+    let mut apart = words.clone();
+    if let Ok(name) = apart.value("a flag", |word| word.strip_prefix("--").map(str::to_owned))
+        && let Ok(setting) =
+            apart.value("a value", |value| Setting::new(&name, value).filter(|_| !value.starts_with("--")))
+    {
+        *words = apart;
+        return Ok(setting);
+    }
     let read = |word: &str| {
         let flag = word.strip_prefix("--")?;
         let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
