@@ -231,7 +231,9 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             one().map(|(act, m)| act.at(from, format!("kill {m}"), proof).at(until, format!("start {m}"), None))?
         }
         Cause::FrozenMember => {
-            one().map(|(act, m)| act.at(from, format!("pause {m}"), proof).at(until, format!("resume {m}"), None))?
+            let all =
+                trouble.members.iter().map(|member| cast.machine(*member)).collect::<Option<Vec<_>>>()?.join(", ");
+            Act::on(member?).at(from, format!("pause {all}"), proof).at(until, format!("resume {all}"), None)
         }
         Cause::TlsFailure if trouble.until == from && trouble.is_over => return None,
         Cause::MemberUnreachable if trouble.members.len() > 1 => {
@@ -346,6 +348,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
         }
         Cause::TwoLeaders | Cause::LostWrites | Cause::ForcedNewCluster | Cause::Unknown => return None,
         Cause::FileLimit | Cause::LargeReads | Cause::BlockedStart => return None,
+        Cause::UnequalSettings | Cause::Defragmentation | Cause::Compaction => return None,
     };
     Some(act)
 }

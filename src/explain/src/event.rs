@@ -83,7 +83,7 @@ pub enum Kind {
     FileLimit,
     /// The member cannot lock its data, or waits long for them to open.
     Locked,
-    /// A request has timed out.
+    /// A request has timed out, after the value if the line has it.
     TimedOut,
     /// Messages for the peer are dropped, because their queue is full.
     Congested,
@@ -115,10 +115,23 @@ pub enum Kind {
     SnapshotReceived,
     /// The member sends a snapshot to the peer.
     SnapshotSent,
-    /// The member defragments its database.
-    Defragmenting,
+    /// An operator's act that is neither a start, a stop nor a change of the voters. The value is how long it took.
+    Act(Act),
     /// A Quorate mends itself. The value is 1 if the line says that its log has gone back.
     Mending(Step),
+}
+
+/// What an operator, or a job of theirs, has asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Act {
+    Defragmenting,
+    Defragmented,
+    Compacted,
+    /// A client fetches a snapshot.
+    Backup,
+    /// The peer gets another peer URL.
+    PeerUrl,
+    AuthEnabled,
 }
 
 /// How far a member has come with mending itself.
@@ -321,6 +334,11 @@ impl Fact {
     /// True if the line shows that the process has `--force-new-cluster`.
     pub fn is_forced(&self) -> bool {
         self.kind == Kind::Started(Start::Forced) || self.notes.contains(&Note::Setting("force-new-cluster", 1))
+    }
+
+    /// True if a request or a heartbeat has waited for the value, and that is a second or more.
+    pub fn is_long_wait(&self) -> bool {
+        matches!(self.kind, Kind::SlowRequest | Kind::TimedOut | Kind::LateHeartbeat) && self.value >= SECOND
     }
 
     pub fn own(self, own: Option<Id>) -> Self {

@@ -27,8 +27,20 @@ pub struct Member {
     pub(crate) startups: Vec<(Micros, Micros)>,
     /// The times in which a process ended unseen: from its last line until it is known to be gone.
     pub(crate) blind: Vec<(Micros, Micros)>,
+    /// The flags that it has logged, in the order of time.
+    pub(crate) settings: Vec<Setting>,
     pub(crate) lacks_zone: bool,
     pub(crate) is_coarse: bool,
+}
+
+/// The value of a flag from one start on. Times are in milliseconds, and a switch is 0 or 1.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setting {
+    pub at: Micros,
+    pub flag: &'static str,
+    pub value: u64,
+    /// The index of its line.
+    pub event: usize,
 }
 
 /// How a log relates to the cluster.
@@ -111,6 +123,20 @@ impl Member {
 
     pub(crate) fn notes(&self) -> impl Iterator<Item = &Note> {
         self.events.iter().flat_map(|event| &event.fact.notes)
+    }
+
+    pub(crate) fn collect_settings(&mut self) {
+        for (event, line) in self.events.iter().enumerate() {
+            self.settings.extend(line.fact.notes.iter().filter_map(|note| match *note {
+                Note::Setting(flag, value) => Some(Setting { at: line.at, flag, value, event }),
+                _ => None,
+            }));
+        }
+    }
+
+    /// The value of `flag` at this time.
+    pub(crate) fn setting(&self, flag: &str, at: Micros) -> Option<Setting> {
+        self.settings[..self.settings.partition_point(|set| set.at <= at)].iter().rfind(|set| set.flag == flag).copied()
     }
 
     pub(crate) fn clusters(&self) -> impl Iterator<Item = Id> {

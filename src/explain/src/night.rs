@@ -1,6 +1,6 @@
 //! Everything that the logs tell, and the steps that work it out.
 
-use crate::causes::{self, Incident, Trouble, Verdict};
+use crate::causes::{self, Incident, Stall, Trouble, Verdict};
 use crate::event::{Calendar, Event, Id, Kind, Micros, Note, SECOND};
 use crate::leaders::{self, Election};
 use crate::member::{Member, Proof, Standing};
@@ -35,6 +35,8 @@ pub struct Night {
     pub incidents: Vec<Incident>,
     /// Which of the troubles are to blame.
     pub verdict: Verdict,
+    /// The times in which requests waited, in the order of their beginning.
+    pub(crate) stalls: Vec<Stall>,
     pub(crate) calendar: Calendar,
     /// Sentences about the clocks and the files.
     pub(crate) remarks: Vec<String>,
@@ -70,6 +72,7 @@ impl Night {
             doubts.push("All that happened in the middle: there were too many elections and starts to keep. Give --since and --until with dates.".to_owned());
         }
         let since = cut_to(heap.window, calendar, &mut members)?;
+        members.iter_mut().for_each(Member::collect_settings);
         lives::find_changes(&mut members);
         lives::find_downs(&mut members);
         let events =
@@ -87,6 +90,7 @@ impl Night {
             election_timeout: SECOND,
             elections: Vec::new(),
             outages: Vec::new(),
+            stalls: Vec::new(),
             troubles: Vec::new(),
             incidents: Vec::new(),
             verdict: Verdict::default(),
@@ -101,10 +105,8 @@ impl Night {
 
     /// The value of a flag at the last start that logged it. Times are in milliseconds, and a switch is 0 or 1.
     pub fn setting(&self, flag: &str) -> Option<u64> {
-        let value =
-            |note: &Note| if let Note::Setting(name, value) = note { (*name == flag).then_some(*value) } else { None };
-        let set = self.lines().filter_map(|(_, event)| Some((event.at, event.fact.notes.iter().find_map(value)?)));
-        set.max().map(|(_, value)| value)
+        let set = self.members.iter().filter_map(|member| member.setting(flag, Micros::MAX));
+        set.max_by_key(|set| (set.at, set.value)).map(|set| set.value)
     }
 
     /// The number of voters at this time, and how many of them are a majority.

@@ -1,4 +1,4 @@
-//! Explains the logs of incidents that were staged on real programs, by the interop group `incidents`.
+//! Explains the logs of incidents that were staged on real programs, most by the interop group `incidents`.
 //!
 //! A file in staged/ has the logs of all members, as `tail -n +1` joins them. Its name is the cause, the program, and the
 //! members that are to blame, with `_` between them.

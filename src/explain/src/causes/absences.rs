@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::processes::RESTART;
+use super::stalls::STALL;
 use super::{Cause, Gravity, Trouble, details, names};
-use crate::event::{Failure, Kind, Micros, SECOND};
+use crate::event::{Event, Failure, Kind, Micros, SECOND};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
 use crate::words::span;
@@ -32,7 +33,7 @@ impl Away {
     pub fn of(night: &Night, absences: &[Trouble]) -> Self {
         let mut all = vec![Vec::new(); night.members.len()];
         for trouble in absences {
-            all[trouble.members[0]].push((trouble.from, if trouble.is_over { trouble.until } else { night.end }));
+            all[trouble.members[0]].push((trouble.from, trouble.end(night)));
         }
         all.iter_mut().for_each(|times| times.sort());
         Self(all)
@@ -110,8 +111,10 @@ fn complaints(night: &Night) -> Vec<Complaint> {
 pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
     let all = complaints(night);
     let (mut troubles, mut rest) = (Vec::new(), Vec::new());
+    let mut together = frozen_together(night);
     for about in 0..night.members.len() {
-        let mut frozen: Vec<Trouble> = deposed_in_silence(night, about).collect();
+        let mut frozen = Vec::from_iter(together.extract_if(.., |trouble| trouble.members == [about]));
+        frozen.extend(deposed_in_silence(night, about));
         let mut until = Micros::MIN;
         let own: Vec<&Complaint> = all.iter().filter(|complaint| complaint.about == about).collect();
         for group in own.chunk_by(|before, next| {
@@ -142,6 +145,68 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
         troubles.extend(frozen);
     }
     (troubles, rest)
+}
+
+/// The stalls in which no member logged anything, so that none could miss another. Each member gets a trouble.
+fn frozen_together(night: &Night) -> Vec<Trouble> {
+    let timeouts = night.members.iter().filter_map(|own| own.setting("election-timeout", Micros::MAX));
+    let timeout = timeouts.map(|set| set.value.min(50_000) as Micros * 1000).fold(night.election_timeout, Micros::max);
+    let slack = if night.members.iter().any(|own| own.is_coarse) { 5 * SECOND / 4 } else { SECOND / 2 };
+    let mut troubles = Vec::new();
+    for stall in &night.stalls {
+        let longest = night.event(stall.proof);
+        let (from, until) = (longest.at - longest.fact.value, longest.at);
+        let running = (0..night.members.len()).filter(|&member| night.members[member].runs_at(from));
+        let wake = |member| {
+            let wake = silent_until(night, member, from + slack)?;
+            wake.is_none_or(|wake| night.event(wake).at > until - slack).then_some((member, wake))
+        };
+        let still = running.map(wake).collect::<Option<Vec<_>>>().filter(|_| until - from >= STALL.max(3 * slack));
+        let Some(still) = still else { continue };
+        let logs = |member: usize, kind| night.members[member].logged(kind, until - slack, until + STALL);
+        // Streams carry heartbeats of their own, which wait neither for the disk nor for a lock.
+        let has_timed_out = still.iter().any(|(member, _)| logs(*member, Kind::Unreachable(Failure::Silent)));
+        // Followers that run, and do not wait for their disks, would have replaced so late a leader.
+        let is_late =
+            |(_, event): (usize, &Event)| event.fact.kind == Kind::LateHeartbeat && event.fact.value > 2 * timeout;
+        let is_spared = still.len() >= night.voters_and_quorum(from).1
+            && still
+                .iter()
+                .any(|(member, _)| night.members[*member].between(until - slack, until + slack).any(is_late))
+            && still.iter().any(|(member, wake)| wake.is_some() && !logs(*member, Kind::SlowSync));
+        if has_timed_out || is_spared {
+            troubles.extend(still.iter().map(|(member, _)| stood_still(night, vec![*member], (from, until))));
+        }
+    }
+    troubles
+}
+
+fn stood_still(night: &Night, members: Vec<usize>, (from, until): (Micros, Micros)) -> Trouble {
+    let (role, they) = match members[..] {
+        [member] => (if night.leader_at(from) == Some(member) { "The leader " } else { "" }, "it"),
+        _ => ("", "they"),
+    };
+    let (names, time) = (names(night, &members), span(until - from));
+    let what = format!("{role}{names} stood still for about {time}: {they} sent nothing, and logged nothing.");
+    Trouble::new(Cause::FrozenMember, members, (from, until), Gravity::Fault, what)
+        .doubting("What held it up: a process that stands still cannot log why.")
+}
+
+/// Makes one trouble of the members that woke up at the same moment.
+pub fn joined(night: &Night, mut absences: Vec<Trouble>) -> Vec<Trouble> {
+    let mut frozen = Vec::from_iter(absences.extract_if(.., |trouble| trouble.cause == Cause::FrozenMember));
+    frozen.sort_by_key(|trouble| trouble.until);
+    absences.extend(frozen.chunk_by(|one, next| next.until - one.until < SECOND).map(|all| {
+        let members = Vec::from_iter(all.iter().map(|trouble| trouble.members[0]).collect::<BTreeSet<_>>());
+        if members.len() == 1 {
+            return all[0].clone();
+        }
+        let from = all.iter().map(|trouble| trouble.from).fold(all[0].from, Micros::min);
+        stood_still(night, members, (from, all[0].until))
+            .shown_by(all.iter().filter_map(|trouble| trouble.proofs.first().copied()))
+            .advising("Look for what their machines share: a host or a storage that paused, a snapshot of the VMs, or a CPU limit.")
+    }));
+    absences
 }
 
 /// True if `member` lost the leadership shortly before `at`, and was awake to see it.
@@ -221,16 +286,6 @@ fn frozen(night: &Night, member: usize, from: Micros, wake: Option<Proof>, until
     let end = until.into_iter().chain(woke).min();
     let role = if night.leader_at(from) == Some(member) { "The leader " } else { "" };
     let from = from.max(last.unwrap_or(from)).min(end.unwrap_or(from));
-    let (what, doubt) = match end {
-        Some(end) => (
-            format!("{role}{name} stood still for about {}: it sent nothing, and logged nothing.", span(end - from)),
-            "What held it up: a process that stands still cannot log why.",
-        ),
-        None => (
-            format!("{role}{name} stopped answering, and has logged nothing since."),
-            "Whether it is frozen, or its machine is gone, or its log was just cut off.",
-        ),
-    };
     // A gap in an excerpt is silent too. A member that wakes up finds at once that it has missed something.
     let finds_out = |woke: Micros| {
         night.members[member].between(woke, woke + 2 * SECOND).any(|(_, event)| match event.fact.kind {
@@ -239,18 +294,23 @@ fn frozen(night: &Night, member: usize, from: Micros, wake: Option<Proof>, until
         })
     };
     let has_woken = woke.zip(end).is_some_and(|(woke, end)| woke <= end + LAG / 2 && finds_out(woke));
-    let (cause, what, doubt) = match end {
-        Some(_) if has_woken => (Cause::FrozenMember, what, doubt),
-        Some(end) => (
-            Cause::MemberUnreachable,
+    let unreachable = |what: String, doubt: &str| {
+        let times = (from, end.unwrap_or(night.end));
+        Trouble::new(Cause::MemberUnreachable, vec![member], times, Gravity::Fault, what).doubting(doubt)
+    };
+    let trouble = match end {
+        Some(end) if has_woken => stood_still(night, vec![member], (from, end)),
+        Some(end) => unreachable(
             format!("{role}{name} did not answer for about {}. Its log has no line of that time.", span(end - from)),
             "Whether it stood still or was cut off, and whether lines of its log are missing.",
         ),
-        None => (Cause::MemberUnreachable, what, doubt),
+        None => unreachable(
+            format!("{role}{name} stopped answering, and has logged nothing since."),
+            "Whether it is frozen, or its machine is gone, or its log was just cut off.",
+        ),
     };
-    let trouble = Trouble::new(cause, vec![member], (from, end.unwrap_or(night.end)), Gravity::Fault, what);
     let wake = wake.filter(|wake| woke == end && !night.event(*wake).text.is_empty());
-    Trouble { is_over: end.is_some(), ..trouble.shown_by(wake).doubting(doubt) }
+    Trouble { is_over: end.is_some(), ..trouble.shown_by(wake) }
 }
 
 /// The times at which the leader `member` was replaced and noticed it only later.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cause, Finding, Gravity, Trouble, Verdict};
+use super::{Cause, Finding, Gravity, Trouble, Verdict, stalls};
 use crate::event::{Micros, SECOND};
+use crate::night::Night;
 
 /// Troubles with a longer pause between them belong to two incidents.
 const PAUSE: Micros = 300 * SECOND;
@@ -31,7 +32,7 @@ pub struct Incident {
 }
 
 /// The incidents with the newest first, and the verdict on all of them. `troubles` are in the order of their beginning.
-pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
+pub fn find(night: &Night, troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
     let key = |finding: Finding| (troubles[finding.worst].cause, &troubles[finding.worst].members);
     let mut groups = close_in_time(troubles);
     groups.dedup_by(|next, earlier| {
@@ -78,8 +79,11 @@ pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
         is_fault(&incident).then_some(incident.cause).into_iter().chain(incident.also.iter().copied())
     });
     let also = faults.filter(|finding| cause.is_none_or(|cause| cause.worst != finding.worst)).collect();
-    let harmless = findings(troubles, &harmless).into_iter().map(|(_, finding)| finding).collect();
-    (incidents, Verdict { cause, also, harmless })
+    let doubt = |at: usize| stalls::doubt(night, &troubles[at]);
+    let (harmless, open): (Vec<_>, Vec<_>) = harmless.into_iter().partition(|&at| doubt(at).is_none());
+    let grouped = |indexes: &[usize]| findings(troubles, indexes).into_iter().map(|(_, finding)| finding);
+    let not_judged = grouped(&open).filter_map(|finding| Some((finding, doubt(finding.worst)?))).collect();
+    (incidents, Verdict { cause, also, harmless: grouped(&harmless).collect(), not_judged })
 }
 
 /// The indexes of the troubles that matter, in groups. A warning joins a fault that it is near, and never joins two.

@@ -35,6 +35,9 @@ pub enum Cause {
     Overload,
     Unknown,
     BlockedStart,
+    UnequalSettings,
+    Defragmentation,
+    Compaction,
 }
 
 impl Cause {
@@ -72,12 +75,13 @@ impl Cause {
                 | RestartLoop
                 | MemberCrashed
                 | BlockedStart
+                | FrozenMember
         )
     }
 
     /// False for troubles that leave the leader in place, whatever happens at the same time.
     pub(super) fn causes_elections(self) -> bool {
-        !matches!(self, Self::ClockDrift | Self::QuotaFull | Self::TwoLeaders)
+        !matches!(self, Self::ClockDrift | Self::QuotaFull | Self::TwoLeaders | Self::Compaction)
     }
 
     #[rustfmt::skip]
@@ -141,6 +145,12 @@ impl Cause {
                 "Measure the round trip between the members. Set --heartbeat-interval to about that, and --election-timeout to ten times as much."),
             Self::Overload => ("overload", "a member that is too slow",
                 "Look at its processor, at etcd_disk_wal_fsync_duration_seconds and etcd_disk_backend_commit_duration_seconds, and for large requests."),
+            Self::UnequalSettings => ("unequal-settings", "timers that differ between the members",
+                "Give all members the same --heartbeat-interval and --election-timeout, and restart them one at a time."),
+            Self::Defragmentation => ("defragmentation", "a defragmentation",
+                "An etcd member serves no request while it is defragmented. Defragment one member at a time and the leader last, and take that member out of the clients' endpoints meanwhile."),
+            Self::Compaction => ("compaction", "a long compaction",
+                "Compact more often, so that each compaction has less to delete (--auto-compaction-retention), and look at etcd_disk_backend_commit_duration_seconds."),
             Self::Unknown => ("unknown", "not in these logs",
                 "Add the logs of all members, from a minute before, and look at the load of their machines and of the network at that time."),
         }

@@ -7,7 +7,7 @@ use super::{Cause, Gravity, Trouble, details, names};
 use crate::event::{Failure, Kind, Micros, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
-use crate::words::span;
+use crate::words::{count, span};
 
 /// So many campaigns in a row without an effect show that messages are lost.
 const CAMPAIGNS: usize = 3;
@@ -71,29 +71,31 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
             signs.push(sign(Strength::Either, proof, from));
         }
     }
-    let mut slow_disks: Vec<_> = warnings.iter().filter(|trouble| trouble.cause == Cause::SlowDisk).collect();
-    slow_disks.sort_by_key(|trouble| trouble.from);
-    // Votes and heartbeats wait for a slow disk, so they are late then.
-    let waits_for_disk = |sign: &Sign| {
-        let begun = &slow_disks[..slow_disks.partition_point(|disk| disk.from <= sign.until)];
-        begun
-            .iter()
-            .rev()
-            .take(8)
-            .any(|disk| disk.until >= sign.from && [sign.sender, sign.receiver].contains(&disk.members[0]))
+    // Votes and heartbeats are late behind a slow disk, and seem late to a member with too short a timeout.
+    let delays = |cause| matches!(cause, Cause::SlowDisk | Cause::UnequalSettings | Cause::Defragmentation);
+    let mut delays = Vec::from_iter(warnings.iter().filter(|trouble| delays(trouble.cause)));
+    delays.sort_by_key(|trouble| trouble.from);
+    let is_delayed = |sign: &Sign| {
+        let begun = &delays[..delays.partition_point(|delay| delay.from <= sign.until)];
+        let is_its = |delay: &&Trouble| [sign.sender, sign.receiver].contains(&delay.members[0]);
+        begun.iter().rev().take(8).any(|delay| delay.until >= sign.from && is_its(delay))
     };
     let of_campaigns = (0..night.members.len()).flat_map(|member| campaigns_in_vain(night, member, away));
-    // No message reaches a member whose name or certificate fails, or that has stepped aside for a full disk.
-    let full: Vec<_> = warnings.iter().filter(|trouble| trouble.cause == Cause::DiskFull).collect();
+    // No message reaches a member whose name or certificate fails, that accepts no connection, or that has stepped aside.
+    let shuts_out = |trouble: &&Trouble| {
+        matches!(trouble.cause, Cause::DiskFull | Cause::FileLimit | Cause::ForeignCluster)
+            && trouble.gravity >= Gravity::Lasting
+    };
+    let full: Vec<_> = warnings.iter().filter(shuts_out).collect();
     let is_told = |sign: &Sign| {
         troubles.iter().rev().take(256).chain(full.iter().copied()).any(|trouble| {
             let is_near = trouble.from <= sign.until + LAG && sign.from <= trouble.until + LAG;
-            is_near && [sign.sender, sign.receiver].contains(&trouble.members[0])
+            is_near && [sign.sender, sign.receiver].iter().any(|member| trouble.members.contains(member))
         })
     };
-    signs.extend(of_campaigns.filter(|sign| !waits_for_disk(sign)));
+    signs.extend(of_campaigns.filter(|sign| !is_delayed(sign)));
     signs.retain(|sign| !is_told(sign));
-    let slow = slow_network(night, away, &waits_for_disk);
+    let slow = slow_network(night, away, &is_delayed);
     signs.retain(|sign| !slow.iter().any(|slow| sign.from <= slow.until + LAG && slow.from - LAG <= sign.until));
     troubles.extend(slow);
     signs.sort_by_key(|sign| sign.from);
@@ -157,7 +159,7 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
 }
 
 /// The times in which the requests of several candidates arrive, but late.
-fn slow_network(night: &Night, away: &Away, waits_for_disk: &dyn Fn(&Sign) -> bool) -> Vec<Trouble> {
+fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) -> Vec<Trouble> {
     let mut late = Vec::new();
     for (sender, own) in night.members.iter().enumerate() {
         for (receiver, peer) in
@@ -194,7 +196,7 @@ fn slow_network(night: &Night, away: &Away, waits_for_disk: &dyn Fn(&Sign) -> bo
                     && !was_lost
                     && peer.runs_at(sent)
                     && !away.has(receiver, sent, 0)
-                    && !waits_for_disk(&sign)
+                    && !is_delayed(&sign)
                 {
                     late.push((sign, campaign));
                 }
@@ -296,6 +298,37 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let is_in_all = |member: &usize| links.keys().all(|(sender, receiver)| [sender, receiver].contains(&member));
     let centre: Vec<usize> = involved.iter().copied().filter(is_in_all).collect();
     let time = span(until - from);
+    let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
+    let proofs = || links.values().map(|sign| sign.proof).take(3);
+    // Only a connection that times out or is refused is evidence against the network. A process may close one itself.
+    let is_of_network =
+        |sign: &Sign| night.event(sign.proof).fact.kind.failure().is_some_and(|how| how != Failure::Closed);
+    if !signs.iter().any(is_of_network) {
+        let members = if centre.is_empty() { Vec::from_iter(involved.iter().copied()) } else { centre.clone() };
+        let all = names(night, &Vec::from_iter(involved.iter().copied()));
+        let lines = involved.iter().flat_map(|&member| night.lines_between(member, from - LAG / 2, until));
+        let refusals =
+            lines.filter(|(_, event)| event.fact.kind == Kind::TlsRefused && !event.text.contains("client endpoint"));
+        let refusals = Vec::from_iter(refusals);
+        let refused: u64 = refusals.iter().map(|(_, event)| u64::from(event.count)).sum();
+        // A member dials again several times a second, which a probe or a scanner does not.
+        let trouble = if refused as Micros >= (until - from) / SECOND
+            && let Some((proof, event)) = refusals.first()
+        {
+            let what = format!("For about {time}, {all} refused {} with each other.", count(refused, "TLS handshake"));
+            let gravity = if is_over { Gravity::Fault } else { Gravity::Lasting };
+            let trouble = Trouble::new(Cause::TlsFailure, members, (from, until), gravity, what);
+            Some(trouble.detailed(details::certificate(&event.text)).shown_by([*proof]))
+        } else {
+            let what = format!("For about {time}, messages between {all} had no effect, but no connection timed out.");
+            let trouble = Trouble::new(Cause::Unknown, members, (from, until), Gravity::Fault, what);
+            (strongest == Strength::Certain)
+                .then(|| trouble.doubting("Whether the network lost them, or a member did not handle them."))
+        };
+        if let Some(trouble) = trouble {
+            return Some(Trouble { is_over, ..trouble.shown_by(proofs()) });
+        }
+    }
     let (cause, members, what) = if links.keys().any(is_mutual) {
         let sides = match centre[..] {
             [one] => format!(
@@ -326,15 +359,13 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             _ => (Cause::OneWayLink, if centre.is_empty() { Vec::from_iter(involved) } else { centre }, what),
         }
     };
-    let trouble = Trouble::new(cause, members, (from, until), Gravity::Fault, what)
-        .shown_by(links.values().map(|sign| sign.proof).take(3));
+    let trouble = Trouble::new(cause, members, (from, until), Gravity::Fault, what).shown_by(proofs());
     let both_ways = |&(sender, receiver): &(usize, usize)| [(sender, receiver), (receiver, sender)];
     let links: BTreeSet<_> = if cause == Cause::Partition {
         links.keys().flat_map(both_ways).collect()
     } else {
         links.into_keys().collect()
     };
-    let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
     Some(Trouble {
         links: Vec::from_iter(links),
         is_over,

@@ -207,7 +207,7 @@ pub fn unexplained(night: &Night, elections: &[Election], troubles: &[Trouble]) 
         .iter()
         .chain(&unknown)
         .filter(|trouble| trouble.gravity >= Gravity::Fault)
-        .map(|trouble| (trouble.from, if trouble.is_over { trouble.until } else { night.end }))
+        .map(|trouble| (trouble.from, trouble.end(night)))
         .collect();
     faults.sort_unstable();
     let (mut faults, mut explained_until) = (faults.into_iter().peekable(), Micros::MIN);

@@ -1,4 +1,7 @@
 //! Finds what went wrong, and weighs it by the harm that it did.
+//!
+//! The stalls are measured first. What the members log about themselves comes next: their ends, their maintenance, their
+//! settings and their warnings. The network gets only what none of these explains.
 
 mod absences;
 mod details;
@@ -9,11 +12,14 @@ mod majority;
 mod mending;
 mod processes;
 mod rules;
+mod settings;
+mod stalls;
 mod trouble;
 mod warnings;
 
 pub use incidents::Incident;
 pub use kinds::Cause;
+pub(crate) use stalls::Stall;
 pub(crate) use trouble::Gravity;
 pub use trouble::{Finding, Trouble, Verdict};
 
@@ -45,6 +51,7 @@ impl Trouble {
             is_alarm: false,
             gravity,
             harm: 0,
+            waited: 0,
         }
     }
 
@@ -97,6 +104,11 @@ impl Trouble {
             && self.members.len() == 1
     }
 
+    /// When it ended, or else the logs.
+    fn end(&self, night: &Night) -> Micros {
+        if self.is_over { self.until } else { night.end }
+    }
+
     /// True if it is a fault or has done harm.
     pub fn matters(&self) -> bool {
         self.gravity >= Gravity::Warning
@@ -109,24 +121,25 @@ fn names(night: &Night, members: &[usize]) -> String {
 
 /// Sets the troubles, the outages and the verdict of `night`, and drops what was over before `since`.
 pub(crate) fn find(night: &mut Night, since: Micros) {
+    night.stalls = stalls::measure(night);
     let mut troubles = processes::find(night);
     let (absences, complaints) = absences::find(night);
     let away = absences::Away::of(night, &absences);
-    let warnings = warnings::find(night, &away);
+    let warnings = [stalls::maintenance(night), settings::find(night), warnings::find(night, &away)].concat();
     troubles.extend(links::find(night, &complaints, &away, &warnings));
     troubles.extend(rules::check(night));
     let spans = absences.iter().filter(|trouble| trouble.is_absence());
     let spans: Vec<_> =
         spans.map(|trouble| (trouble.members[0], trouble.from, trouble.is_over.then_some(trouble.until))).collect();
     night.outages = leaders::outages(night, &spans);
-    troubles.extend(absences.into_iter().chain(warnings).chain(majority::find(night, &away)));
+    troubles.extend(absences::joined(night, absences).into_iter().chain(warnings).chain(majority::find(night, &away)));
     mending::find(night, &mut troubles);
     let unexplained = share_out_elections(night, &mut troubles);
     majority::take_over_harm(&mut troubles);
     let unknown = majority::unexplained(night, &unexplained, &troubles);
     troubles.extend(unknown);
+    stalls::share_out(night, &mut troubles);
     troubles.extend(warnings::floods(night, &away, &troubles));
-    warnings::fold_into_outages(night, &mut troubles);
     warnings::stress_the_last(night, &mut troubles);
     troubles.extend(majority::open_campaign(night, &troubles));
     troubles.sort_by_key(|trouble| trouble.from);
@@ -135,8 +148,11 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     // The last election before that time tells who leads.
     night.elections.drain(..night.elections.partition_point(|election| election.at < since).saturating_sub(1));
     troubles.retain(|trouble| trouble.until >= since);
-    (night.incidents, night.verdict) = incidents::find(&troubles);
+    night.stalls.retain(|stall| stall.until >= since);
+    (night.incidents, night.verdict) = incidents::find(night, &troubles);
     night.troubles = troubles;
+    let differences = settings::differences(night, night.cause().map_or(night.end, |cause| cause.until));
+    night.remarks.splice(..0, differences);
 }
 
 /// Adds each unplanned election to the harm of the troubles that explain it. Returns the elections that none explains.
@@ -145,7 +161,7 @@ fn share_out_elections(night: &Night, troubles: &mut [Trouble]) -> Vec<Election>
     // The rank of the first trouble that explains each election. Slowness is often the effect of something else.
     let rank = |trouble: &Trouble| match trouble.cause {
         Cause::Overload | Cause::Unknown => 2,
-        Cause::SlowNetwork | Cause::LargeReads => 1,
+        Cause::SlowNetwork | Cause::LargeReads | Cause::UnequalSettings | Cause::Defragmentation => 1,
         _ => 0,
     };
     let mut ranks = vec![None; elections.len()];

@@ -35,6 +35,8 @@ pub struct Trouble {
     pub(crate) is_alarm: bool,
     pub(crate) gravity: Gravity,
     pub(super) harm: Micros,
+    /// The longest wait of a request in the stalls that it explains.
+    pub(crate) waited: Micros,
 }
 
 /// How much a trouble counts if it has caused no election.
@@ -75,6 +77,8 @@ pub struct Verdict {
     pub cause: Option<Finding>,
     /// Other faults, those of the newest incident first.
     pub also: Vec<Finding>,
-    /// Warnings that caused nothing.
+    /// Warnings at a time at which the logs show a leader, and no stall.
     pub harmless: Vec<Finding>,
+    /// The other warnings that are no cause, each with the reason why it may have done harm.
+    pub(crate) not_judged: Vec<(Finding, &'static str)>,
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::absences::{Away, LAG};
-use super::{Cause, Gravity, Trouble, details, names};
+use super::{Cause, Gravity, Trouble, details, names, stalls};
 use crate::event::{Ending, Event, Id, Kind, Micros, SECOND};
 use crate::member::{Exit, Proof, Standing};
 use crate::night::Night;
@@ -31,17 +31,6 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     };
     let of_all =
         |kinds: &[Kind]| night.lines().filter(|(_, event)| kinds.contains(&event.fact.kind)).collect::<Vec<_>>();
-    // Requests are slow, and queues are full, while a member or the leader is missing.
-    let is_calm = |at: Micros| {
-        let next = night.elections.partition_point(|election| election.at + LAG < at);
-        let is_near_planned =
-            night.elections.get(next).is_some_and(|election| election.is_planned && election.missed - LAG <= at);
-        let is_missing = |(member, own): (usize, &crate::member::Member)| {
-            own.down_near(at, SECOND, LAG).is_some_and(|down| down.until.is_some() || at < down.from + 2 * LAG)
-                || (own.has_log() && away.has(member, at, LAG))
-        };
-        !is_near_planned && !night.members.iter().enumerate().any(is_missing)
-    };
     for member in 0..night.members.len() {
         // A member that stood still takes that time for a slow disk, or for a difference of the clocks.
         let own = |kinds: &[Kind]| {
@@ -49,12 +38,13 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
             lines.filter(|(_, event)| !away.has(member, event.at, 2 * SECOND)).collect::<Vec<_>>()
         };
         add(own(&[Kind::SlowSync]), PAUSE, &slow_disk);
-        let mut slow = own(&[Kind::LateHeartbeat, Kind::SlowRequest, Kind::TimedOut]);
-        slow.retain(|(_, event)| is_calm(event.at));
-        add(slow, PAUSE, &overload);
+        add(own(&[Kind::LateHeartbeat, Kind::SlowRequest, Kind::TimedOut]), PAUSE, &|night, lines| {
+            overload(night, away, lines)
+        });
         let mut congested = own(&[Kind::Congested]);
         congested.retain(|(_, event)| {
-            is_calm(event.at) && night.index_of(event.fact.peer).is_none_or(|peer| !away.has(peer, event.at, LAG))
+            is_calm(night, away, event.at)
+                && night.index_of(event.fact.peer).is_none_or(|peer| !away.has(peer, event.at, LAG))
         });
         add(congested, PAUSE, &congestion);
         add(own(&[Kind::LargeRead]), 10 * PAUSE, &large_reads);
@@ -89,20 +79,15 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     });
     add(callers, Micros::MAX, &removed_calls);
     troubles.extend(shifted_clocks(night).filter(|_| !has_drift_warnings));
-    blame_single_syncs(&mut troubles);
     troubles
 }
 
-/// One slow sync is slight, unless all slowness of its member falls into its time. It is then the cause of that.
-fn blame_single_syncs(troubles: &mut [Trouble]) {
-    let slow = troubles.iter().filter(|trouble| trouble.cause == Cause::Overload && trouble.matters());
-    let slow: BTreeSet<_> = slow.map(|trouble| (trouble.members[0], trouble.from, trouble.until)).collect();
-    for sync in troubles.iter_mut().filter(|trouble| trouble.cause == Cause::SlowDisk && !trouble.matters()) {
-        let (member, from, until) = (sync.members[0], sync.from - SECOND, sync.until + SECOND);
-        if slow.range((member, from, from)..(member, until, until)).any(|&(.., end)| end <= until) {
-            sync.gravity = Gravity::Warning;
-        }
-    }
+/// False while a member is missing, and just after: requests are slow then, and queues are full.
+fn is_calm(night: &Night, away: &Away, at: Micros) -> bool {
+    !night.members.iter().enumerate().any(|(member, own)| {
+        own.down_near(at, SECOND, LAG).is_some_and(|down| down.until.is_some() || at < down.from + 2 * LAG)
+            || (own.has_log() && away.has(member, at, LAG))
+    })
 }
 
 /// Many warnings that are not understood, at a time at which no trouble and no restart explains them.
@@ -142,30 +127,11 @@ pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> 
     floods
 }
 
-fn is_timeout(night: &Night, trouble: &Trouble) -> bool {
-    let first = trouble.proofs.first().map(|proof| night.event(*proof).fact.kind);
-    trouble.cause == Cause::Unknown && trouble.gravity < Gravity::Fault && first == Some(Kind::TimedOut)
-}
-
-/// Timeouts during a fault are a part of it, if no leader is known for their time. They must not be listed as harmless.
-pub fn fold_into_outages(night: &Night, troubles: &mut [Trouble]) {
-    let faults = troubles.iter().filter(|trouble| trouble.gravity >= Gravity::Fault);
-    let faults: Vec<_> =
-        faults.map(|fault| (fault.from, if fault.is_over { fault.until } else { night.end })).collect();
-    for trouble in troubles.iter_mut().filter(|trouble| is_timeout(night, trouble)) {
-        let covers = |&(from, until): &(Micros, Micros)| from - LAG <= trouble.from && trouble.until <= until + LAG;
-        if (night.elections.is_empty() || night.outages.iter().any(covers)) && faults.iter().any(covers) {
-            trouble.gravity = Gravity::Normal;
-        }
-    }
-}
-
 /// Logs without a leader cannot show that slowness was harmless. If they end with it, and have nothing else, it counts.
 pub fn stress_the_last(night: &Night, troubles: &mut [Trouble]) {
     if night.elections.is_empty() && !troubles.iter().any(Trouble::matters) {
-        let is_slowness = |trouble: &&mut Trouble| {
-            matches!(trouble.cause, Cause::Overload | Cause::SlowDisk) || is_timeout(night, trouble)
-        };
+        let is_slowness =
+            |trouble: &&mut Trouble| trouble.cause == Cause::SlowDisk || stalls::is_slowness(night, trouble);
         let last = troubles.iter_mut().filter(is_slowness).filter(|trouble| night.end - trouble.until < PAUSE);
         last.for_each(|trouble| trouble.gravity = Gravity::Warning);
     }
@@ -201,6 +167,15 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
             span(took)
         ),
     };
+    // A process that lacks CPU time is late at any step, and only now and then in a sync.
+    let is_apart = |(_, late): &(Proof, &Event)| {
+        let is_late = late.fact.kind == Kind::LateHeartbeat && late.fact.is_long_wait();
+        is_late && !night.members[member].logged(Kind::SlowSync, late.at - late.fact.value, late.at + SECOND)
+    };
+    if night.lines_between(member, from - took - LAG, until + LAG).filter(is_apart).count() > lines.len() {
+        let trouble = Trouble::new(Cause::Overload, vec![member], (from, until), Gravity::Normal, what);
+        return trouble.shown_by([proof]);
+    }
     let gravity = if lines.len() >= 2 || took > 5 * SECOND || fill_the_logs(night, lines) {
         Gravity::Warning
     } else {
@@ -222,7 +197,7 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
     }
 }
 
-fn overload(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
     let (member, (from, until)) = (lines[0].0.member, times(lines));
     let mut parts = Vec::new();
     let kinds = [
@@ -238,18 +213,22 @@ fn overload(night: &Night, lines: &Lines<'_>) -> Trouble {
         parts.push(count(number, noun) + &most);
     }
     let amount = lines.iter().map(|(_, event)| event.fact.value).max().unwrap_or(0);
-    let is_much = (lines.len() >= 5 && amount >= SECOND) || lines.len() >= 30 || fill_the_logs(night, lines);
+    let calm = Vec::from_iter(lines.iter().copied().filter(|(_, event)| is_calm(night, away, event.at)));
+    let is_much = (calm.len() >= 5 && calm.iter().any(|(_, event)| event.fact.is_long_wait()))
+        || calm.len() >= 30
+        || total(&calm) >= 5 * FLOOD
+        || fill_the_logs(night, &calm);
     let what = format!("{} logged {}.", night.name(member), crate::words::list(parts));
     let gravity = if is_much { Gravity::Warning } else { Gravity::Slight };
+    let times = (from - lines[0].1.fact.value.min(PAUSE), until);
     // A request times out without a leader too, however idle the member is.
     if lines.iter().all(|(_, event)| event.fact.kind == Kind::TimedOut) {
-        let trouble = Trouble::new(Cause::Unknown, vec![member], (from, until), gravity, what).shown_by([lines[0].0]);
+        let trouble = Trouble::new(Cause::Unknown, vec![member], times, gravity, what).shown_by([lines[0].0]);
         return trouble.doubting("Whether it had no leader, was cut off, or was slow.");
     }
-    let trouble =
-        Trouble::new(Cause::Overload, vec![member], (from - lines[0].1.fact.value.min(PAUSE), until), gravity, what);
+    let trouble = Trouble::new(Cause::Overload, vec![member], times, gravity, what);
     let proofs = kinds.into_iter().filter_map(|(kind, _)| worst(lines, kind)).map(|(proof, _)| proof);
-    Trouble { amount, ..trouble.shown_by(proofs).doubting("Whether the processor, the disk or the network was short: a sync is logged only if it takes more than 1 s.") }
+    Trouble { amount, ..trouble.shown_by(proofs).doubting("Whether its CPU, its disk, the network or another member was slow: a sync is logged only if it takes more than 1 s.") }
 }
 
 /// The prefix that weighs most in `lines`, and the line of it with the largest value.
@@ -447,12 +426,25 @@ fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
 }
 
 fn diverged(night: &Night, lines: &Lines<'_>) -> Trouble {
-    let accused = lines.iter().find_map(|(_, event)| night.index_of(event.fact.peer));
-    let what = format!(
-        "The data of {} differ from those of the others.",
-        accused.map_or("a member", |member| night.name(member))
-    );
-    let trouble = Trouble::new(Cause::CorruptData, Vec::from_iter(accused), times(lines), Gravity::Grave, what);
+    let (voters, quorum) = night.voters_and_quorum(lines[0].1.at);
+    let mut differs = BTreeMap::<usize, BTreeSet<usize>>::new();
+    for (proof, event) in lines.iter().filter(|(_, event)| !event.text.contains("raised")) {
+        differs.entry(proof.member).or_default().extend(night.index_of(event.fact.peer));
+    }
+    // A member compares the others with itself. If a majority differs from it, its own data are the odd ones.
+    let odd = differs.iter().find(|(_, peers)| peers.len() >= quorum).map(|(member, _)| vec![*member]);
+    // Otherwise the accused are odd only if enough other members ran to agree with it.
+    let accused = BTreeSet::from_iter(lines.iter().filter_map(|(_, event)| night.index_of(event.fact.peer)));
+    let down =
+        night.members.iter().filter(|own| own.votes_at(lines[0].1.at) && own.down_near(lines[0].1.at, 0, 0).is_some());
+    let is_outvoted = voters.saturating_sub(accused.len() + down.count()) >= quorum;
+    let members = odd.unwrap_or_else(|| Vec::from_iter(accused.into_iter().filter(|_| is_outvoted)));
+    let what = match members.is_empty() {
+        true => "The data of the members differ. No line shows whose are right: compare `endpoint hashkv --cluster`."
+            .to_owned(),
+        false => format!("The data of {} differ from those of the others.", names(night, &members)),
+    };
+    let trouble = Trouble::new(Cause::CorruptData, members, times(lines), Gravity::Grave, what);
     until_disarmed(
         night,
         trouble

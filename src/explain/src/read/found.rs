@@ -6,7 +6,7 @@ use crate::event::{Ending, Fact, Failure, Id, Kind, Micros, Note, Role, SECOND, 
 use crate::words::harmless;
 
 /// The fields that name the other member.
-pub const PEER_FIELDS: [&str; 11] = [
+pub const PEER_FIELDS: [&str; 14] = [
     "remote-peer-id",
     "peer-id",
     "remote-member-id",
@@ -17,6 +17,9 @@ pub const PEER_FIELDS: [&str; 11] = [
     "promoted-member-id",
     "remote-peer-id-from",
     "removed-member-id",
+    "updated-remote-peer-id",
+    "follower-peer-id",
+    "peer-ids",
     "accused",
 ];
 
@@ -106,7 +109,7 @@ impl Found<'_> {
             // etcd 3.7 has no line of its own for this.
             _ if request.contains(" alarm:{action:DEACTIVATE ") && !request.contains("key:") => just(Kind::Disarmed),
             Some(size @ LARGE_BYTES..) => Some(self.with_prefix(Kind::LargeRead).value(Some(size.min(1 << 40) as i64))),
-            _ if has_failed && took.is_some_and(|took| took >= SECOND) => just(Kind::TimedOut),
+            _ if has_failed && took.is_some_and(|took| took >= SECOND) => Some(Fact::new(Kind::TimedOut).value(took)),
             _ => Some(Fact::new(Kind::SlowRequest).value(took)),
         }
     }

@@ -90,7 +90,9 @@ impl Heap {
         let key = (fact.kind, fact.own, fact.peer, fact.topic);
         if fact.kind.is_noise() {
             let continues = |(event, of): &&mut (Event, Option<Basis>)| {
-                *of == basis && (0..=SERIES_GAP).contains(&(at - event.until)) && at - event.at < SERIES_MAX
+                // A stall is measured from the time of its line, which a long series would lose.
+                let longest = if fact.is_long_wait() { SECOND / 4 } else { SERIES_MAX };
+                *of == basis && (0..=SERIES_GAP).contains(&(at - event.until)) && at - event.at < longest
             };
             if let Some((event, _)) = stream.series.get(&key).map(|&at| &mut stream.events[at]).filter(continues) {
                 let is_doubled = at == event.until && fact.value == event.fact.value;

@@ -183,11 +183,14 @@ impl<'a> Line<'a> {
         if let Some((first, place)) = stamp::find(head, 0).filter(|(_, place)| is_prefix(&head[..place.start])) {
             self.first = Some(first);
             self.source = Some(source_in(&head[..place.start]));
-            rest = self.after_syslog(text[place.end..].trim_start(), first);
+            rest = text[place.end..].trim_start();
+            let has_version = head[..place.start].ends_with(">1 ");
+            rest = self.after_rfc5424(rest, has_version).unwrap_or_else(|| self.after_syslog(rest, first));
             if self.source == Some("") {
                 rest = self.after_stream(rest);
             }
             let from = text.len() - rest.len();
+            let head = &text[..text.floor_char_boundary(from + HEAD_BYTES)];
             let is_next =
                 |start: usize| head.get(from..start).is_some_and(|between| between.split(' ').nth(3).is_none());
             if let Some((second, place)) = stamp::find(head, from).filter(|(_, place)| is_next(place.start)) {
@@ -227,6 +230,26 @@ impl<'a> Line<'a> {
         }
         self.source = Some(name.trim_matches('"'));
         rest
+    }
+
+    /// Takes `host program process message-id [structured data] `. Some relays drop the `<priority>1` before the time.
+    fn after_rfc5424(&mut self, text: &'a str, has_version: bool) -> Option<&'a str> {
+        let mut words = text.splitn(5, ' ');
+        let (host, program, process, mut rest) = (words.next()?, words.next()?, words.next()?, words.nth(1)?);
+        let is_plain = is_member_program(program) && (process == "-" || process.parse::<u32>().is_ok());
+        if !(has_version || is_plain) || !rest.starts_with(['-', '[']) {
+            return None;
+        }
+        rest = rest.strip_prefix('-').unwrap_or(rest);
+        while rest.starts_with('[') {
+            let end = rest.match_indices(']').find(|(at, _)| !rest[..*at].ends_with('\\'))?.0;
+            rest = &rest[end + 1..];
+        }
+        (self.source, self.process) = (Some(host).filter(|host| *host != "-").or(self.source), process);
+        if is_member_program(program) {
+            self.writer = Writer::Member;
+        }
+        Some(rest.trim_start_matches([' ', '\u{feff}']))
     }
 
     /// Takes `host program[process]: `.

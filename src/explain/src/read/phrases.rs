@@ -10,7 +10,7 @@ use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 use super::fields::{Fields, unescaped};
 use super::found::{Found, PEER_FIELDS, about, ended, founders, id, just, number, past, word};
 use super::line::{Line, Writer};
-use crate::event::{Ending, Fact, Kind, Note, Role, SECOND, Start, Step};
+use crate::event::{Act, Ending, Fact, Kind, Note, Role, SECOND, Start, Step};
 use crate::words::{harmless, shape};
 
 type Meaning = fn(&Found<'_>) -> Option<Fact>;
@@ -118,20 +118,32 @@ const SURE: &[(&[&str], Meaning)] = &[
         Some(Fact::new(Kind::LateHeartbeat).value(m.duration("exceeded-duration", past(m.after, " for ").unwrap_or_default())))
     }),
     (&["apply request took too long", "apply entries took too long"], |m| m.slow_request(m.duration("took", m.after))),
-    (&["request stats"], |m| m.slow_request(Some(m.duration("time spent", "")?))),
+    (&["request stats"], |m| {
+        // A call for a lock or for maintenance is long by its nature.
+        let method = m.fields.get("response type").unwrap_or_default();
+        let may_last = ["Lock/", "Election/", "Maintenance/", "/Compact"].iter().any(|part| method.contains(part));
+        if may_last { just(Kind::Alive) } else { m.slow_request(Some(m.duration("time spent", "")?)) }
+    }),
     (&["request \""], |m| {
         let took = m.after.rsplit_once("took too long (")?.1;
         m.slow_request(m.duration("took", took))
     }),
     (&["timed out waiting for read index response", "waiting for ReadIndex response took too long", "publish error: ",
-       "failed to publish local member", "etcdserver: request timed out"], |_| just(Kind::TimedOut)),
-    (&["starting to defragment the storage backend", "defragmenting"], |m| just(Kind::Defragmenting).filter(|_| !m.before.contains("finished"))),
+       "failed to publish local member", "etcdserver: request timed out"], |m| Some(Fact::new(Kind::TimedOut).value(m.duration("timeout", "")))),
     (&["trace[", "server is likely overloaded", "avoid queries with large range"], |_| just(Kind::Alive)),
+    // An operator's acts.
+    (&["starting to defragment the storage backend", "starting defragment", "defragmenting"], |_| just(Kind::Act(Act::Defragmenting))),
+    (&["finished defragment", "failed to defragment"], |m| m.lasting(Kind::Act(Act::Defragmented), "took")),
+    (&["finished scheduled compaction"], |m| m.lasting(Kind::Act(Act::Compacted), "took").filter(|fact| fact.value >= SECOND).or(just(Kind::Alive))),
+    (&["sending database snapshot to client"], |_| just(Kind::Act(Act::Backup))),
+    (&["updated member"], |m| m.with_peer(Kind::Act(Act::PeerUrl))),
+    (&["enabled authentication", "Authentication enabled"], |_| just(Kind::Act(Act::AuthEnabled))),
     // Alarms.
     (&["message exceeded backend quota"], |_| just(Kind::OverQuota)),
     (&["alarm raised", "alarm NOSPACE raised", "alarm CORRUPT raised", "/health false due to an alarm", "/health error due to "], |m| {
         let alarm = m.fields.get("alarm").unwrap_or(m.after);
-        just(if alarm.contains("CORRUPT") { Kind::Diverged } else { Kind::NoSpace })
+        let accused = m.fields.get("from").and_then(id);
+        if alarm.contains("CORRUPT") { Some(Fact::new(Kind::Diverged).peer(accused)) } else { just(Kind::NoSpace) }
     }),
     (&["alarm disarmed", "this member takes part in its cluster again"], |_| just(Kind::Disarmed)),
     (&["database space exceeded"], |_| just(Kind::NoSpace)),
@@ -232,7 +244,7 @@ const HARMLESS: [&str; 14] = [
 ];
 
 /// The fields that are shown after a message.
-const SHOWN_FIELDS: [&str; 19] = [
+const SHOWN_FIELDS: [&str; 22] = [
     "took",
     "without-service",
     "time spent",
@@ -240,7 +252,10 @@ const SHOWN_FIELDS: [&str; 19] = [
     "stalled-ms",
     "exceeded-duration",
     "clock-drift",
+    "election-timeout",
     "alarm",
+    "follower-peer-id",
+    "peer-ids",
     "remote-peer-id",
     "peer-id",
     "remote-member-id",

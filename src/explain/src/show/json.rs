@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::story::Row;
 use crate::causes::Finding;
 use crate::event::{Calendar, Id, Micros};
 use crate::member::{Proof, Standing};
@@ -37,7 +38,11 @@ impl Night {
             .outages
             .iter()
             .map(|(from, until)| json!({"from": self.stamp(*from), "seconds": seconds(until - from)}));
-        let story = self.story().into_iter().map(|row| json!({"time": self.stamp(row.at), "text": row.text}));
+        let stalls = self.stalls.iter().map(|stall| {
+            let (member, length) = (self.name(stall.proof.member), seconds(stall.until - stall.from));
+            json!({"member": member, "from": self.stamp(stall.from), "seconds": length})
+        });
+        let rows = |rows: Vec<Row>| array(rows.iter().map(|row| json!({"time": self.stamp(row.at), "text": row.text})));
         let files = self.files.iter().map(
             |file| json!({"name": file.name, "lines": file.lines, "unplaced": file.unplaced, "error": file.error}),
         );
@@ -61,6 +66,7 @@ impl Night {
             ("cause", json!(self.verdict.cause.map(|finding| self.finding(finding))).to_string()),
             ("also", findings(&self.verdict.also)),
             ("not_to_blame", findings(&self.verdict.harmless)),
+            ("not_judged", findings(&self.not_judged())),
             ("violations", findings(&Vec::from_iter(self.violations()))),
             ("incidents", array(incidents)),
             ("commonest", array(commonest)),
@@ -74,7 +80,9 @@ impl Night {
             ("elections", array(elections)),
             ("seconds_without_leader", json!(seconds(self.leaderless())).to_string()),
             ("without_leader", array(outages)),
-            ("story", array(story)),
+            ("stalls", array(stalls)),
+            ("acts_before", rows(self.acts_before())),
+            ("story", rows(self.story())),
             ("files", array(files)),
         ];
         format!("{{{}}}\n", fields.map(|(name, value)| format!("\"{name}\":{value}")).join(","))

@@ -62,13 +62,29 @@ impl Night {
     fn sentence(&self, finding: Finding) -> String {
         let trouble = &self.troubles[finding.worst];
         let mut text = trouble.what.clone();
+        if trouble.waited > 0 && !matches!(trouble.cause, Cause::Overload | Cause::Unknown) {
+            text += &format!(" Requests waited for up to {}.", span(trouble.waited));
+        }
         if finding.times > 1 {
             text += &format!(" The like happened {} times.", finding.times);
         }
         if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
             text += &format!(" That cost {}.", count(finding.elections, "election"));
         }
-        text
+        let doubt = self.verdict.not_judged.iter().find(|(open, _)| open.worst == finding.worst);
+        doubt.into_iter().fold(text, |text, (_, doubt)| text + " " + doubt)
+    }
+
+    /// The warnings that are no cause, and that may have done harm.
+    fn not_judged(&self) -> Vec<Finding> {
+        self.verdict.not_judged.iter().map(|(finding, _)| *finding).collect()
+    }
+
+    /// A sentence with the acts of operators that precede the likely cause.
+    fn preceded_by(&self) -> Option<String> {
+        let acts = self.acts_before().into_iter().map(|row| format!("{} {}", self.time(row.at), row.text));
+        let acts = Vec::from_iter(acts.map(|act| act.trim_start().to_owned()));
+        (!acts.is_empty()).then(|| format!("Just before: {}.", acts.join("; ")))
     }
 
     fn headline(&self) -> String {
@@ -83,14 +99,18 @@ impl Night {
             }
             Some(trouble) => format!("Likely cause: {}", trouble.cause.title()),
             None if self.is_quiet() => "These logs show no incident".to_owned(),
-            None => "No cause is found in these logs".to_owned(),
+            None if self.state().0 == state::State::Up => {
+                "Not judged: these logs show warnings, but no outage and no cause".to_owned()
+            }
+            None => "Not judged: these logs show no cause, but neither that the cluster serves".to_owned(),
         }
     }
 
     /// True if a leader is known at the end, and if the warnings are few.
     fn is_quiet(&self) -> bool {
         let warnings: u64 = self.commonest().iter().map(|common| common.count).sum();
-        self.state().0 == state::State::Up && warnings < 20 && self.verdict.harmless.is_empty()
+        let has_findings = !self.verdict.harmless.is_empty() || !self.verdict.not_judged.is_empty();
+        self.state().0 == state::State::Up && warnings < 20 && !has_findings && self.stalls.is_empty()
     }
 
     fn is_main(&self, incident: &Incident) -> bool {

@@ -31,7 +31,7 @@ impl Night {
         });
         let advice = cause.map(|cause| format!("What to do: {}", cause.advice(self)));
         let sentence = self.verdict.cause.map(|finding| self.sentence(finding));
-        let summary = [Some(self.state().1), sentence, advice, Some(self.totals())];
+        let summary = [Some(self.state().1), sentence, self.preceded_by(), advice, Some(self.totals())];
         let mut sections = Vec::new();
         let mut add = |heading: &str, body| sections.push(Section { heading: heading.to_owned(), body });
         let quoted = |proofs: &[Proof]| Body::Code(proofs.iter().map(|proof| self.quoted(*proof) + "\n").collect());
@@ -59,6 +59,7 @@ impl Night {
         let about_logs = [self.overview() + ".", format!("Raft's rules: {}", self.rules()), self.reading()];
         for (heading, sentences) in [
             ("Also", sentences(&self.verdict.also)),
+            ("Not judged", sentences(&self.not_judged())),
             ("Did no visible harm", sentences(&self.verdict.harmless)),
             ("What the logs cannot show", self.unknowns()),
             ("The logs", about_logs.into_iter().chain(self.remarks.iter().cloned()).collect()),

@@ -103,10 +103,18 @@ impl Night {
         let times_out = voters().filter(|at| !ended.contains(at)).flat_map(|at| self.lines_of(at)).any(|(_, event)| {
             event.fact.kind == Kind::TimedOut && event.until >= recent && !event.text.contains("retrying")
         });
+        // A stall whose cause is open or goes on may last beyond its last line.
+        let stalls = self.troubles.iter().any(|trouble| {
+            let is_open = matches!(trouble.cause, Cause::Overload | Cause::Unknown | Cause::SlowDisk);
+            trouble.waited > 0
+                && trouble.until >= recent
+                && (is_open || trouble.cause == Cause::Defragmentation && !trouble.is_over)
+        });
         let has_majority = count >= ended.len() + missed.len() + quorum;
         let runs = |at: &usize| self.members[*at].has_log() && !ended.contains(at);
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {
             _ if times_out => (State::Unknown, ends + "Requests time out."),
+            _ if stalls => (State::Unknown, ends + "Requests wait in the last lines."),
             _ if !has_majority || !voters().any(|at| runs(&at)) => (State::Unknown, ends.trim_end().to_owned()),
             Some(leader) => (State::Up, format!("{ends}{} leads.", self.name(leader))),
             None => (State::Unknown, ends + "No line names its present leader."),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::causes::Cause;
-use crate::event::{Ending, Kind, Micros, SECOND, Start, Step};
+use crate::event::{Act, Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Exit, Standing};
 use crate::night::Night;
 use crate::words::{list, span};
@@ -12,16 +12,82 @@ use crate::words::{list, span};
 pub struct Row {
     pub at: Micros,
     pub text: String,
+    /// True if an operator, or a job of theirs, has asked for it.
+    is_act: bool,
 }
 
+/// An act that is older than this when a trouble begins is not named with it.
+const ACT_REACH: Micros = 120 * SECOND;
+
 impl Night {
+    /// The last acts of operators before the likely cause began.
+    pub(super) fn acts_before(&self) -> Vec<Row> {
+        let Some(cause) = self.cause() else { return Vec::new() };
+        let mut acts = self.story();
+        acts.retain(|row| row.is_act && (cause.from - ACT_REACH..=cause.from + 2 * SECOND).contains(&row.at));
+        acts.split_off(acts.len().saturating_sub(3))
+    }
+
+    /// The acts of operators, apart from stops.
+    fn acts(&self) -> Vec<Row> {
+        let mut rows = Vec::new();
+        let mut add = |at: Micros, text: String| rows.push(Row { at, text, is_act: true });
+        for election in self.elections.iter().filter(|election| election.is_planned) {
+            let is_asked = self.members.iter().any(|own| own.logged(Kind::Transfer, election.at - SECOND, election.at));
+            if is_asked && election.previous.is_some_and(|previous| self.members[previous].runs_at(election.at)) {
+                add(election.at - 1, format!("the leadership is transferred to {}", self.name(election.leader)));
+            }
+        }
+        for member in self.members.iter().filter(|member| member.standing == Standing::Member) {
+            let name = &member.name;
+            let role = if member.learner_until.is_some() { " as a learner" } else { "" };
+            let changes = [
+                (member.joined, format!("{name} is added{role}")),
+                (member.learner_until, format!("{name} becomes a voter")),
+                (member.left, format!("{name} is removed")),
+            ];
+            for (at, text) in changes {
+                at.filter(|at| *at <= self.end).into_iter().for_each(|at| add(at, text.clone()));
+            }
+            let mut before = BTreeMap::new();
+            for event in &member.events {
+                let changed = Vec::from_iter(event.fact.notes.iter().filter_map(|note| {
+                    let (key, now) = match note {
+                        Note::Program(program) => ("", program.clone()),
+                        Note::Setting(flag, value) => (*flag, format!("--{flag}={value}")),
+                        _ => return None,
+                    };
+                    before.insert(key, now.clone()).is_some_and(|old| old != now).then_some(now)
+                }));
+                if !changed.is_empty() {
+                    add(event.at, format!("{name} is changed to {}", list(changed)));
+                }
+                match event.fact.kind {
+                    Kind::Act(Act::Defragmenting) => add(event.at, format!("{name} is defragmented")),
+                    Kind::Act(Act::Compacted) => add(event.at - event.fact.value, format!("{name} compacts")),
+                    Kind::Act(Act::Backup) => add(event.at, format!("a snapshot is saved from {name}")),
+                    // A member that starts applies old entries again.
+                    _ if !member.runs_at(event.at) => {}
+                    Kind::Act(Act::AuthEnabled) => add(event.at, "authentication is enabled".to_owned()),
+                    Kind::Act(Act::PeerUrl) if let Some(peer) = self.index_of(event.fact.peer) => {
+                        add(event.at, format!("the peer URL of {} is updated", self.name(peer)));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        rows
+    }
+
     /// All rows, in the order of time.
     pub(super) fn story(&self) -> Vec<Row> {
-        let mut rows = Vec::new();
+        let mut rows = self.acts();
         // A log may have only whole seconds. Its elections, ends and starts then keep the order of their lines.
         let mut in_order = Vec::new();
-        let mut add_line = |at: Micros, event: usize, text: String| in_order.push((event, Row { at, text }));
-        let mut add = |at: Micros, text: String| rows.push(Row { at, text });
+        let mut add_line = |at: Micros, event: usize, text: String| {
+            in_order.push((event, Row { at, is_act: text.ends_with(" is stopped"), text }));
+        };
+        let mut add = |at: Micros, text: String| rows.push(Row { at, text, is_act: false });
         for election in &self.elections {
             let outage = self.outages[..self.outages.partition_point(|(from, _)| *from < election.at)].last();
             let outage = outage.filter(|(from, until)| *until >= election.at && election.at - from >= SECOND / 10);
@@ -63,18 +129,6 @@ impl Night {
                 let event = if down.proof.member == at { down.proof.event } else { 0 };
                 add_line(if down.exit == Exit::Vanished { down.from } else { failed }, event, format!("{name} {how}"));
             }
-            let is_learner = member.learner_until.is_some();
-            member
-                .joined
-                .into_iter()
-                .for_each(|at| add(at, format!("{name} is added{}", if is_learner { " as a learner" } else { "" })));
-            let is_within = |at: &Micros| (self.begin..=self.end).contains(at);
-            member
-                .learner_until
-                .filter(is_within)
-                .into_iter()
-                .for_each(|at| add(at, format!("{name} becomes a voter")));
-            member.left.filter(is_within).into_iter().for_each(|at| add(at, format!("{name} is removed")));
             for (proof, event) in self.lines_of(at) {
                 match event.fact.kind {
                     Kind::Started(start) => starts.entry(start).or_default().push((event.at, name, proof.event)),
@@ -85,7 +139,6 @@ impl Night {
                     {
                         add(event.at, format!("{name} sends a snapshot to {}", self.name(peer)));
                     }
-                    Kind::Defragmenting => add(event.at, format!("{name} is defragmented")),
                     Kind::QuorumLost => add(event.at, format!("{name} steps down: it hears no majority")),
                     _ => {}
                 }
@@ -110,6 +163,9 @@ impl Night {
         for trouble in self.troubles.iter().filter(|trouble| trouble.matters() || trouble.is_absence()) {
             let names = list(trouble.members.iter().map(|&member| self.name(member)));
             let (begin, end) = match trouble.cause {
+                Cause::FrozenMember if trouble.members.len() > 1 => {
+                    (format!("{names} stand still"), format!("{names} run again"))
+                }
                 Cause::FrozenMember => (format!("{names} stands still"), format!("{names} runs again")),
                 Cause::MemberDown | Cause::MemberUnreachable
                     if !self.members[trouble.members[0]].has_log() || trouble.matters() =>
@@ -128,6 +184,7 @@ impl Night {
                     ("no space: writes are refused".to_owned(), "the alarm is taken back".to_owned())
                 }
                 Cause::LostMajority => ("the majority is lost".to_owned(), String::new()),
+                Cause::Defragmentation => (String::new(), format!("the defragmentation of {names} ends")),
                 Cause::Overload => (format!("{names} is slow"), String::new()),
                 Cause::ForeignCluster
                 | Cause::ClockDrift
@@ -137,6 +194,7 @@ impl Night {
                 | Cause::BlockedStart
                 | Cause::LargeReads
                 | Cause::SlowNetwork
+                | Cause::UnequalSettings
                 | Cause::TwoLeaders
                 | Cause::LostWrites => (format!("first sign of {}", trouble.cause.title()), String::new()),
                 _ => continue,
@@ -153,7 +211,7 @@ impl Night {
         }
         in_order.sort_by_key(|(event, _)| *event);
         rows.splice(..0, in_order.into_iter().map(|(_, row)| row));
-        rows.retain(|row| row.at >= self.begin);
+        rows.retain(|row| row.at >= self.begin && !row.text.is_empty());
         rows.sort_by_key(|row| row.at);
         rows.dedup_by(|next, earlier| next.text == earlier.text && next.at - earlier.at < SECOND);
         rows

@@ -92,7 +92,8 @@ impl Night {
         self.add_raw_lines(&mut screen, shows_all);
         self.add_story(&mut screen, most(ROWS));
         screen.gap();
-        self.add_findings(&mut screen, "Did no visible harm", &self.verdict.harmless, shows_all);
+        self.add_findings(&mut screen, "Not judged", &self.not_judged(), 1, shows_all);
+        self.add_findings(&mut screen, "Did no visible harm", &self.verdict.harmless, 1, shows_all);
         self.remarks.iter().take(most(3)).for_each(|remark| screen.add((0, 2), remark));
         screen.add((0, 2), &format!("Raft's rules: {}", self.rules()));
         let unknowns = self.unknowns();
@@ -123,10 +124,13 @@ impl Night {
             if is_whole {
                 self.add_evidence(screen, incident.cause, shows_all);
             }
+            if let Some(acts) = self.is_main(incident).then(|| self.preceded_by()).flatten() {
+                screen.add((2, 2), &acts);
+            }
             if is_whole || !trouble.is_over {
                 screen.add((0, 2), &format!("What to do: {}", trouble.advice(self)));
             }
-            self.add_findings(screen, "Also", &incident.also, shows_all);
+            self.add_findings(screen, "Also", &incident.also, FINDINGS, shows_all);
             screen.gap();
         }
         if shown.len() < self.incidents.len() {
@@ -139,8 +143,8 @@ impl Night {
         }
     }
 
-    fn add_findings(&self, screen: &mut Screen, heading: &str, findings: &[Finding], shows_all: bool) {
-        for finding in findings.iter().take(if shows_all { usize::MAX } else { FINDINGS }) {
+    fn add_findings(&self, screen: &mut Screen, heading: &str, findings: &[Finding], most: usize, shows_all: bool) {
+        for finding in findings.iter().take(if shows_all { usize::MAX } else { most }) {
             let time = self.time(self.troubles[finding.worst].from.max(self.begin));
             let heading = [heading, &time].join(", ");
             screen.add((0, 2), &format!("{}: {}", heading.trim_end_matches([',', ' ']), self.sentence(*finding)));
@@ -148,8 +152,8 @@ impl Night {
                 self.add_evidence(screen, *finding, true);
             }
         }
-        if !shows_all && findings.len() > FINDINGS {
-            screen.add((2, 2), &format!("And {} more; --all shows them.", findings.len() - FINDINGS));
+        if !shows_all && findings.len() > most {
+            screen.add((2, 2), &format!("And {} more; --all shows them.", findings.len() - most));
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod exports;
 mod mending;
+mod stalls;
 mod verdicts;
 
 use std::io::{Read, Write as _};
@@ -137,7 +138,7 @@ fn every_form_of_a_line_gives_the_same_answer() {
         |line: &Line, shift: f64| format!("{} {} etcd[7{}]: ", &clock(line.1 + shift)[..8], NAMES[line.0], line.0);
     let quoted = |text: String| serde_json::to_string(&(text + "\n")).unwrap();
     type Form<'a> = &'a dyn Fn(&Line) -> String;
-    let forms: [(&str, Form<'_>); 16] = [
+    let forms: [(&str, Form<'_>); 19] = [
         ("text", &text),
         ("JSON", &json),
         ("etcd 2.0", &|line| format!("2024/05/06 {} etcdserver: {}", &clock(line.1)[..8], line.2)),
@@ -159,6 +160,12 @@ fn every_form_of_a_line_gives_the_same_answer() {
         ("journald", &|line| format!("May  6 {}{}", syslog(line, 0.0), line.2)),
         ("journald in Chinese", &|line| format!("5月 06 {}{}", syslog(line, 0.0), line.2)),
         ("syslog in another zone", &|line| format!("May 06 {}{}", syslog(line, 7200.0), text(line))),
+        ("RFC 5424", &|line| format!("<30>1 {} {} etcd 7{} - - {}", rfc(line), NAMES[line.0], line.0, line.2)),
+        ("RFC 5424 with structured data", &|line| {
+            let data = r#"[timeQuality tzKnown="1"][origin software="a \] b"]"#;
+            format!("214 <30>1 {} {} 4f1c09 - ID7 {data} \u{feff}{}", rfc(line), NAMES[line.0], text(line))
+        }),
+        ("RFC 5424 without a priority", &|line| format!("{} {} etcd - - - {}", rfc(line), NAMES[line.0], json(line))),
         ("k3s", &|line| {
             let prefix = format!("May 06 {}", syslog(line, 0.0).replace("etcd", "k3s"));
             format!("{prefix}{}\n{prefix}E0506 12:00:00.000000 7 a.go:1] no space left on device", json(line))
@@ -182,7 +189,7 @@ fn every_form_of_a_line_gives_the_same_answer() {
         let files = files(&slow_disk(), form);
         assert_slow_disk(&explain(&files), name);
         assert_slow_disk(&explain(&[files.concat()]), &format!("{name}, joined"));
-        if ["journald", "k3s", "compose", "kubectl", "journald's JSON"].contains(&name) {
+        if ["journald", "k3s", "compose", "kubectl", "journald's JSON"].contains(&name) || name.contains("5424") {
             assert_slow_disk(&explain(&[log(&slow_disk(), form)]), &format!("{name}, mixed"));
         }
     }

@@ -2,19 +2,19 @@
 
 use super::*;
 
-fn night_with(more: Vec<Line>) -> Night {
+pub fn night_with(more: Vec<Line>) -> Night {
     explain(&files(&[founding(), more].concat(), &text))
 }
 
 #[track_caller]
-fn assert_says(night: &Night, said: &[&str], unsaid: &[&str]) {
+pub fn assert_says(night: &Night, said: &[&str], unsaid: &[&str]) {
     let words = words(night);
     let is_right = said.iter().all(|part| words.contains(part)) && !unsaid.iter().any(|part| words.contains(part));
     assert!(is_right, "wanted {said:?} and not {unsaid:?} in\n{}", night.text(true));
 }
 
 /// `member` campaigns in vain for some seconds.
-fn alone(member: usize, from: f64) -> Vec<Line> {
+pub fn alone(member: usize, from: f64) -> Vec<Line> {
     let line =
         |at: u8| (member, from + f64::from(at) * 1.5, format!("{} is starting a new election at term 2", IDS[member]));
     (0..8).map(line).collect()
@@ -177,7 +177,7 @@ fn large_reads_are_blamed_with_their_heaviest_prefix() {
     let night = night_with(reads);
     assert_eq!(blamed(&night), "large-reads ash");
     assert_says(&night, &["up to 310 MB", "prefix is /registry/pods/ "], &[]);
-    assert_eq!(blamed(&night_with(vec![read(60.0, "/a", 900)])), "");
+    assert_eq!(blamed(&night_with(vec![read(60.0, "/a", 900)])), "overload ash");
 }
 
 #[test]
@@ -440,7 +440,7 @@ fn a_gap_among_the_last_words_of_a_stop_is_no_return() {
         let stop = text(&(0, 5.0, "received terminated signal, shutting down...".to_owned()));
         explain(&[format!("{stop}\n...\n{}", text(&(0, last, "purged an old file".to_owned())))])
     };
-    assert_says(&stopped(5.2), &["was told to stop", "is stopped. If"], &["No cause is found"]);
+    assert_says(&stopped(5.2), &["was told to stop", "is stopped. If"], &["show no cause"]);
     assert_says(&stopped(900.0), &[], &["was told to stop", "is stopped. If"]);
 }
 
@@ -468,7 +468,7 @@ fn a_timeout_during_an_outage_is_not_called_harmless() {
         explain(&files(&[founding(), alone(2, 300.0), timeout].concat(), &text)[2..])
     };
     assert_says(&timed_out(304.0), &["The cause is open"], &["Did no visible harm"]);
-    assert_says(&timed_out(100.0), &["Did no visible harm, 12:01:40: cedar logged 1 timeout"], &[]);
+    assert_says(&timed_out(100.0), &["Not judged, 12:01:40: cedar logged 1 timeout"], &["Did no visible harm"]);
 }
 
 #[test]
@@ -520,7 +520,7 @@ fn names_that_do_not_match_are_no_proof_that_a_certificate_lacks_the_address() {
 #[test]
 fn a_campaign_without_a_winner_is_an_incident_with_an_open_cause() {
     let night = explain(&[log(&alone(2, 5.0)[..1], &text)]);
-    assert_says(&night, &["The cause is not in these logs", "began an election"], &["No cause is found"]);
+    assert_says(&night, &["The cause is not in these logs", "began an election"], &["show no cause"]);
 }
 
 #[test]
