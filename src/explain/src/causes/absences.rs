@@ -127,7 +127,7 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
             if !member.runs_at(from) || was_back_unlogged {
                 troubles.push(unlogged(night, group));
             } else if let Some(trouble) =
-                frozen_while_missed(night, group).filter(|_| !saw_its_fall(night, about, from, &frozen))
+                frozen_while_missed(night, group, &all).filter(|_| !saw_its_fall(night, about, from, &frozen))
             {
                 frozen.push(trouble);
             } else {
@@ -170,11 +170,12 @@ fn frozen_together(night: &Night) -> Vec<Trouble> {
         let is_late =
             |(_, event): (usize, &Event)| event.fact.kind == Kind::LateHeartbeat && event.fact.value > 2 * timeout;
         let is_spared = still.len() >= night.voters_and_quorum(from).1
+            && night.leader_at(from) == night.leader_at(until + 2 * timeout)
             && still
                 .iter()
                 .any(|(member, _)| night.members[*member].between(until - slack, until + slack).any(is_late))
             && still.iter().any(|(member, wake)| wake.is_some() && !logs(*member, Kind::SlowSync));
-        if has_timed_out || is_spared {
+        if (has_timed_out && until - from >= 2 * STALL) || is_spared {
             troubles.extend(still.iter().map(|(member, _)| stood_still(night, vec![*member], (from, until))));
         }
     }
@@ -342,7 +343,7 @@ fn deposed_in_silence(night: &Night, member: usize) -> impl Iterator<Item = Trou
 }
 
 /// A member that all others miss, while it logs nothing.
-fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
+fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -> Option<Trouble> {
     let (about, from) = (group[0].about, group[0].from);
     let has = |failure| group.iter().any(|complaint| complaint.failures.contains_key(&failure));
     let last = group.iter().map(|complaint| complaint.until).max()?;
@@ -359,7 +360,10 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     let is_content = |(at, other): (usize, &crate::member::Member)| {
         let could_notice =
             at != about && other.standing == Standing::Member && other.runs_at(began) && other.runs_at(last);
+        // A member that is missed at the same time may be frozen too.
+        let near = all[all.partition_point(|next| next.from < from - LAG / 2)..].iter();
         could_notice
+            && near.take_while(|next| next.from < from + LAG / 2).all(|next| next.about != at)
             && other.log_end().is_some_and(|end| end > from)
             && group.iter().all(|complaint| complaint.by != at)
     };

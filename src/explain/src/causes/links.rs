@@ -33,6 +33,10 @@ enum Strength {
 
 pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Trouble]) -> Vec<Trouble> {
     let (mut signs, mut troubles) = (Vec::new(), Vec::new());
+    // A handshake fails in both directions. The member with the odd certificate fails with more peers than they do.
+    let refused = complaints.iter().filter(|complaint| complaint.failures.contains_key(&Failure::Tls));
+    let refused = BTreeSet::from_iter(refused.flat_map(|one| [(one.by, one.about), (one.about, one.by)]));
+    let partners = |member: usize| refused.range((member, 0)..(member + 1, 0)).count();
     for complaint in complaints {
         let Complaint { by, about, from, until, is_over, .. } = *complaint;
         // A member that wakes up finds its connections timed out.
@@ -53,6 +57,8 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
         let name = name.filter(|proof| text(*proof).contains("no such host") || !complaints.iter().any(is_cut));
         let name = name.map(|proof| (Cause::UnresolvedName, proof, details::name(text(proof))));
         if let Some((cause, proof, detail)) = tls.or(name) {
+            let is_own = cause == Cause::TlsFailure && partners(by) > partners(about) && partners(about) == 1;
+            let about = if is_own && night.members[about].has_log() { by } else { about };
             let what = match cause {
                 Cause::TlsFailure => format!("The TLS handshake with {} failed.", night.name(about)),
                 _ => format!(

@@ -32,7 +32,7 @@ pub fn measure(night: &Night) -> Vec<Stall> {
         for (proof, event) in night.lines_of(member).filter(|(_, event)| event.fact.is_long_wait()) {
             let from = event.at - event.fact.value;
             let is_restarting = own.events[0].at <= from && !own.runs_at(from);
-            if !is_restarting && !(is_dropped(from) && event.fact.value < LAG) {
+            if !(is_restarting || (is_dropped(from) && event.fact.value < LAG)) {
                 stalls.push(Stall { from, until: event.at, proof });
             }
         }

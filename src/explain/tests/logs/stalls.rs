@@ -82,7 +82,7 @@ fn a_rare_slow_sync_of_a_starved_leader_is_no_slow_disk() {
 
 #[test]
 fn campaigns_in_vain_blame_the_network_only_if_a_connection_times_out() {
-    let with = |more: Vec<Line>| night_with([alone(2, 60.0), alive(75.0), alive(63.0), alive(66.0), more].concat());
+    let with = |more: Vec<Line>| night_with([alone(2, 60.0), alive(75.0), alive(62.0), alive(66.0), more].concat());
     assert_says(&with(Vec::new()), &["The cause is not in", "no connection timed out"], &["firewall"]);
     let silent = lines(&[(2, 64.0, "failed to read $a on stream Message (i/o timeout)")]);
     assert_eq!(blamed(&with(silent.clone())), "partition cedar");
