@@ -149,6 +149,20 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "renewals-end-at-a-lagging-follower",
+        source: "found here: in review",
+        what: "a follower that applies late ends its keep-alive streams, although it could pass them on",
+        checker: service::LEASE_TIMES,
+        membership: false,
+    },
+    Bug {
+        name: "writes-of-all-callers-in-one-line",
+        source: "found here: in review",
+        what: "the writes of a quiet client wait behind the flood of another one",
+        checker: service::OVERLOAD,
+        membership: false,
+    },
+    Bug {
         name: "writes-enter-the-log-at-any-lag",
         source: "found here: by reading",
         what: "an overloaded member fills its log with writes whose callers give up",
@@ -158,7 +172,7 @@ pub const ALL: &[Bug] = &[
     Bug {
         name: "oldest-write-always-goes-first",
         source: "found here: by reading",
-        what: "an overloaded member admits each write just before its caller gives up",
+        what: "an overloaded member admits each call without a deadline just before its caller gives up",
         checker: service::OVERLOAD,
         membership: false,
     },

@@ -16,5 +16,5 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     environment = {**gotests.with_both_servers(options, work), "QUORATE_CTL": str(options.ctl)}
     if options.full:
         environment["QUORATE_APISERVER"] = str(install.kubernetes_server() / "kube-apiserver")
-    select = [] if options.full else ["-test.skip=^Test(APIServerRestarts|Memory.*|TenantsBesideAFlood|TenantsEventsOfKubernetes)$"]
+    select = [] if options.full else ["-test.skip=^Test(APIServerRestarts|Memory.*|Overload.*|TenantsBesideAFlood|TenantsEventsOfKubernetes)$"]
     gotests.check(report, "bystanders", install.GROUPS / "clusters/bystanders", environment, TESTS_MIN, TIMEOUT_SECS, select, OWN_MOUNTS)

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::bench::Bench;
 use super::verdict::{Verdict, demand, same, took, wait};
 use super::wire::{Ask, Call, Door, Examiner, base64, decoded, encoded};
+use crate::run::by;
 use crate::thresholds::{self, ThresholdOverride};
 use crate::world::dice::Latency;
 use crate::world::{World, clock};
@@ -123,12 +124,15 @@ async fn list_together(bench: &mut Bench) -> Verdict {
     // Clients give up after four rounds, and try again at once. Together they want three times the capacity.
     const ROUNDS: u32 = 20;
     let (answered, from) = (Cell::new(0), clock::now().plus(8 * round));
-    let until = from.plus(ROUNDS * round);
+    let (until, states_deadlines) = (from.plus(ROUNDS * round), bench.dice.percent(50));
     let retry = async |number: u32| {
         clock::sleep(round * number / (3 * AT_ONCE) + Duration::from_millis(1)).await;
-        let impatient = bench.examiner(0).with("grpc-timeout", &format!("{}m", 4 * round_ms));
+        let mut impatient = bench.examiner(0);
+        if states_deadlines {
+            impatient = impatient.with("grpc-timeout", &format!("{}m", 4 * round_ms));
+        }
         while clock::now() < until {
-            let is_answered = list(impatient.clone()).await.is_ok();
+            let is_answered = matches!(by(clock::now().plus(4 * round), list(impatient.clone())).await, Some(Ok(_)));
             answered.update(|count| count + u32::from(is_answered && (from..until).contains(&clock::now())));
         }
     };

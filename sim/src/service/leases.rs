@@ -1,5 +1,5 @@
-//! Leases in two situations that other clients do not reach: hundreds of them at one follower, and an id that is granted
-//! again while a leader applies late.
+//! Leases in situations that other clients do not reach: hundreds of them at one follower, one at a follower that does not
+//! apply, and an id that is granted again while a leader applies late.
 
 use std::time::Duration;
 
@@ -10,8 +10,9 @@ use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_types::LeaseId;
 
 use super::overload::slow_txn;
-use super::scene::{Scene, steady, wait};
+use super::scene::{SMALL_KEYS, Scene, steady, wait};
 use super::{BYSTANDER, LEASE_TIMES, bystander};
+use crate::actions::Action;
 use crate::run::by;
 use crate::world::clock;
 use crate::world::net::MachineId;
@@ -57,6 +58,24 @@ pub async fn renew_a_fleet(scene: &Scene) {
     };
     if by(clock::now().plus(Duration::from_secs(60)), renewing).await.flatten().is_none() {
         scene.violate(LEASE_TIMES, "a lease of a fleet was not renewed".to_owned());
+    }
+}
+
+/// A holder that knows only one follower keeps its lease while that follower's database hangs.
+pub async fn renew_at_a_hanging_follower(scene: &Scene) {
+    const HANG: Duration = Duration::from_secs(12);
+    scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
+    let (leader, follower) = leader_and_follower(scene);
+    let hanging = async {
+        wait(2000).await;
+        Action::DatabaseHangs(follower, HANG).perform(&scene.world, &scene.cluster);
+        _ = scene.kv(leader).await.txn(slow_txn(0, SMALL_KEYS)).await;
+        clock::sleep(HANG + Duration::from_secs(1)).await;
+    };
+    quorate_runtime::select! {
+        biased;
+        () = Box::pin(hanging) => {}
+        () = Box::pin(bystander::hold(scene, follower)) => {}
     }
 }
 

@@ -46,7 +46,7 @@ pub const ERASED: &str = "erased";
 
 /// An open stream gets each commit in bounded time, or ends.
 pub const STREAMS: &str = "streams";
-/// An overloaded cluster answers at least half as many calls as it can, and keeps its leader.
+/// An overloaded cluster answers at least half as many calls as it can, serves a quiet client, and keeps its leader.
 pub const OVERLOAD: &str = "overload";
 
 /// The names under which a service run reports violations.
@@ -100,7 +100,10 @@ async fn try_out(scene: &Scene) {
     match scene.plan.trial {
         Trial::Overload(load) => Box::pin(overload::overload(scene, load)).await,
         Trial::AllHang => Box::pin(overload::hang_alike(scene)).await,
-        Trial::Fleet => Box::pin(leases::renew_a_fleet(scene)).await,
+        Trial::Fleet => {
+            Box::pin(leases::renew_a_fleet(scene)).await;
+            Box::pin(leases::renew_at_a_hanging_follower(scene)).await;
+        }
         Trial::IdGrantedAgain => Box::pin(leases::grant_an_id_again(scene)).await,
     }
     scene.set_reads(|_| scene.plan.read);

@@ -6,7 +6,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_client::Connection;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
 
 use super::plan::Load;
 use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
@@ -23,19 +25,34 @@ const LASTS: Duration = Duration::from_secs(12);
 const RECOVERY: Duration = Duration::from_secs(5);
 const HANG: Duration = Duration::from_millis(2500);
 
+/// What each client of an overload asks for.
+struct Calls {
+    load: Load,
+    /// True if clients tell the member when they give up.
+    states_deadlines: bool,
+    count: Cell<u64>,
+}
+
 /// Measures the capacity with few patient clients, and then sends three times as much from clients that time out and retry.
 pub async fn overload(scene: &Scene, load: Load) {
     scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
     scene.set_reads(|_| READ);
-    let (term, timeout) = (scene.term(), Duration::from_millis(scene.world.dice("overload").between(1500, 3000)));
+    let mut dice = scene.world.dice("overload");
+    let (term, timeout) = (scene.term(), Duration::from_millis(dice.between(1500, 3000)));
+    let calls = Calls { load, states_deadlines: dice.percent(40), count: Cell::new(0) };
     let loading = async {
         let patient = if load == Load::Writes { 2 } else { 8 };
-        let capacity = answers_per_sec(scene, load, patient, MEASURES, MEASURES).await;
+        let capacity = answers_per_sec(scene, &calls, patient, MEASURES, MEASURES).await;
         // Each client makes at least one call in a timeout.
         let clients = (3.0 * capacity * timeout.as_secs_f64()).ceil() as u64;
-        let answered = answers_per_sec(scene, load, clients, timeout, LASTS).await;
-        let what =
-            format!("{clients} clients that wait {timeout:?} got {answered:.1} of {capacity:.1} answers a second");
+        let (answered, _) = quorate_runtime::join!(
+            Box::pin(answers_per_sec(scene, &calls, clients, timeout, LASTS)),
+            by(clock::now().plus(LASTS), Box::pin(call_quietly(scene, &calls, timeout))),
+        );
+        let what = format!(
+            "{clients} clients that wait {timeout:?} (stated: {}) got {answered:.1} of {capacity:.1} answers a second",
+            calls.states_deadlines
+        );
         scene.world.tell(what.clone());
         if 2.0 * answered < capacity || capacity < 1.0 {
             scene.violate(OVERLOAD, what);
@@ -45,9 +62,46 @@ pub async fn overload(scene: &Scene, load: Load) {
     beside_holders(scene, loading).await;
     let bystanders = join_all(scene.voters().map(|machine| Box::pin(bystander::call(scene, machine))));
     scene.set_reads(|_| scene.plan.read);
-    by(clock::now().plus(Duration::from_secs(2)), bystanders).await;
+    // A call that hangs is reported only after its bound.
+    by(clock::now().plus(bystander::bound(scene, clock::now()) + Duration::from_secs(2)), bystanders).await;
     if scene.term() != term {
         scene.violate(OVERLOAD, format!("the term has gone from {term} to {} under load", scene.term()));
+    }
+}
+
+/// A client with a connection of its own makes one call at a time. Each must be answered before it gives up.
+async fn call_quietly(scene: &Scene, calls: &Calls, timeout: Duration) {
+    let mut kv = scene.kv(1).await;
+    loop {
+        wait(1000).await;
+        if calls.make(&mut kv, timeout).await != Some(true) {
+            scene.violate(OVERLOAD, format!("a quiet client has got no answer in {timeout:?} beside a flood"));
+        }
+    }
+}
+
+impl Calls {
+    /// True if the call succeeds. `None` if the client gives up.
+    async fn make(&self, kv: &mut KvClient<Connection>, timeout: Duration) -> Option<bool> {
+        let keys = if self.load == Load::Writes { 10 } else { 30 };
+        // The calls go round all keys, which no cache holds. So each member has about the same work.
+        let first = self.count.replace(self.count.get() + 1) * keys % SMALL_KEYS;
+        let calling = async {
+            if self.load == Load::Writes {
+                return kv.txn(self.request(slow_txn(first, keys), timeout)).await.is_ok();
+            }
+            let (key, range_end) = (small_key(first), small_key(first + keys));
+            kv.range(self.request(pb::RangeRequest { key, range_end, ..Default::default() }, timeout)).await.is_ok()
+        };
+        by(clock::now().plus(timeout), calling).await
+    }
+
+    fn request<T>(&self, message: T, timeout: Duration) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if self.states_deadlines {
+            request.set_timeout(timeout);
+        }
+        request
     }
 }
 
@@ -61,32 +115,16 @@ async fn beside_holders(scene: &Scene, work: impl Future<Output = ()>) {
     }
 }
 
-async fn answers_per_sec(scene: &Scene, load: Load, clients: u64, timeout: Duration, lasts: Duration) -> f64 {
-    let machines: Vec<MachineId> = if load == Load::Writes { scene.voters().collect() } else { vec![1] };
+async fn answers_per_sec(scene: &Scene, calls: &Calls, clients: u64, timeout: Duration, lasts: Duration) -> f64 {
+    let machines: Vec<MachineId> = if calls.load == Load::Writes { scene.voters().collect() } else { vec![1] };
     let connections = join_all(machines.iter().map(|machine| scene.kv(*machine))).await;
-    let keys = if load == Load::Writes { 10 } else { 30 };
-    let (answers, calls) = (Cell::new(0_u32), Cell::new(0));
+    let answers = Cell::new(0_u32);
     let client = async |number: u64| {
         let mut kv = connections[number as usize % connections.len()].clone();
         // The clients come one after the other, at the rate of the load.
         clock::sleep(if timeout < lasts { timeout * number as u32 / clients as u32 } else { Duration::ZERO }).await;
         loop {
-            // The calls go round all keys, which no cache holds. So each member has about the same work.
-            let first = calls.replace(calls.get() + 1) * keys % SMALL_KEYS;
-            let calling = async {
-                if load == Load::Writes {
-                    return kv.txn(slow_txn(first, keys)).await.is_ok();
-                }
-                let range = pb::RangeRequest {
-                    key: small_key(first),
-                    range_end: small_key(first + keys),
-                    ..Default::default()
-                };
-                let mut request = tonic::Request::new(range);
-                request.set_timeout(timeout);
-                kv.range(request).await.is_ok()
-            };
-            match by(clock::now().plus(timeout), calling).await {
+            match calls.make(&mut kv, timeout).await {
                 Some(true) => answers.update(|count| count + 1),
                 Some(false) => wait(100).await,
                 None => {}

@@ -304,6 +304,19 @@ impl Api {
         })
     }
 
+    /// Completes when a stream of renewals has to end. Returns its error.
+    pub(crate) fn end_of_renewals(self: &Arc<Self>, mut leader_lost: LeaderLost) -> BoxFuture<'static, Status> {
+        let api = Arc::clone(self);
+        Box::pin(async move {
+            select! {
+                biased;
+                () = api.stopped() => errors::status(Error::Stopped),
+                status = elsewhere::when_renewals_fail(&api) => status,
+                () = leader_lost.told() => errors::status(Error::NoLeader),
+            }
+        })
+    }
+
     /// The deadline of a call of `method` that begins now and whose client waits for `limit`.
     pub(crate) fn deadline(&self, method: Method, limit: Duration) -> Deadline {
         Deadline::after(&self.rt, &self.member, method, limit)

@@ -5,8 +5,8 @@
 //! response that its client is gone: a watch over HTTP/1 would go on until its next event.
 //!
 //! [`HalfClose`] notices a client that is gone, in hyper's place. Once the client's side has ended, the response must
-//! begin within [`ANSWER_WAIT_MAX`] and must not pause for longer than [`ANSWER_PAUSE_MAX`]. Otherwise the connection
-//! fails. If hyper reads again, it gets the end of the stream as usual.
+//! begin within [`ANSWER_PAUSE_MAX`], and must not pause for longer. Otherwise the connection fails, and its call leaves
+//! the queue in which it waits. If hyper reads again, it gets the end of the stream as usual.
 //!
 //! The API's server (`server` in `quorate-api`) wraps connections in it.
 
@@ -20,11 +20,7 @@ use quorate_runtime::{BoxFuture, Rt};
 
 use crate::write_through::write_through;
 
-/// The longest wait for the start of a response after the client's side has ended. No request may take that long.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// The longest pause in a response after the client's side has ended. A response that pauses longer is assumed to be an
-/// endless stream whose client is gone.
+/// The longest pause before or in a response after the client's side has ended. etcd cancels such a call at once.
 const ANSWER_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The most bytes that are read ahead while hyper is busy with a response.
@@ -35,8 +31,6 @@ const AHEAD_BYTES: usize = 1024;
 pub struct HalfClose<S> {
     inner: S,
     rt: Rt,
-    /// True if data was written since hyper's last read.
-    has_begun: bool,
     /// True if hyper waits for data. Then it notices the end of the stream by itself.
     is_awaited: bool,
     /// Data that was read ahead and that hyper has not taken yet.
@@ -48,17 +42,16 @@ pub struct HalfClose<S> {
 impl<S> HalfClose<S> {
     /// Wraps `inner`, a server's end of a new connection.
     pub fn new(rt: Rt, inner: S) -> Self {
-        Self { inner, rt, has_begun: false, is_awaited: false, ahead: Vec::new(), ended: None }
+        Self { inner, rt, is_awaited: false, ahead: Vec::new(), ended: None }
     }
 
     /// Starts the timer after which the client counts as gone. Called when the client's side ends, and after each later
     /// write.
     fn await_answer(&mut self) {
-        self.ended = Some(self.rt.sleep(if self.has_begun { ANSWER_PAUSE_MAX } else { ANSWER_WAIT_MAX }));
+        self.ended = Some(self.rt.sleep(ANSWER_PAUSE_MAX));
     }
 
     fn wrote(&mut self, _: &[io::IoSlice<'_>], _: usize) {
-        self.has_begun = true;
         if self.ended.is_some() {
             self.await_answer();
         }
@@ -102,7 +95,6 @@ impl<S: Read + Unpin> Read for HalfClose<S> {
         }
         let poll = Pin::new(&mut self.inner).poll_read(context, cursor);
         self.is_awaited = poll.is_pending();
-        self.has_begun &= self.is_awaited;
         poll
     }
 }

@@ -347,6 +347,9 @@ impl MemberConfig {
         // A start holds all entries after the last snapshot record in memory. They are at most half of `wal_bytes_max`.
         self.wal_bytes_max = self.wal_bytes_max.min(limit_bytes as u64 / 2);
         self.wal_segment_bytes = self.wal_segment_bytes.min((limit_bytes as u64 / 16).next_multiple_of(1 << 20));
+        if let Some(archive) = &mut self.archive {
+            archive.backlog_bytes = archive.backlog_bytes.min(limit_bytes / 8);
+        }
         let watches = &mut self.watch_limits;
         for (bytes, part) in [
             // Three times: for requests, for answers and for streams.

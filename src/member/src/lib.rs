@@ -255,7 +255,16 @@ impl Member {
         &self,
         request: Box<InternalRaftRequest>,
     ) -> impl Future<Output = Result<(Response, Option<Box<quorate_store::UnreadAnswer>>), Error>> + Send {
-        self.parts.proposer.propose_unread(None, request)
+        self.propose_unread_for(Ticket::default(), request)
+    }
+
+    /// Proposes like [`Member::propose_unread`]. Under overload the write waits as `ticket` says.
+    pub fn propose_unread_for(
+        &self,
+        ticket: Ticket,
+        request: Box<InternalRaftRequest>,
+    ) -> impl Future<Output = Result<(Response, Option<Box<quorate_store::UnreadAnswer>>), Error>> + Send {
+        self.parts.proposer.propose_unread(ticket, None, request)
     }
 
     /// Waits until [`Member::view`] shows every write that any member acknowledged before the call.

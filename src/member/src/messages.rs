@@ -49,7 +49,7 @@ pub struct ProposalWaiter {
     /// Propose only if no lease of this decision is another one by now; otherwise answer `LeaseNotFound`.
     pub decision: Option<Box<LeaseDecision>>,
     /// Its place among the writes that are under way, if it has waited for one.
-    pub _admission: Option<Admission>,
+    pub _admission: Option<Box<Admission>>,
     /// The reactor on which the caller's task runs.
     pub reactor: usize,
     pub reply: OutcomeSender,

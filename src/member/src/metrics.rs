@@ -51,6 +51,8 @@ pub struct Metrics {
     pub failover_silence_secs: Gauge,
     /// 1 while this member takes no part in its cluster, because its volume is nearly full.
     pub stepped_aside: IntGauge,
+    /// The member's health as a number; 0 while it serves.
+    pub health_state: IntGauge,
     /// The last committed index.
     pub proposals_committed: IntGauge,
     /// The last applied index.
@@ -139,6 +141,10 @@ impl Metrics {
             stepped_aside: gauge(
                 "quorate_server_stepped_aside",
                 "Whether this member takes no part in its cluster, because its volume is nearly full: 1 is yes.",
+            ),
+            health_state: gauge(
+                "quorate_server_health_state",
+                "0: serves. 1: out of touch with its cluster. 2: stale, so it ends watches. 3: has stepped aside.",
             ),
             has_leader: gauge("etcd_server_has_leader", "Whether a leader exists: 1 is yes."),
             is_leader: gauge("etcd_server_is_leader", "Whether this member leads: 1 is yes."),

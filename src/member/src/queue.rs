@@ -1,13 +1,14 @@
-//! The queue in which clients' work waits for a worker, or for its turn to send a large answer.
+//! The queue in which clients' work waits: for a worker, for its turn to send a large answer, or in front of the log.
 //!
 //! A queue has a number of places, and each piece of work takes some of them. Work that has to wait tells its size, its
 //! caller and its deadline:
 //!
+//! - **Callers take turns.** A caller stands in line once, with its oldest work. So its many calls delay others as one does.
 //! - **Small work goes first.** Work is ranked by its size, counted from a base that grows as work is served. So large
 //!   work moves up too, and equal work is served in order.
-//! - **A caller queues behind itself.** The sizes of its waiting work add up, so its many calls delay others as one does.
 //! - **Work that would miss its deadline is passed over** while other work can still finish. Otherwise, under overload,
 //!   each call would get its place just before its client gives up, and no call would be answered.
+//! - **A deadline that is not stated is guessed,** from the time after which other such clients have given up.
 //! - **Work that is dropped leaves the queue** at once.
 
 use std::collections::BTreeMap;
@@ -24,15 +25,34 @@ const SMALL_ADVANTAGE: u64 = 8;
 /// Work needs this many times its expected duration before its deadline.
 const TIME_MARGIN: f64 = 2.0;
 
+/// The expected duration may be wrong, so work is not passed over while this part of its time is left.
+const FRESH_PART: f64 = 0.75;
+
+/// A guessed deadline is the usual patience divided by this number, because a client of HTTP/1 is missed late. The guess
+/// ends once the client has waited this many times the usual patience.
+const PATIENCE_MARGIN: u32 = 2;
+
 /// What a queue knows of a piece of work. The default goes first.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ticket {
-    /// When the client stops waiting.
+    /// When the client stops waiting, if it has said so.
     pub deadline: Option<MonoTime>,
     /// The bytes that the work will read, or a guess.
     pub size_bytes: usize,
-    /// Equal for all work of one client.
+    /// Equal for all work of one client. `None` counts as a client of its own.
     pub caller: Option<u64>,
+}
+
+impl Ticket {
+    /// The ticket for work that is never passed over, such as the next piece of an answer that has begun.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self { deadline: Some(MonoTime::from_nanos(u64::MAX)), ..self }
+    }
+
+    fn is_guessed(&self) -> bool {
+        self.deadline.is_none() && self.size_bytes > 0
+    }
 }
 
 /// A queue for a number of places. Clones share them.
@@ -42,24 +62,39 @@ pub struct Queue {
     state: Arc<Mutex<QueueState>>,
 }
 
-/// The rank of waiting work, and the number of its arrival.
-type Position = (u64, u64);
+/// The caller of waiting work, and the number of its arrival.
+type WaiterId = (u64, u64);
 
 #[derive(Default)]
 struct QueueState {
     free: usize,
-    waiting: BTreeMap<Position, Waiter>,
-    /// For each caller that waits: its highest rank, and the number of its waiters.
-    callers: BTreeMap<u64, (u64, usize)>,
+    /// The number of [`Place`]s that exist.
+    under_way: usize,
+    waiting: BTreeMap<WaiterId, Waiter>,
+    callers: BTreeMap<u64, Standing>,
+    /// The callers, by their `rank` and `number`.
+    line: BTreeMap<(u64, u64), u64>,
     base_rank: u64,
     arrivals: u64,
     /// The time for which finished work has held its places, as a moving average.
     secs_per_byte: Option<f64>,
+    /// The time after which clients without a deadline have given up, as a moving average.
+    patience: Option<Duration>,
+}
+
+/// A caller in the line.
+struct Standing {
+    /// The queue's `base_rank` and `arrivals` when the caller joined the line.
+    base_rank: u64,
+    number: u64,
+    rank: u64,
+    waiters: usize,
 }
 
 struct Waiter {
     ticket: Ticket,
     places: usize,
+    arrived_at: MonoTime,
     reply: oneshot::Sender<Place>,
 }
 
@@ -67,12 +102,13 @@ struct Waiter {
 pub struct Place {
     queue: Queue,
     places: usize,
-    size_bytes: usize,
+    ticket: Ticket,
+    arrived_at: MonoTime,
     taken_at: MonoTime,
 }
 
 /// Takes work out of the queue when its future is dropped.
-struct Leaving<'a>(&'a Queue, Position);
+struct Leaving<'a>(&'a Queue, WaiterId);
 
 impl Queue {
     /// A queue whose `places` are all free.
@@ -80,21 +116,48 @@ impl Queue {
         Self { rt: rt.clone(), state: Arc::new(Mutex::new(QueueState { free: places, ..QueueState::default() })) }
     }
 
-    /// Waits for `places`, which must not be more than the queue has.
-    pub async fn enter(&self, ticket: Ticket, places: usize) -> Place {
-        let (reply, place) = oneshot::channel();
-        let _leaving = Leaving(self, self.lock().add(Waiter { ticket, places, reply }));
+    /// Joins the queue at once, and waits for `places`, which must not be more than the queue has.
+    pub fn enter(&self, ticket: Ticket, places: usize) -> impl Future<Output = Place> + Send + '_ {
+        let ((reply, place), arrived_at) = (oneshot::channel(), self.rt.mono_now());
+        let leaving = Leaving(self, self.lock().add(Waiter { ticket, places, arrived_at, reply }));
         self.serve();
-        place.await.expect("a waiter leaves the queue only with a place, or when this future is dropped")
+        async move {
+            let _leaving = leaving;
+            place.await.expect("a waiter leaves the queue only with a place, or when this future is dropped")
+        }
+    }
+
+    /// Lets the next work of a queue without places begin. False if none waits.
+    pub(crate) fn admit_next(&self) -> bool {
+        let now = self.rt.mono_now();
+        let next = self.lock().take_next(now);
+        next.map(|waiter| self.give_place(waiter, now)).is_some()
+    }
+
+    /// The number of all waiters, and of those of `caller`.
+    pub(crate) fn waiters(&self, caller: Option<u64>) -> (usize, usize) {
+        let state = self.lock();
+        (state.waiting.len(), caller.and_then(|caller| state.callers.get(&caller)).map_or(0, |it| it.waiters))
+    }
+
+    /// The number of pieces of work that have begun and not ended.
+    pub(crate) fn under_way(&self) -> usize {
+        self.lock().under_way
     }
 
     fn serve(&self) {
         let now = self.rt.mono_now();
         loop {
-            // A place that is dropped takes the lock, so it is made without it.
-            let Some(Waiter { ticket, places, reply }) = self.lock().take_next(now) else { return };
-            drop(reply.send(Place { queue: self.clone(), places, size_bytes: ticket.size_bytes, taken_at: now }));
+            let mut state = self.lock();
+            let Some(waiter) = (state.free > 0).then(|| state.take_next(now)).flatten() else { return };
+            drop(state);
+            self.give_place(waiter, now);
         }
+    }
+
+    /// Call it without the lock, which a place takes when it is dropped.
+    fn give_place(&self, Waiter { ticket, places, arrived_at, reply }: Waiter, taken_at: MonoTime) {
+        drop(reply.send(Place { queue: self.clone(), places, ticket, arrived_at, taken_at }));
     }
 
     fn lock(&self) -> MutexGuard<'_, QueueState> {
@@ -103,46 +166,75 @@ impl Queue {
 }
 
 impl QueueState {
-    fn add(&mut self, waiter: Waiter) -> Position {
-        let size = if bug!("small-work-waits-behind-large") { 0 } else { waiter.ticket.size_bytes as u64 };
-        let mut rank = self.base_rank + size;
-        if let Some(caller) = waiter.ticket.caller.filter(|_| !bug!("one-caller-fills-the-queue")) {
-            let (highest, count) = self.callers.entry(caller).or_default();
-            rank = rank.max(*highest + size);
-            (*highest, *count) = (rank, *count + 1);
-        }
+    fn add(&mut self, waiter: Waiter) -> WaiterId {
         self.arrivals += 1;
-        self.waiting.insert((rank, self.arrivals), waiter);
-        (rank, self.arrivals)
+        let (caller, arrival) = (waiter.ticket.caller.filter(|_| !bug!("one-caller-fills-the-queue")), self.arrivals);
+        let caller = caller.unwrap_or(!arrival);
+        self.waiting.insert((caller, arrival), waiter);
+        match self.callers.get_mut(&caller) {
+            Some(standing) => standing.waiters += 1,
+            None => self.line_up(caller, (self.base_rank, arrival), 1),
+        }
+        (caller, arrival)
     }
 
-    fn remove(&mut self, position: Position) -> Option<Waiter> {
-        let waiter = self.waiting.remove(&position)?;
-        if let Some(caller) = waiter.ticket.caller
-            && let Some((_, count)) = self.callers.get_mut(&caller)
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.callers.remove(&caller);
-            }
-        }
+    /// The waiters of `caller`, the oldest first.
+    fn waiters_of(&self, caller: u64) -> impl Iterator<Item = (&WaiterId, &Waiter)> {
+        self.waiting.range((caller, 0)..=(caller, u64::MAX))
+    }
+
+    fn line_up(&mut self, caller: u64, (base_rank, number): (u64, u64), waiters: usize) {
+        let Some((_, oldest)) = self.waiters_of(caller).next() else { return };
+        let rank = base_rank + if bug!("small-work-waits-behind-large") { 0 } else { oldest.ticket.size_bytes as u64 };
+        self.line.insert((rank, number), caller);
+        self.callers.insert(caller, Standing { base_rank, number, rank, waiters });
+    }
+
+    /// A caller that was served joins the line anew. Otherwise it keeps what it has waited for.
+    fn remove(&mut self, id @ (caller, _): WaiterId, is_served: bool) -> Option<Waiter> {
+        let waiter = self.waiting.remove(&id)?;
+        let Standing { base_rank, number, rank, waiters } = self.callers.remove(&caller)?;
+        self.line.remove(&(rank, number));
+        self.arrivals += 1;
+        let joined = if is_served { (self.base_rank, self.arrivals) } else { (base_rank, number) };
+        self.line_up(caller, joined, waiters - 1);
         Some(waiter)
+    }
+
+    /// The stated deadline, or a guess.
+    fn deadline_of(&self, waiter: &Waiter, now: MonoTime) -> Option<MonoTime> {
+        if !waiter.ticket.is_guessed() {
+            return waiter.ticket.deadline;
+        }
+        let patience = self.patience.filter(|usual| now - waiter.arrived_at < PATIENCE_MARGIN * *usual)?;
+        Some(waiter.arrived_at + patience / PATIENCE_MARGIN)
+    }
+
+    fn can_finish(&self, waiter: &Waiter, now: MonoTime) -> bool {
+        let Some(deadline) = self.deadline_of(waiter, now) else { return true };
+        let needed_secs = TIME_MARGIN * self.secs_per_byte.unwrap_or(0.0) * waiter.ticket.size_bytes as f64;
+        let fresh_secs = FRESH_PART * (deadline - waiter.arrived_at).as_secs_f64();
+        (deadline - now).as_secs_f64() > needed_secs.min(fresh_secs) || bug!("work-begun-too-late")
     }
 
     /// The waiter that is next, if its places are free. If none can finish in time, that is the one with the most time.
     fn take_next(&mut self, now: MonoTime) -> Option<Waiter> {
-        if self.free == 0 {
-            return None;
+        let mut in_line = self.line.values().flat_map(|caller| self.waiters_of(*caller));
+        let in_time = in_line.find(|(_, waiter)| self.can_finish(waiter, now));
+        let latest = || self.waiting.iter().max_by_key(|((_, arrival), it)| (self.deadline_of(it, now), *arrival));
+        let (id, places, size_bytes) =
+            in_time.or_else(latest).map(|(id, it)| (*id, it.places, it.ticket.size_bytes))?;
+        drop(in_line);
+        self.free = self.free.checked_sub(places)?;
+        self.base_rank += (size_bytes as u64).div_ceil(SMALL_ADVANTAGE * self.line.len() as u64);
+        self.under_way += 1;
+        self.remove(id, true)
+    }
+
+    fn on_given_up(&mut self, ticket: Ticket, waited: Duration) {
+        if ticket.is_guessed() && !bug!("oldest-write-always-goes-first") {
+            self.patience = Some(self.patience.map_or(waited, |mean| (3 * mean + waited) / 4));
         }
-        let can_finish = |Ticket { deadline, size_bytes, .. }: Ticket| {
-            let needed_secs = TIME_MARGIN * self.secs_per_byte.unwrap_or(0.0) * size_bytes as f64;
-            deadline.is_none_or(|at| at.since(now).as_secs_f64() > needed_secs) || bug!("work-begun-too-late")
-        };
-        let in_time = self.waiting.iter().find(|(_, waiter)| can_finish(waiter.ticket));
-        let (position, next) = in_time.or_else(|| self.waiting.iter().max_by_key(|(_, it)| it.ticket.deadline))?;
-        self.free = self.free.checked_sub(next.places)?;
-        self.base_rank += (next.ticket.size_bytes as u64).div_ceil(SMALL_ADVANTAGE * self.waiting.len() as u64);
-        self.remove(*position)
     }
 }
 
@@ -150,34 +242,88 @@ impl Place {
     /// Gives back all but `places`.
     pub fn shrink_to(&mut self, places: usize) {
         let spare = self.places.saturating_sub(places);
-        self.places -= spare;
-        self.queue.lock().free += spare;
-        self.queue.serve();
+        if spare > 0 {
+            self.places -= spare;
+            self.queue.lock().free += spare;
+            self.queue.serve();
+        }
     }
 
     /// Tells the queue how long such work takes. Work that was given up must not call this: it would seem fast.
     pub fn finish(self) {
-        if self.size_bytes == 0 {
+        if self.ticket.size_bytes == 0 {
             return;
         }
         let took: Duration = self.queue.rt.mono_now() - self.taken_at;
-        let (sample, mut state) = (took.as_secs_f64() / self.size_bytes as f64, self.queue.lock());
+        let (sample, mut state) = (took.as_secs_f64() / self.ticket.size_bytes as f64, self.queue.lock());
         state.secs_per_byte = Some(state.secs_per_byte.map_or(sample, |mean| mean + (sample - mean) / 4.0));
+    }
+
+    /// Tells the queue that the client has gone away before the end of the work.
+    pub fn give_up(self) {
+        let waited = self.queue.rt.mono_now() - self.arrived_at;
+        self.queue.lock().on_given_up(self.ticket, waited);
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
+        self.queue.lock().under_way -= 1;
         self.shrink_to(0);
     }
 }
 
 impl Drop for Leaving<'_> {
     fn drop(&mut self) {
-        let waiter = self.0.lock().remove(self.1);
+        let mut state = self.0.lock();
+        let Some(waiter) = state.remove(self.1, false) else { return };
+        state.on_given_up(waiter.ticket, self.0.rt.mono_now() - waiter.arrived_at);
+        drop(state);
         // It may have needed more places than the next one does.
-        if waiter.is_some() {
-            self.0.serve();
+        self.0.serve();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> MonoTime {
+        MonoTime::from_nanos(ms * 1_000_000)
+    }
+
+    /// The order in which work is served at 1,000 ms. Each has a caller, a size, and its times of arrival and deadline.
+    fn order(mut state: QueueState, work: &[(u64, usize, u64, Option<u64>)]) -> Vec<usize> {
+        state.free = usize::MAX;
+        for (places, &(caller, size_bytes, arrived_ms, deadline_ms)) in work.iter().enumerate() {
+            let ticket = Ticket { deadline: deadline_ms.map(at), size_bytes, caller: Some(caller) };
+            state.add(Waiter { ticket, places, arrived_at: at(arrived_ms), reply: oneshot::channel().0 });
         }
+        let order = std::iter::from_fn(|| state.take_next(at(1000))).map(|waiter| waiter.places).collect();
+        assert!(state.waiting.is_empty() && state.callers.is_empty() && state.line.is_empty());
+        order
+    }
+
+    #[test]
+    fn callers_take_turns_and_small_work_goes_first() {
+        let work = [(1, 900), (1, 900), (1, 900), (2, 900), (2, 900), (3, 10)];
+        assert_eq!(
+            order(QueueState::default(), &work.map(|(caller, size)| (caller, size, 0, None))),
+            [5, 0, 3, 1, 4, 2]
+        );
+    }
+
+    #[test]
+    fn work_that_would_be_late_is_passed_over_unless_it_is_fresh() {
+        let takes_100_ms = QueueState { secs_per_byte: Some(0.1), ..QueueState::default() };
+        let work = [(0, 1050), (0, 1100), (0, 2000), (990, 1090)];
+        assert_eq!(order(takes_100_ms, &work.map(|(from, to)| (1, 1, from, Some(to)))), [2, 3, 1, 0]);
+    }
+
+    #[test]
+    fn a_deadline_is_guessed_until_its_client_proves_more_patient() {
+        let mut state = QueueState::default();
+        state.on_given_up(Ticket { size_bytes: 1, ..Ticket::default() }, Duration::from_millis(400));
+        assert_eq!(order(state, &[100, 600, 700, 900].map(|from| (1, 1, from, None))), [0, 3, 2, 1]);
     }
 }

@@ -504,7 +504,7 @@ impl RaftLoop {
         self.heard.tick(now, &self.raft_status, &self.node);
         self.queues.on_tick();
         self.context.status.revocations.on_applied(self.applied.0);
-        self.context.status.writes.on_tick(self.queues.backlog(limits.heartbeat));
+        self.context.status.writes.on_tick(&self.context.rt, self.queues.backlog(limits.heartbeat));
         self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {
             self.hold_proposals(proposals);

@@ -224,8 +224,11 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     member.quota_bytes = quota(settings.int("quota-backend-bytes"));
     member.max_request_bytes = request_bytes(settings.uint("max-request-bytes"));
     member.watch_limits.answer_bytes_max = CATCH_UP_BYTES;
+    member.archive = archive(settings)?;
     if let Some(limit_bytes) = memory_limit(settings.int("memory-limit-bytes"))? {
+        let given_archive = member.archive.take_if(|_| settings.is_given("archive-backlog-bytes"));
         member.fit_into_memory(limit_bytes);
+        member.archive = member.archive.or(given_archive);
     }
     if settings.is_given("max-inflight-bytes") {
         member.inflight_bytes_max = match settings.uint("max-inflight-bytes") {
@@ -241,7 +244,6 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
         member.compact_hash_check_time = settings.duration("compact-hash-check-time").positive();
     }
     member.auto_compaction = auto_compaction(settings)?;
-    member.archive = archive(settings)?;
     member.lease_checkpoint_interval = settings.gate(LEASE_CHECKPOINT).then_some(LEASE_CHECKPOINT_INTERVAL);
     member.renewals_count_at_once = settings.gate(FAST_LEASE_KEEP_ALIVE);
     member.revocations_go_first = settings.gate(PRIORITY_REQUEST);

@@ -2,7 +2,10 @@ package bystanders
 
 import (
 	"context"
+	"io"
+	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -89,6 +92,38 @@ func TestMutexBesideAFullFollower(t *testing.T) {
 	})
 }
 
+func TestStreamsOfAFullFollowerEnd(t *testing.T) {
+	c := cluster.New(t, []string{"--enable-v2"}, q, q, q)
+	third, full := mount(t, c, "m3", 256*mb), c.Members[2]
+	c.Start()
+	c.MoveLeader(c.Members[0])
+	ctx, end := context.WithTimeout(t.Context(), 15*time.Second)
+	defer end()
+	var running sync.WaitGroup
+	for path, body := range map[string]string{
+		"POST /v3/watch":            `{"create_request":{"key":"YQ=="}}`,
+		"POST /v3/election/observe": `{"name":"YQ=="}`,
+		"GET /v2/keys/a?wait=true":  "",
+	} {
+		running.Go(func() {
+			method, path, _ := strings.Cut(path, " ")
+			call, _ := http.NewRequestWithContext(ctx, method, full.ClientURL+path, strings.NewReader(body))
+			began := time.Now()
+			if answer, err := full.HTTP().Do(call); err == nil {
+				io.Copy(io.Discard, answer.Body)
+				answer.Body.Close()
+			}
+			if t.Logf("%s has ended %s after the volume was filled", path, since(began)-time.Second); ctx.Err() != nil || since(began) < time.Second {
+				t.Fail()
+			}
+		})
+	}
+	time.Sleep(1100 * time.Millisecond)
+	third.fill()
+	keepsServing(t, c, 2*time.Second, c.Members[0])
+	running.Wait()
+}
+
 func TestManyLeasesAtADistantFollower(t *testing.T) {
 	const leases, ttl = 2000, 10
 	besideEtcd(t, nil, func(t *testing.T, c *cluster.Cluster) bool {
@@ -140,25 +175,46 @@ func longComparison(t *testing.T, c *cluster.Cluster, wanted time.Duration) func
 var manyOperations = []string{"--max-txn-ops=100000"}
 
 func TestLongComparisonsChangeNoLeader(t *testing.T) {
-	const ttl = 15
 	besideEtcd(t, manyOperations, func(t *testing.T, c *cluster.Cluster) bool {
 		c.Start()
-		keepBusy, term := longComparison(t, c, 2*time.Second), termOf(t, c)
-		client := c.Members[1].Client()
-		lease, err := client.Grant(t.Context(), ttl)
-		c.Must(err)
-		_, err = client.Put(t.Context(), "lock", "", clientv3.WithLease(lease.ID))
-		c.Must(err)
-		began, isHeld := time.Now(), true
-		for isHeld && time.Since(began) < 3*ttl*time.Second {
-			keepBusy(t.Context())
-			found, err := client.Get(t.Context(), "lock")
-			isHeld = err != nil || found.Count > 0
-		}
-		elections := termOf(t, c) - term
-		t.Logf("%d elections; after %s the dead lock of %d s is held: %t", elections, time.Since(began).Round(time.Second), ttl, isHeld)
-		return elections == 0 && !isHeld
+		return deadLockEnds(t, c, longComparison(t, c, 2*time.Second))
 	})
+}
+
+// Each comparison reads other values, for which every member needs 2 s.
+func TestOverloadOfEquallySlowDisks(t *testing.T) {
+	const rows, comparisons = 125, 25
+	besideEtcd(t, nil, func(t *testing.T, c *cluster.Cluster) bool {
+		c.Start()
+		apply(t, c.Leader(), rows*comparisons, func(n int) clientv3.Op { return clientv3.OpPut(key(n), random(rowBytes)) })
+		slowDisks(t, c, rows*rowBytes/2)
+		next, longest := 0, time.Duration(0)
+		defer func() { t.Logf("the longest comparison took %s", longest) }()
+		return deadLockEnds(t, c, func(ctx context.Context) {
+			some, began := clientv3.Compare(clientv3.Value(key(next)).WithRange(key(next+rows)), "!=", "another"), time.Now()
+			c.Members[1].Client().Txn(ctx).If(some).Then(clientv3.OpPut("busy", "")).Commit()
+			next, longest = (next+rows)%(rows*comparisons), max(longest, since(began))
+		})
+	})
+}
+
+// deadLockEnds is true if a lock that is not renewed ends while the members are kept busy, and no leader changes.
+func deadLockEnds(t *testing.T, c *cluster.Cluster, keepBusy func(context.Context)) bool {
+	const ttl = 15
+	client, term := c.Members[1].Client(), termOf(t, c)
+	lease, err := client.Grant(t.Context(), ttl)
+	c.Must(err)
+	_, err = client.Put(t.Context(), "lock", "", clientv3.WithLease(lease.ID))
+	c.Must(err)
+	began, isHeld := time.Now(), true
+	for isHeld && time.Since(began) < 3*ttl*time.Second {
+		keepBusy(t.Context())
+		found, err := client.Get(t.Context(), "lock")
+		isHeld = err != nil || found.Count > 0
+	}
+	elections := termOf(t, c) - term
+	t.Logf("%d elections; after %s the dead lock of %d s is held: %t", elections, time.Since(began).Round(time.Second), ttl, isHeld)
+	return elections == 0 && !isHeld
 }
 
 func TestIDIsGrantedAgainInAHandOver(t *testing.T) {

@@ -43,7 +43,8 @@ type load struct {
 
 var loads = []load{
 	{"slow reader", slowReader},
-	{"retrying listers", retryingListers},
+	{"retrying listers", retryingListers(true)},
+	{"retrying listers that state no deadline", retryingListers(false)},
 	{"one list", oneList},
 	{"other large answers", otherLargeAnswers},
 	{"Txns with lists", txnsWithLists},
@@ -66,7 +67,7 @@ func TestMemoryBesideEtcd(t *testing.T) {
 					c.Start()
 				}
 			}
-			slowDisk(t, c)
+			slowDisks(t, c, 1000*rowBytes)
 			measure(t, c, load{"previous values", previousValues})
 		})
 	}
@@ -137,15 +138,20 @@ func cgroup(t *testing.T, controller, name, file, value string) (string, error) 
 	return group, os.WriteFile(filepath.Join(group, file), []byte(value), 0)
 }
 
-// slowDisk restarts the only member with empty caches, on a disk that reads one row in a millisecond.
-func slowDisk(t *testing.T, c *cluster.Cluster) {
-	m := c.Members[0]
-	c.Must(m.Stop())
+// slowDisks restarts the members with empty caches, on disks that read so many bytes in a second.
+func slowDisks(t *testing.T, c *cluster.Cluster, bytes int) {
+	c.Stop()
 	c.Start()
+	for _, m := range c.Members {
+		slowDisk(t, c, m, bytes)
+	}
+}
+
+func slowDisk(t *testing.T, c *cluster.Cluster, m *cluster.Member, bytes int) {
 	var stat unix.Stat_t
 	c.Must(unix.Stat(m.DataDir, &stat))
-	rate := fmt.Sprintf("%d:%d %d", unix.Major(stat.Dev), unix.Minor(stat.Dev), 1000*rowBytes)
-	group, err := cgroup(t, "blkio", "disk", "blkio.throttle.read_bps_device", rate)
+	rate := fmt.Sprintf("%d:%d %d", unix.Major(stat.Dev), unix.Minor(stat.Dev), bytes)
+	group, err := cgroup(t, "blkio", m.Name, "blkio.throttle.read_bps_device", rate)
 	if err != nil {
 		t.Logf("the disk is not slowed down: %v", err)
 		return
@@ -242,12 +248,19 @@ func together(count int, client func() error) (succeeded int, failure error) {
 // drain makes a gRPC call on a connection of its own, and reads `wanted` bytes of its answers without keeping them. Go's
 // gRPC client would need more memory and CPU time than the server. A `rate` of 0 is as fast as possible.
 func drain(m *cluster.Member, method string, request proto.Message, limit time.Duration, wanted, rate int) error {
+	return drainStating(true, m, method, request, limit, wanted, rate)
+}
+
+func drainStating(statesDeadline bool, m *cluster.Member, method string, request proto.Message, limit time.Duration, wanted, rate int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	message, _ := proto.Marshal(request)
 	framed := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
 	call, _ := http.NewRequestWithContext(ctx, "POST", m.ClientURL+"/etcdserverpb."+method, bytes.NewReader(framed))
-	call.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "Grpc-Timeout": {fmt.Sprint(limit.Milliseconds(), "m")}}
+	call.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}}
+	if statesDeadline {
+		call.Header.Set("Grpc-Timeout", fmt.Sprint(limit.Milliseconds(), "m"))
+	}
 	transport := &http.Transport{Protocols: new(http.Protocols)}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	defer transport.CloseIdleConnections()
@@ -303,13 +316,17 @@ func slowReader(_ *testing.T, m *cluster.Member) (string, error) {
 }
 
 // 150 clients each need one list of 40 MB. They give up after 5 s, and try again.
-func retryingListers(_ *testing.T, m *cluster.Member) (string, error) {
+func retryingListers(statesDeadline bool) func(*testing.T, *cluster.Member) (string, error) {
+	return func(_ *testing.T, m *cluster.Member) (string, error) { return listAndRetry(statesDeadline, m) }
+}
+
+func listAndRetry(statesDeadline bool, m *cluster.Member) (string, error) {
 	var attempts atomic.Int64
 	began, gets := time.Now(), getting(m)
 	answered, _ := together(150, func() (err error) {
 		for time.Since(began) < 30*time.Second && m.Runs() {
 			attempts.Add(1)
-			if err = drain(m, "KV/Range", first(40*mb), 5*time.Second, 40*mb, 0); err == nil {
+			if err = drainStating(statesDeadline, m, "KV/Range", first(40*mb), 5*time.Second, 40*mb, 0); err == nil {
 				return nil
 			}
 			time.Sleep(100 * time.Millisecond)

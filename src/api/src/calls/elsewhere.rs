@@ -46,6 +46,19 @@ pub async fn when_stale(api: &Api) -> Status {
     Status::unavailable(STALE)
 }
 
+/// Completes with the error for a stream of renewals, once this member is stale and cannot pass them on. A member that
+/// only applies late still can, and its client may know no other one.
+pub async fn when_renewals_fail(api: &Api) -> Status {
+    loop {
+        let status = when_stale(api).await;
+        let has_leader = api.member.raft_status().leader.is_some() && api.member.stepped_aside().is_none();
+        if !has_leader || bug!("renewals-end-at-a-lagging-follower") {
+            return status;
+        }
+        api.rt.sleep(PAUSE).await;
+    }
+}
+
 /// True for the calls of applications that need a quorum. An operator's calls mean this very member.
 fn needs_quorum(method: Method, request: &[u8]) -> bool {
     match method {

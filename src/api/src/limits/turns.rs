@@ -37,7 +37,7 @@ impl Asker {
     pub fn ticket(&self, size_bytes: usize) -> Ticket {
         let caller = self.remote.as_ref().map(|remote| {
             let mut hasher = DefaultHasher::new();
-            remote.to_string().hash(&mut hasher);
+            remote.hash(&mut hasher);
             hasher.finish()
         });
         Ticket { deadline: self.deadline, size_bytes, caller }
@@ -101,17 +101,25 @@ impl Turn {
 
 async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option<()> {
     let mut left = PAUSES_MAX;
-    loop {
+    let is_finished = loop {
         let (now, began) = (*phase.borrow_and_update(), rt.mono_now());
-        match now {
-            Phase::Finished => break,
+        let changed = match now {
+            Phase::Finished => break true,
             Phase::Client if !bug!("slow-reader-keeps-its-turn") => {
-                clock::timeout(&*rt, left.min(PAUSE_MAX), phase.changed()).await.ok()?.ok()?;
+                let changed = clock::timeout(&*rt, left.min(PAUSE_MAX), phase.changed()).await.ok()?;
                 left = left.checked_sub(rt.mono_now() - began)?;
+                changed
             }
-            _ => phase.changed().await.ok()?,
+            _ => phase.changed().await,
+        };
+        if changed.is_err() {
+            break false;
         }
+    };
+    if is_finished {
+        place.finish()
+    } else {
+        place.give_up()
     }
-    place.finish();
     Some(())
 }

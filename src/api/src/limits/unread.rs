@@ -52,7 +52,7 @@ impl Listed {
         read: impl FnOnce(RowList) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, Status> {
         let length = if self.rows.lengths().len() <= SHORT_ROWS { ReadLength::Short } else { ReadLength::Long };
-        let ticket = Ticket { deadline: None, size_bytes: left_bytes, caller: self.caller };
+        let ticket = Ticket { deadline: None, size_bytes: left_bytes, caller: self.caller }.patient();
         let rows = self.rows.take_first(count);
         let read = self.member.on_reader_for(ticket, length, move || read(rows)).await.map_err(errors::status)?;
         read.map_err(|error| (self.failed)(&self.member, error.into()))

@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb::{AlarmMember, AlarmType, RangeRequest};
 use tonic::Status;
 
 use crate::body::ApiBody;
+use crate::calls::elsewhere::STALE;
 use crate::errors::status;
 use crate::pages::{query, response};
 use crate::state::Api;
@@ -47,6 +48,10 @@ async fn check(api: &Api, excluded: &BTreeSet<String>, serializable: bool) -> Re
 /// Reads one key, to check that reads work.
 pub async fn read(api: &Api, serializable: bool) -> Result<(), Status> {
     if !serializable {
+        // The read would wait for the request timeout, and the prober would not learn why.
+        if api.member.is_stale() && api.member.stepped_aside().is_none() {
+            return Err(Status::unavailable(STALE));
+        }
         api.member.linearize().await.map_err(status)?;
     }
     let first_key = RangeRequest { key: Bytes::from_static(b"\0"), limit: 1, keys_only: true, ..Default::default() };

@@ -145,7 +145,7 @@ impl Api {
 
     /// Lease.LeaseKeepAlive.
     pub(crate) fn lease_keep_alive(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
-        let end = self.end_of_stream(leader_lost);
+        let end = self.end_of_renewals(leader_lost);
         let (requests, waiting) = mpsc::channel(tunable!("renewals-waiting", WAITING_MAX));
         let remote = incoming.remote.clone();
         self.rt.spawn(Box::pin(read_ahead(Arc::clone(&self), incoming, requests)));

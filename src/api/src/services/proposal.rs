@@ -89,7 +89,8 @@ impl Api {
             Some(limits) => Some(Box::pin(limits.admit(&request)).await.map_err(prefix_limits::refusal)?),
             None => None,
         };
-        let (response, unread) = self.in_span(request, |request| self.member.propose_unread(request)).await?;
+        let propose = |request| self.member.propose_unread_for(asker.ticket(0), request);
+        let (response, unread) = self.in_span(request, propose).await?;
         if let Some(admitted) = admitted {
             admitted.applied();
         }

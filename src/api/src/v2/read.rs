@@ -99,7 +99,7 @@ async fn send(
         }
         turn.iter().for_each(|turn| turn.waits_for_client(false));
         let reader = member.clone();
-        let read = member.on_reader_for(ticket, ReadLength::Long, move || rest.next(&reader, bytes));
+        let read = member.on_reader_for(ticket.patient(), ReadLength::Long, move || rest.next(&reader, bytes));
         let (piece, more) = read.await.ok()?.ok()?;
         pace.excuse(rt.mono_now() - began);
         pace.moved(rt.mono_now(), piece.len());
@@ -108,7 +108,8 @@ async fn send(
         if !piece.is_empty() {
             room.send(piece);
         }
-        rest = more?;
+        let Some(more) = more else { return turn.map(Turn::finish) };
+        rest = more;
     }
     tracing::warn!(sent_bytes, "dropped the response to a client that reads too slowly");
     None

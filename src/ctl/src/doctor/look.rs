@@ -69,6 +69,11 @@ impl Look {
             || errors.any(|error| error.starts_with("this member has stepped aside"))
     }
 
+    /// True if it lacks commits that are older than the request timeout, and so ends its clients' watches.
+    pub fn is_stale(&self) -> bool {
+        self.metrics.value("quorate_server_health_state") == Some(2.0)
+    }
+
     /// True if it has found damage in its database that is not repaired yet.
     pub fn is_damaged(&self) -> bool {
         let mut errors = self.status.iter().flat_map(|status| &status.errors);

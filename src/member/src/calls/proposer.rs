@@ -21,13 +21,13 @@ use quorate_types::{Error, MemberId, Term};
 
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
-use crate::calls::write_queue::Caller;
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
 use crate::leases::ahead::LeaseDecision;
 use crate::maintenance::disk_room::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::metrics::{Operation, RequestTimes};
+use crate::queue::Ticket;
 use crate::raft_loop::held::REQUEST_BYTES_MAX;
 use crate::readers::{ReadLength, Readers};
 use crate::status::PublishedStatus;
@@ -41,8 +41,8 @@ const TICKS_MAX: u32 = 3;
 struct Conditions {
     only_in: Option<Term>,
     decision: Option<Box<LeaseDecision>>,
-    /// True for a client's write of keys, which waits in `write_queue`.
-    is_paced: bool,
+    /// For a client's write of keys, which waits in `write_queue`.
+    ticket: Option<Ticket>,
     /// True if it is proposed again after it was lost with its leader.
     repeats: bool,
 }
@@ -81,21 +81,23 @@ impl Proposer {
         decision: Option<Box<LeaseDecision>>,
         request: Box<InternalRaftRequest>,
     ) -> Result<Response, Error> {
-        match self.propose_unread(decision, request).await? {
+        match self.propose_unread(Ticket::default(), decision, request).await? {
             (response, None) => Ok(response),
             // Boxed, because each proposal copies this future.
             (response, Some(unread)) => Box::pin(self.complete(response, *unread)).await,
         }
     }
 
-    /// As [`Proposer::propose_decided`], but also returns what the answer lacks, instead of reading it.
+    /// As [`Proposer::propose_decided`], but also returns what the answer lacks, instead of reading it. `ticket` names
+    /// the client.
     pub async fn propose_unread(
         &self,
+        ticket: Ticket,
         decision: Option<Box<LeaseDecision>>,
         mut request: Box<InternalRaftRequest>,
     ) -> Result<(Response, Option<Box<UnreadAnswer>>), Error> {
         let (operation, begun_at) = (Operation::of(&request), self.rt.mono_now());
-        let outcome = self.propose_untimed(decision, &mut request, begun_at).await.unwrap_or_else(Into::into);
+        let outcome = self.propose_untimed(ticket, decision, &mut request, begun_at).await.unwrap_or_else(Into::into);
         let ProposalOutcome { result, apply_began_at, unread } = outcome;
         let now = self.rt.mono_now();
         self.times.answered(operation, result.is_ok(), now - begun_at);
@@ -119,16 +121,17 @@ impl Proposer {
     }
 
     /// True if so many committed entries wait to be applied that `request` must be refused.
-    fn is_overloaded(&self, request: &InternalRaftRequest) -> bool {
+    fn is_overloaded(&self, request: &InternalRaftRequest, caller: Option<u64>) -> bool {
         let status = self.status.raft();
         let is_small = request.put.is_none() && request.txn.is_none();
-        let queued = if is_small { 0 } else { self.status.writes.len() as u64 };
+        let queued = if is_small { 0 } else { self.status.writes.len_for(caller) as u64 };
         status.committed.0 + queued > status.applied.0 + self.config.apply_gap_max(request)
             || !is_small && self.status.is_apply_queue_full.load(Ordering::Relaxed)
     }
 
     async fn propose_untimed(
         &self,
+        ticket: Ticket,
         decision: Option<Box<LeaseDecision>>,
         request: &mut InternalRaftRequest,
         begun_at: MonoTime,
@@ -143,11 +146,12 @@ impl Proposer {
         if data.len() >= LARGE_REQUEST_BYTES && Box::pin(self.early_refusal.is_due(request)).await {
             return Err(Error::NoSpace);
         }
-        if self.is_overloaded(request) {
+        if self.is_overloaded(request, ticket.caller) {
             return Err(Error::TooManyRequests);
         }
         let is_paced = request.put.is_some() || request.txn.is_some() || request.delete_range.is_some();
-        let conditions = Conditions { only_in: decision.as_ref().map(|it| it.term), decision, is_paced, repeats: true };
+        let ticket = is_paced.then_some(Ticket { size_bytes: data.len(), ..ticket });
+        let conditions = Conditions { only_in: decision.as_ref().map(|it| it.term), decision, ticket, repeats: true };
         self.submit(request_id, conditions, begun_at, ProposalBody::Request(data)).await
     }
 
@@ -162,12 +166,13 @@ impl Proposer {
         if data.len() > self.config.max_request_bytes.min(REQUEST_BYTES_MAX) {
             return Err(Error::RequestTooLarge);
         }
-        if self.is_overloaded(&InternalRaftRequest::default()) {
+        if self.is_overloaded(&InternalRaftRequest::default(), None) {
             return Err(Error::TooManyRequests);
         }
         // An expiration is computed before the wait, which would shorten the time to live.
         let repeats = request.expiration == 0;
-        let conditions = Conditions { only_in, decision: None, is_paced: repeats && only_in.is_none(), repeats };
+        let ticket = (repeats && only_in.is_none()).then_some(Ticket { size_bytes: data.len(), ..Ticket::default() });
+        let conditions = Conditions { only_in, decision: None, ticket, repeats };
         let outcome = self.submit(request.id, conditions, self.rt.mono_now(), ProposalBody::Request(data)).await?;
         match outcome.result? {
             Response::V2(answer) => Ok(answer),
@@ -187,7 +192,7 @@ impl Proposer {
     async fn submit(
         &self,
         request_id: u64,
-        Conditions { only_in, decision, is_paced, repeats }: Conditions,
+        Conditions { only_in, decision, ticket, repeats }: Conditions,
         begun_at: MonoTime,
         body: ProposalBody,
     ) -> Result<ProposalOutcome, Error> {
@@ -196,13 +201,12 @@ impl Proposer {
         }
         let (deadline, reactor) = (begun_at + self.config.request_timeout(), self.rt.current_reactor());
         let answered = pin!(async {
-            let (caller, mut admission) = match &body {
-                ProposalBody::Request(data) if is_paced && self.status.writes.is_open() => {
-                    let (caller, admitted) = self.status.writes.join(data.len());
-                    (Some(caller), admitted.await.ok())
-                }
-                _ => (None, None),
-            };
+            let mut admission = None;
+            if let Some(ticket) = ticket.filter(|_| self.status.writes.is_open()) {
+                let ticket = Ticket { deadline: ticket.deadline.map(|stated| stated.min(deadline)), ..ticket };
+                // Boxed, because each proposal copies this future.
+                admission = Box::pin(self.status.writes.enter(ticket)).await.map(Box::new);
+            }
             loop {
                 let (reply, outcome) = oneshot::channel();
                 let plain = ProposalWaiter::new(request_id, deadline, reactor, reply);
@@ -213,7 +217,6 @@ impl Proposer {
                 }
                 let outcome = outcome.await.unwrap_or(Error::Stopped.into());
                 if !repeats || !matches!(outcome.result, Err(Error::LeaderChanged)) {
-                    caller.into_iter().for_each(Caller::answered);
                     return outcome;
                 }
             }

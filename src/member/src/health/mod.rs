@@ -1,4 +1,4 @@
-//! The member's health: one state, which calls, streams, probes and metrics read.
+//! The member's health: one state, which calls, streams, probes and, through a metric, `doctor` read.
 //!
 //! The raft loop measures the symptoms at each tick (`raft_loop::own_health`), and `policy` alone decides what follows
 //! from them: whether clients are sent elsewhere, and whether a leader hands over. The monitor of the disk contributes

@@ -80,6 +80,7 @@ impl RaftLoop {
         let worst_lag = self.record.worst_lag(now, symptoms.backlog.lag, limits.election);
         let is_fit = health == Health::Serving && !symptoms.is_damaged;
         shared.findings().own = if is_fit { Fitness::Lags(worst_lag) } else { Fitness::Unfit };
+        self.context.metrics.health_state.set(health as i64);
         let is_aside = health == Health::Aside;
         if (shared.replace(health) == Health::Aside) != is_aside {
             self.node.stand_aside(is_aside);

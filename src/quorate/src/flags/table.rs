@@ -302,7 +302,7 @@ const ARCHIVE: &[Flag] = &[
     flag("archive-interval", Duration, "500ms", "Time between two writes of changes to the archive."),
     flag("archive-snapshot-interval", Duration, "1h0m0s", "Time between two snapshots in the archive."),
     flag("archive-retention", Duration, "24h0m0s", "How far back the archive can restore."),
-    flag("archive-backlog-bytes", Uint, "67108864", "Memory for changes that wait for the archive, in bytes; beyond it the archive gets a gap."),
+    flag("archive-backlog-bytes", Uint, "67108864", "Memory for changes that wait for the archive, in bytes; beyond it the archive gets a gap. Unless it is given, it is at most an eighth of the memory limit."),
 ];
 
 const PROXY: &[Flag] = &[

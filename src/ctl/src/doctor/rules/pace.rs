@@ -15,13 +15,15 @@ const CLOCK_SECS_MAX: f64 = 1.0;
 pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     found.extend(facts.members.iter().filter_map(|member| slow_disk(facts, member)));
     let newest = facts.answering().map(|(_, look)| look.committed()).max().unwrap_or(0);
-    let behind = facts.answering().filter(|(member, look)| look.has_leader() && facts.is_behind(member));
+    let behind =
+        facts.answering().filter(|(member, look)| look.has_leader() && (facts.is_behind(member) || look.is_stale()));
     for (member, look) in behind.filter(|(member, _)| !facts.loses_snapshots(member)) {
         let text = format!(
             "{} is {} entries behind, and has not caught up during the sample. Its disk, its processor or its network is \
-             too slow, or it is receiving a snapshot.",
+             too slow, or it is receiving a snapshot.{}",
             member.name(),
-            newest - look.applied()
+            newest.saturating_sub(look.applied()),
+            if look.is_stale() { " It ends its clients' watches until it has caught up." } else { "" }
         );
         found.push(Finding::new(Warning, "lag", vec![member.name()], text).then(log_of(facts, member)));
     }

@@ -174,6 +174,13 @@ fn a_member_that_has_stepped_aside_is_not_blamed_on_the_network() {
 }
 
 #[test]
+fn a_member_that_calls_itself_stale_lags() {
+    let mut facts = cluster("quorate_server_health_state 0");
+    tell(&mut facts, 2, "quorate_server_health_state 2");
+    assert_eq!(troubles(&facts), ["lag m3"]);
+}
+
+#[test]
 fn a_member_that_cannot_take_in_its_snapshot_is_not_blamed_on_the_network() {
     let mut facts = cluster("etcd_server_proposals_applied_total 900");
     let lost = "etcd_network_active_peers{Remote=\"3\"} 0\netcd_server_proposals_applied_total 900";
