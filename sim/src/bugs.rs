@@ -163,6 +163,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "fresh-work-passes-a-quiet-caller",
+        source: "found here: by the simulator",
+        what: "a call that seems late is passed over for ever by the fresh calls of a flood",
+        checker: service::OVERLOAD,
+        membership: false,
+    },
+    Bug {
         name: "writes-enter-the-log-at-any-lag",
         source: "found here: by reading",
         what: "an overloaded member fills its log with writes whose callers give up",
@@ -1349,6 +1356,13 @@ pub const ALL: &[Bug] = &[
         name: "answer-outlives-its-rows",
         source: "found here: in review",
         what: "an answer that is being sent goes on with a state in which its rows are compacted",
+        checker: EXAM,
+        membership: false,
+    },
+    Bug {
+        name: "waiting-requests-fill-the-window",
+        source: "found here: on real processes",
+        what: "large puts that wait for memory stop the other calls of their connection",
         checker: EXAM,
         membership: false,
     },

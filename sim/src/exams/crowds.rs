@@ -25,11 +25,12 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     let mut bench = Bench::new(world, 1);
     bench.configure(|settings| (settings.config.inflight_bytes_max, settings.config.cache_bytes) = (4 << 20, 64 << 10));
     bench.found().await?;
-    match bench.dice.below(5) {
+    match bench.dice.below(6) {
         0 => read_slowly(&mut bench).await,
         1 => fill_the_budget(&mut bench).await,
         2 => list_together(&mut bench).await,
         3 => read_a_large_directory(&bench).await,
+        4 => put_together(&mut bench).await,
         _ => want_previous_values(&mut bench).await,
     }
 }
@@ -93,6 +94,15 @@ async fn fill_the_budget(bench: &mut Bench) -> Verdict {
     let began = clock::now();
     bench.examiner(0).ask(Method::Range, &json!({"key": base64("k001")})).await?;
     took("a get beside lists that wait for memory", began, 0..=200)
+}
+
+/// The puts of one connection need several times the budget. Those that wait for memory do not stop those that have it.
+async fn put_together(bench: &mut Bench) -> Verdict {
+    let (examiner, value) = (bench.examiner(0), Bytes::from(vec![7; 500 << 10]));
+    examiner.ask(Method::Status, &json!({})).await?;
+    let put = encoded(&pb::PutRequest { key: "k".into(), value, ..Default::default() });
+    try_join_all((0..40).map(|_| examiner.answer(Method::Put, put.clone()))).await?;
+    Ok(())
 }
 
 /// More clients list than the disk can serve.

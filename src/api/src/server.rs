@@ -48,14 +48,8 @@ pub type BoxError = Box<dyn StdError + Send + Sync>;
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How much of one request may arrive before its handler reads it.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// How much of all requests of a connection may arrive before their handlers read it.
-///
-/// The HTTP/2 library (h2) derives a second limit from it. h2 counts 256 bytes of overhead for each small frame that is
-/// not read yet, and ends the connection if the sum exceeds half of this window. This size lets many thousand watches
-/// or renewals arrive at once.
-const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
+/// The least and the most of one request that may arrive before its handler reads it.
+const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
 /// The largest size of request headers. They may contain a signed token of several kilobytes.
 const HEADERS_BYTES_MAX: u32 = 64 << 10;
 
@@ -72,6 +66,22 @@ const STREAM_ERRORS_MAX: usize = 1024;
 
 /// The target of log events that show the authorities of HTTP/2 requests, like Go's `GODEBUG=http2debug=2`.
 pub const AUTHORITIES: &str = "http2";
+
+/// How much of one request, and of all requests of a connection, may arrive before their handlers read it.
+///
+/// Requests that wait for memory are not read. If they filled the connection's window, they would stop the requests whose
+/// memory they wait for. So that window holds those of 256 to 1,024 requests, which are smaller in a small budget.
+///
+/// The HTTP/2 library (h2) also counts 256 bytes for each small frame that is not read yet, and ends the connection if
+/// the sum exceeds half of its window. These sizes let many thousand watches or renewals arrive at once.
+fn windows(budget_bytes: Option<usize>) -> (u32, u32) {
+    let (least, most) = STREAM_WINDOW_BYTES;
+    let Some(budget_bytes) = budget_bytes.filter(|_| !bug!("waiting-requests-fill-the-window")) else {
+        return (most as u32, 8 * most as u32);
+    };
+    let stream_bytes = (budget_bytes / 256).clamp(least, most);
+    (stream_bytes as u32, (1024 * stream_bytes).min(256 * most) as u32)
+}
 
 /// The operator's options for connections.
 #[derive(Clone, Debug)]
@@ -139,7 +149,8 @@ pub async fn serve_member(
     let service = service.for_listener(&listener.local_address());
     let own = service.clone();
     let make = move |remote: &net::Address, certificate| service.for_client(remote, certificate);
-    serve_placed(rt, listener, make, shutdown, options, &move |is_alone| is_alone && own.has_no_peers()).await;
+    let windows = windows(Some(own.budget_bytes()));
+    serve_placed(rt, listener, make, shutdown, options, windows, &move |is_alone| is_alone && own.has_no_peers()).await;
 }
 
 /// Serves the connections that `listener` accepts until `shutdown` is true. `make` gets the client's address and its
@@ -159,7 +170,7 @@ pub async fn serve_clients<S, B>(
     S::Future: Send + 'static,
     B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
-    serve_placed(rt, listener, make, shutdown, options, &|is_alone| is_alone).await;
+    serve_placed(rt, listener, make, shutdown, options, windows(None), &|is_alone| is_alone).await;
 }
 
 /// Decides whether a new connection runs on reactor 0. It is told whether no other connection is open.
@@ -171,13 +182,14 @@ async fn serve_placed<S, B>(
     make: impl Fn(&net::Address, net::ClientCertificate) -> S + Clone + Send + 'static,
     shutdown: watch::Receiver<bool>,
     options: ServerOptions,
+    windows: (u32, u32),
     on_reactor_0: OnReactor0<'_>,
 ) where
     S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>> + Clone + Send + 'static,
     S::Future: Send + 'static,
     B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
-    let builder = connection_builder(&rt, &options);
+    let builder = connection_builder(&rt, &options, windows);
     let (clock, grace) = (rt.clone(), options.grace);
     let serve_one =
         move |client: AcceptedConnection, phase: watch::Receiver<ShutdownPhase>| -> BoxFuture<'static, ()> {
@@ -334,7 +346,11 @@ enum ShutdownPhase {
     CutOff,
 }
 
-fn connection_builder(rt: &Rt, options: &ServerOptions) -> auto::Builder<Executor> {
+fn connection_builder(
+    rt: &Rt,
+    options: &ServerOptions,
+    (stream_bytes, connection_bytes): (u32, u32),
+) -> auto::Builder<Executor> {
     let timer = Timer::new(rt.clone());
     // By default the HTTP library accepts 20.
     let resets_max = if bug!("given-up-calls-end-their-connection") { 20 } else { RESETS_IN_TURN_MAX };
@@ -347,8 +363,8 @@ fn connection_builder(rt: &Rt, options: &ServerOptions) -> auto::Builder<Executo
         .http2()
         .timer(timer)
         .auto_date_header(false)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(stream_bytes)
+        .initial_connection_window_size(connection_bytes)
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_concurrent_streams(options.max_concurrent_streams)
         .max_pending_accept_reset_streams(resets_max)

@@ -158,6 +158,11 @@ impl ApiService {
         queued_key::answer_leave(Arc::clone(&self.api), request).await
     }
 
+    /// The memory for large requests.
+    pub(crate) fn budget_bytes(&self) -> usize {
+        self.api.member.config().inflight_bytes_max
+    }
+
     /// True if this member is the only one of its cluster.
     pub(crate) fn has_no_peers(&self) -> bool {
         self.api.member.view().members().len() == 1

@@ -8,6 +8,8 @@
 //!   work moves up too, and equal work is served in order.
 //! - **Work that would miss its deadline is passed over** while other work can still finish. Otherwise, under overload,
 //!   each call would get its place just before its client gives up, and no call would be answered.
+//! - **Some places go strictly in turn,** because the expected duration may be wrong. Otherwise a flood, which always has
+//!   fresh work, could pass a quiet caller for ever.
 //! - **A deadline that is not stated is guessed,** from the time after which other such clients have given up.
 //! - **Work that is dropped leaves the queue** at once.
 
@@ -27,6 +29,9 @@ const TIME_MARGIN: f64 = 2.0;
 
 /// The expected duration may be wrong, so work is not passed over while this part of its time is left.
 const FRESH_PART: f64 = 0.75;
+
+/// After callers were passed over for so many places, the first caller in the line gets one.
+const PASSES_MAX: u32 = 3;
 
 /// A guessed deadline is the usual patience divided by this number, because a client of HTTP/1 is missed late. The guess
 /// ends once the client has waited this many times the usual patience.
@@ -76,6 +81,8 @@ struct QueueState {
     line: BTreeMap<(u64, u64), u64>,
     base_rank: u64,
     arrivals: u64,
+    /// The places that were given in a row to other callers than the first one in the line.
+    passes: u32,
     /// The time for which finished work has held its places, as a moving average.
     secs_per_byte: Option<f64>,
     /// The time after which clients without a deadline have given up, as a moving average.
@@ -219,13 +226,16 @@ impl QueueState {
 
     /// The waiter that is next, if its places are free. If none can finish in time, that is the one with the most time.
     fn take_next(&mut self, now: MonoTime) -> Option<Waiter> {
-        let mut in_line = self.line.values().flat_map(|caller| self.waiters_of(*caller));
-        let in_time = in_line.find(|(_, waiter)| self.can_finish(waiter, now));
-        let latest = || self.waiting.iter().max_by_key(|((_, arrival), it)| (self.deadline_of(it, now), *arrival));
+        let first = *self.line.values().next()?;
+        let is_strict = self.passes >= PASSES_MAX && !bug!("fresh-work-passes-a-quiet-caller");
+        let callers = if is_strict { 1 } else { self.line.len() };
+        let in_line = || self.line.values().take(callers).flat_map(|caller| self.waiters_of(*caller));
+        let in_time = in_line().find(|(_, waiter)| self.can_finish(waiter, now));
+        let latest = || in_line().max_by_key(|((_, arrival), it)| (self.deadline_of(it, now), *arrival));
         let (id, places, size_bytes) =
             in_time.or_else(latest).map(|(id, it)| (*id, it.places, it.ticket.size_bytes))?;
-        drop(in_line);
         self.free = self.free.checked_sub(places)?;
+        self.passes = if id.0 == first { 0 } else { self.passes + 1 };
         self.base_rank += (size_bytes as u64).div_ceil(SMALL_ADVANTAGE * self.line.len() as u64);
         self.under_way += 1;
         self.remove(id, true)
@@ -318,6 +328,14 @@ mod tests {
         let takes_100_ms = QueueState { secs_per_byte: Some(0.1), ..QueueState::default() };
         let work = [(0, 1050), (0, 1100), (0, 2000), (990, 1090)];
         assert_eq!(order(takes_100_ms, &work.map(|(from, to)| (1, 1, from, Some(to)))), [2, 3, 1, 0]);
+    }
+
+    #[test]
+    fn a_caller_is_passed_over_only_three_times() {
+        let takes_100_ms = QueueState { secs_per_byte: Some(0.1), ..QueueState::default() };
+        let mut work = vec![(1, 1, 0, Some(1100))];
+        work.extend([(2, 1, 990, Some(2000)); 5]);
+        assert_eq!(order(takes_100_ms, &work), [1, 2, 3, 0, 4, 5]);
     }
 
     #[test]

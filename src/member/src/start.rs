@@ -303,7 +303,8 @@ fn make_peer_inbox(
 /// Makes the transport. It delivers the peers' messages to `inbox`. If there is a `carrier`, the transport uses it
 /// instead of byte streams.
 fn open_transport(core: &Core, inbox: PeerInbox, carrier: Option<Arc<dyn Carrier>>) -> Arc<Transport> {
-    let config = &core.config;
+    let (config, usual) = (&core.config, TransportLimits::default());
+    let queued_bytes_max = usual.queued_bytes_max.min(config.memory_limit_bytes.map_or(usize::MAX, |limit| limit / 8));
     let transport_config = TransportConfig {
         id: core.own,
         cluster_id: core.cluster_id,
@@ -311,7 +312,7 @@ fn open_transport(core: &Core, inbox: PeerInbox, carrier: Option<Arc<dyn Carrier
         server_version: config.server_version,
         election_timeout: config.election_timeout(),
         snapshot_dir: config.snap_dir(),
-        limits: TransportLimits { wait: config.peer_limits, ..TransportLimits::default() },
+        limits: TransportLimits { wait: config.peer_limits, queued_bytes_max, ..usual },
     };
     let transport = Transport::with_carrier(core.rt.clone(), transport_config, Arc::new(inbox), carrier);
     core.metrics.watch_peers(core.own, Arc::downgrade(&transport));

@@ -14,7 +14,7 @@
 use quorate_proto::raftpb::ConfState;
 use quorate_runtime::disk::{Disk, File};
 use quorate_runtime::{bug, mark, tunable};
-use quorate_types::LeaseId;
+use quorate_types::{LeaseId, LogIndex};
 use redb::{Database, WriteTransaction};
 
 use crate::alarm::ActiveAlarms;

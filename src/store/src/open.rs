@@ -18,7 +18,7 @@ use quorate_proto::leasepb;
 use quorate_proto::raftpb::ConfState;
 use quorate_runtime::bug;
 use quorate_runtime::disk::{Disk, OpenMode, parent_dir};
-use quorate_types::{LeaseId, Revision};
+use quorate_types::{LeaseId, LogIndex, Revision};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 
 use crate::alarm::ActiveAlarms;

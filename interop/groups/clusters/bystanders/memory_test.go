@@ -101,7 +101,7 @@ func TestMemoryLimit(t *testing.T) {
 	c.Must(c.Members[0].Stop())
 	c.Must(c.Members[0].Spawn())
 	c.AwaitReady()
-	for _, load := range append(loads, load{"previous values", previousValues}) {
+	for _, load := range append(loads, load{"previous values", previousValues}, largeWrites(c)) {
 		peak := measure(t, c, load)
 		for _, m := range c.Members {
 			if !m.Runs() || peak > limitBytes {
@@ -379,6 +379,30 @@ func oldWatchers(_ *testing.T, m *cluster.Member) (string, error) {
 	began := time.Now()
 	served, err := together(64, func() error { return drain(m, "Watch/Watch", watch, time.Minute, 40*mb, 0) })
 	return fmt.Sprintf("%d of 64 served in %v", served, since(began)), err
+}
+
+// 100 clients each put 1 MB three times at the leader, while a follower is frozen. Then that follower catches up.
+func largeWrites(c *cluster.Cluster) load {
+	return load{"large writes beside a frozen follower", func(t *testing.T, m *cluster.Member) (string, error) {
+		c.MoveLeader(m)
+		frozen, value, began := c.Members[2], random(mb), time.Now()
+		frozen.Pause()
+		var refused atomic.Int64
+		done, err := together(100, func() (err error) {
+			for left := 3; left > 0 && time.Since(began) < time.Minute; left-- {
+				if _, err = m.Client().Put(t.Context(), "large", value); err != nil {
+					refused.Add(1)
+					left++
+					time.Sleep(100 * time.Millisecond)
+				}
+			}
+			return err
+		})
+		took := since(began)
+		frozen.Resume()
+		c.AwaitReady()
+		return fmt.Sprintf("%d of 100 done in %v, %d puts repeated", done, took, refused.Load()), err
+	}}
 }
 
 // 3,000 keys are deleted that one stream watches with prev_kv. Another stream of its connection watches another key.

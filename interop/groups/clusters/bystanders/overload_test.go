@@ -114,8 +114,7 @@ func TestOverloadOfWrites(t *testing.T) {
 				recovery, elections := since(ended), termOf(t, c)-term
 				t.Logf("%.1f of %.1f answers a second; %d of %d quiet puts failed; lease lost: %t; %d elections; normal after %s",
 					answered, capacity, failed, puts, isLost.Load(), elections, recovery)
-				// Beside a flood with a connection for each call, the quiet client is one caller among equals.
-				return 2*answered >= capacity && (failed == 0 || door == "JSON") && !isLost.Load() && elections == 0 && recovery < 5*time.Second
+				return 2*answered >= capacity && failed == 0 && !isLost.Load() && elections == 0 && recovery < 5*time.Second
 			})
 		})
 	}

@@ -21,6 +21,7 @@ use quorate_types::{Error, MemberId, Term};
 
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
+use crate::calls::write_queue::size_of_work;
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
 use crate::leases::ahead::LeaseDecision;
@@ -150,7 +151,7 @@ impl Proposer {
             return Err(Error::TooManyRequests);
         }
         let is_paced = request.put.is_some() || request.txn.is_some() || request.delete_range.is_some();
-        let ticket = is_paced.then_some(Ticket { size_bytes: data.len(), ..ticket });
+        let ticket = is_paced.then(|| Ticket { size_bytes: size_of_work(request, data.len()), ..ticket });
         let conditions = Conditions { only_in: decision.as_ref().map(|it| it.term), decision, ticket, repeats: true };
         self.submit(request_id, conditions, begun_at, ProposalBody::Request(data)).await
     }

@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{InternalRaftRequest, TxnRequest};
 use quorate_runtime::{Rt, bug};
 
 use crate::health::Backlog;
@@ -28,6 +30,22 @@ const SMALL_BYTES: usize = 2 << 10;
 const FEW_WRITES: usize = 16;
 /// A tick without a backlog admits so many writes more than are under way. Distant members would need long to get there by answers.
 const IDLE_ADMISSIONS: usize = 4;
+
+/// The size with which a request of `bytes` waits. One that names a range is never small, because its work is unknown.
+pub fn size_of_work(request: &InternalRaftRequest, bytes: usize) -> usize {
+    let deletes_range = request.delete_range.as_ref().is_some_and(|delete| !delete.range_end.is_empty());
+    if deletes_range || request.txn.as_ref().is_some_and(names_range) { bytes.max(SMALL_BYTES) } else { bytes }
+}
+
+fn names_range(txn: &TxnRequest) -> bool {
+    txn.compare.iter().any(|compare| !compare.range_end.is_empty())
+        || txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
+            Some(Request::RequestRange(range)) => !range.range_end.is_empty(),
+            Some(Request::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
+            Some(Request::RequestTxn(inner)) => names_range(inner),
+            Some(Request::RequestPut(_)) | None => false,
+        })
+}
 
 /// The queue. Shared by the raft loop and all callers.
 #[derive(Default)]

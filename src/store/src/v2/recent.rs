@@ -29,6 +29,8 @@ const NODE_OVERHEAD_BYTES: usize = size_of::<NodeRecord>() + 64;
 pub(crate) struct RecentNodes {
     /// Empty until the first node is added. Each bucket has its oldest node first.
     buckets: Arc<Vec<Arc<VecDeque<RecentNode>>>>,
+    /// The store's limit for a cache. `None` before the first flush.
+    limit_bytes: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -59,8 +61,9 @@ impl RecentNodes {
         bucket.iter().find(|node| node.has_key(hash, key)).map(|node| &node.record)
     }
 
-    /// Adds changes that have just been written to the database.
-    pub(crate) fn with(mut self, changes: &ChangedNodes) -> Self {
+    /// Adds changes that have just been written to the database. From now on the cache has at most `limit_bytes`.
+    pub(crate) fn with(mut self, changes: &ChangedNodes, limit_bytes: usize) -> Self {
+        self.limit_bytes = Some(limit_bytes.max(BUCKET_BYTES_MAX));
         for (key, record) in changes.iter() {
             self.insert(Arc::clone(key), record.clone());
         }
@@ -69,7 +72,7 @@ impl RecentNodes {
 
     /// Adds a node. The database must have the same record by the time a reader looks for the node here.
     fn insert(&mut self, key: Arc<[u8]>, record: Option<Arc<NodeRecord>>) {
-        let bytes_max = tunable!("v2-recent-bytes", BYTES_MAX);
+        let bytes_max = tunable!("v2-recent-bytes", BYTES_MAX).min(self.limit_bytes.unwrap_or(usize::MAX));
         let buckets = Arc::make_mut(&mut self.buckets);
         if buckets.is_empty() {
             buckets.resize_with(bytes_max.div_ceil(BUCKET_BYTES_MAX), Arc::default);
