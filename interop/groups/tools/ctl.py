@@ -244,13 +244,16 @@ def check_certificates(report, options, work, newest):
 def check_authority(report: Report, options: argparse.Namespace, work: Path, newest: str) -> None:
     """A proxy routes a call by its `:authority`. The server logs it as Go's does."""
     prefix = ["timeout", "60", "env", "GODEBUG=http2debug=2"]
-    with Server(options.server, work / "named", free_ports(2), options.server_flags, prefix).start() as server:
-        name = f"localhost:{server.client_port}"
+    ports = free_ports(2)
+    name, socket = f"localhost:{ports[0]}", work / "localhost:7"
+    flags = [*options.server_flags, f"--listen-client-urls=http://127.0.0.1:{ports[0]},unix://{socket}"]
+    with Server(options.server, work / "named", ports, flags, prefix).start() as server:
         for program in (Path(newest), options.ctl):
-            known = len(server.log_text())
-            subprocess.run([program, "--endpoints", f"http://{name}", "put", "a", "1"], capture_output=True, check=True)
-            sent = set(re.findall(r'":authority" = "(.*)"', server.log_text()[known:]))
-            report.check(f"{program.name} sends the endpoint's name as :authority", sent == {name}, sent)
+            for endpoint, wanted in [(f"http://{name}", name), (f"unix://{socket}", socket.name), (f"unix:{socket.name}", socket.name)]:
+                known = len(server.log_text())
+                subprocess.run([program, "--endpoints", endpoint, "put", "a", "1"], capture_output=True, check=True, cwd=work)
+                sent = set(re.findall(r'":authority" = "(.*)"', server.log_text()[known:]))
+                report.check(f"{program.name} sends {wanted} as :authority of {endpoint}", sent == {wanted}, sent)
 
 
 def check_long_commands(report, options, work):

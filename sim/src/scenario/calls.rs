@@ -161,7 +161,7 @@ impl TimelineCaller {
         &mut self,
         call: &TimelineCall,
         about: Option<MachineId>,
-        at: Option<MachineId>,
+        mut at: Option<MachineId>,
         must_work: bool,
     ) -> Result<(), String> {
         let deadline = clock::now().plus(TRIED_FOR);
@@ -170,6 +170,13 @@ impl TimelineCaller {
                 Err(why) if (must_work || needs_new_token(&why)) && clock::now() < deadline => {
                     self.client.hear(&why);
                     clock::sleep(RETRY_AFTER).await;
+                    // A member that removes itself may leave before it answers. Then only the others can tell.
+                    if let (TimelineCall::Remove(_), Some(asked)) = (call, at)
+                        && at == about
+                        && self.processes.raft(asked).await.is_none()
+                    {
+                        at = None;
+                    }
                 }
                 result => return result,
             }

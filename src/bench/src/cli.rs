@@ -157,7 +157,7 @@ fn catch_up_command() -> Command {
 
 fn costs_command() -> Command {
     Command::new("costs")
-        .about("Measure the disk and the processor that data of Kubernetes' size costs in quorate and etcd")
+        .about("Measure the disk space and CPU time that Kubernetes-sized data costs in quorate and etcd")
         .args(server_args("quorate,etcd"))
         .mut_arg("servers", |servers| servers.value_parser(["quorate", "etcd"]))
         .arg(path("before", "Path of a second quorate to compare with"))

@@ -33,7 +33,7 @@ const RESCUER: &str = "applied/rescue";
 pub static APPLY: Command = Command {
     name: "apply",
     usage: "[<user>:<read|write|readwrite>:<prefix>]... [flags]",
-    short: "Sets the rights of users with certificates, and enables authentication",
+    short: "Sets the RBAC permissions of users with certificates, and enables authentication",
     long: "Adds root and the listed users without passwords, if they are missing, and enables authentication. Each listed user
 gets the role applied/<user> with exactly the listed prefixes. Other roles named applied/... are deleted.
 A user's further roles stay, with a warning.

@@ -24,7 +24,7 @@ use crate::options::{GlobalOptions, LoginMethod};
 use crate::screen::{self, print, say};
 
 static DRY_RUN: Flag<bool> = Flag::switch("dry-run", "show the plan, and change nothing");
-static ERASE: Flag<bool> = Flag::switch("erase", "also remove deleted and overwritten values from the log's files");
+static ERASE: Flag<bool> = Flag::switch("erase", "also remove deleted and overwritten values from the WAL");
 static KEEP: Flag<u64> = Flag::uint("keep", "0", "number of revisions whose history is kept");
 static YES: Flag<bool> = Flag::switch("yes", "do not ask in a terminal");
 

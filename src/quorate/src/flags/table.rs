@@ -103,7 +103,7 @@ const fn old_gate(name: &'static str, default: &'static str, gate: &'static str)
 pub const GROUPS: &[Group] = &[
     Group { heading: "Member", flags: MEMBER },
     Group { heading: "Clustering", flags: CLUSTERING },
-    Group { heading: "Mending", flags: MENDING },
+    Group { heading: "Self-healing", flags: MENDING },
     Group { heading: "Archive", flags: ARCHIVE },
     Group { heading: "Proxy", flags: PROXY },
     Group { heading: "Security", flags: SECURITY },
@@ -136,7 +136,7 @@ pub const UNUSED_GATE: &str = "TxnModeWriteWithSharedBuffer";
 const MEMBER: &[Flag] = &[
     flag("name", Text, "default", "Name of this member, as people read it."),
     flag("data-dir", Text, "", "Directory of the member's data (empty: ${name}.etcd)."),
-    flag("wal-dir", Text, "", "Directory of the log, if it is not in the data directory."),
+    flag("wal-dir", Text, "", "Directory of the write-ahead log (WAL), if it is not in the data directory."),
     flag(
         "convert",
         Bool,
@@ -168,8 +168,8 @@ const MEMBER: &[Flag] = &[
         "URLs to listen on for clients over plain HTTP only. The URLs of --listen-client-urls then serve only gRPC.",
     ),
     flag("max-snapshots", Uint, "5", "Snapshot files to keep.").no_effect("there are no separate snapshot files"),
-    flag("max-wals", Uint, "5", "Log files to keep.")
-        .no_effect("log files are removed as soon as the database holds their entries"),
+    flag("max-wals", Uint, "5", "WAL files to keep.")
+        .no_effect("WAL files are removed as soon as the database holds their entries"),
     flag("memory-mlock", Bool, "false", "Lock the member's memory to keep it from being swapped out."),
     flag(
         "quota-backend-bytes",
@@ -232,7 +232,7 @@ const MEMBER: &[Flag] = &[
         "enable-v2",
         Bool,
         "true",
-        "Also serve the v2 API, which has keys of its own. If it is set by name, v2 keys need no login of v3.",
+        "Also serve the v2 API, which has keys of its own. If it is set by name, v2 keys are not protected by v3 authentication.",
     ),
     flag("feature-gates", FeatureGates, "", "Switches for experimental features, as Name=true,Other=false."),
     flag("config-file", Text, "", "YAML file with all settings. All other flags and variables are then ignored."),
@@ -241,7 +241,7 @@ const MEMBER: &[Flag] = &[
 const CLUSTERING: &[Flag] = &[
     flag("initial-advertise-peer-urls", Urls, "http://localhost:2380", "URLs at which other members reach this one."),
     flag("advertise-client-urls", Urls, "http://localhost:2379", "URLs at which clients reach this member."),
-    flag("initial-cluster", Text, "default=http://localhost:2380", "Founding members, as name=url,name=url."),
+    flag("initial-cluster", Text, "default=http://localhost:2380", "Members that bootstrap the cluster, as name=url,name=url."),
     flag(
         "initial-cluster-state",
         OneOf(&["new", "existing"]),
@@ -251,7 +251,7 @@ const CLUSTERING: &[Flag] = &[
     flag("initial-cluster-token", Text, "etcd-cluster", "Part of the ids' hash, so that two clusters with equal members have different ids."),
     flag("discovery", Text, "", "Discovery URL of the cluster, with the protocol of etcd 2 to 3.5."),
     flag("discovery-proxy", Text, "", "HTTP proxy for requests to that URL."),
-    flag("discovery-endpoints", Words, "", "Servers of a running cluster at which the founding members find each other."),
+    flag("discovery-endpoints", Words, "", "Endpoints of a running cluster that serves as the discovery service for a bootstrap."),
     flag("discovery-token", Text, "", "Token of the new cluster there."),
     flag("discovery-dial-timeout", Duration, "2s", "Longest wait for a connection to the discovery service."),
     flag("discovery-request-timeout", Duration, "5s", "Longest wait for an answer of the discovery service."),
@@ -264,7 +264,7 @@ const CLUSTERING: &[Flag] = &[
     flag("discovery-cacert", Text, "", "CA certificates that verify the discovery service."),
     flag("discovery-user", Text, "", "User at the discovery service."),
     flag("discovery-password", Text, "", "Password of that user."),
-    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", "What to do if all founding members have come already: 'exit', or run a 'proxy' for them."),
+    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", "What to do if the discovered cluster is already complete: 'exit', or run a 'proxy' for them."),
     flag("discovery-srv", Text, "", "DNS domain whose SRV records name the members."),
     flag("discovery-srv-name", Text, "", "Suffix of the names of those records."),
     flag("strict-reconfig-check", Bool, "true", "Refuse membership changes that would lose the quorum."),
@@ -287,17 +287,17 @@ const CLUSTERING: &[Flag] = &[
 
 #[rustfmt::skip]
 const MENDING: &[Flag] = &[
-    flag("scrub-interval", Duration, "1h0m0s", "Pause between two passes that read all files to find damage (0: none)."),
-    flag("auto-repair", OneOf(&["off", "damaged", "diverged"]), "damaged", "Replace the database by a majority's if it is 'damaged', or also if it has 'diverged'; or 'off'."),
-    flag("auto-join", Bool, "false", "Without a whole log, found the cluster with all founders or join through a majority. Let others join so."),
+    flag("scrub-interval", Duration, "1h0m0s", "Pause between two scrubs, which read all files to detect corruption (0: none)."),
+    flag("auto-repair", OneOf(&["off", "damaged", "diverged"]), "damaged", "When to repair the database from healthy peers: if it is 'damaged', also if it has 'diverged', or never ('off')."),
+    flag("auto-join", Bool, "false", "With an empty volume or a damaged WAL, join the running cluster as a new member, or bootstrap it if all initial members are empty. Also admit members that join this way."),
     flag("auto-join-instance", Text, "", "A member that was removed joins again once this text changes, such as the uid of its pod."),
     flag("desired-state-file", Text, "", "JSON file with the members, the users and the recovery steps that are wanted. It is read again while the member runs."),
-    flag("auto-promote", Bool, "false", "As a learner, become a voter once the data is here. If it is not set, it is as --auto-join."),
+    flag("auto-promote", Bool, "false", "Promote this learner to a voter once it has caught up. The default is the value of --auto-join."),
 ];
 
 #[rustfmt::skip]
 const ARCHIVE: &[Flag] = &[
-    flag("archive", Text, "", "Directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME&keys=FILE, that gets all changes and snapshots."),
+    flag("archive", Text, "", "Where to write a continuous backup for point-in-time recovery: a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME&keys=FILE."),
     flag("archive-recipients", Text, "", "Public keys of age, or files with them, separated by commas. The archive is encrypted to them."),
     flag("archive-interval", Duration, "500ms", "Time between two writes of changes to the archive."),
     flag("archive-snapshot-interval", Duration, "1h0m0s", "Time between two snapshots in the archive."),
@@ -334,7 +334,7 @@ const SECURITY: &[Flag] = &[
     flag("key-file", Text, "", "Private key of that certificate."),
     flag("client-cert-file", Text, "", "Certificate for the member's own connections as a client."),
     flag("client-key-file", Text, "", "Private key of that certificate."),
-    flag("client-cert-auth", Bool, "false", "Demand a certificate from clients."),
+    flag("client-cert-auth", Bool, "false", "Require a certificate from clients (mTLS)."),
     flag("client-crl-file", Text, "", "List of revoked client certificates."),
     flag("client-cert-allowed-hostname", Words, "", "Host names that are allowed in client certificates."),
     flag("trusted-ca-file", Text, "", "CA certificates that verify clients."),
@@ -343,7 +343,7 @@ const SECURITY: &[Flag] = &[
     flag("peer-key-file", Text, "", "Private key of that certificate."),
     flag("peer-client-cert-file", Text, "", "Certificate for connections to peers."),
     flag("peer-client-key-file", Text, "", "Private key of that certificate."),
-    flag("peer-client-cert-auth", Bool, "false", "Demand a certificate from peers."),
+    flag("peer-client-cert-auth", Bool, "false", "Require a certificate from peers (mTLS)."),
     flag("peer-trusted-ca-file", Text, "", "CA certificates that verify peers."),
     flag("peer-cert-allowed-cn", Words, "", "Common names that are allowed in peer certificates."),
     flag("peer-cert-allowed-hostname", Words, "", "Host names that are allowed in peer certificates."),
@@ -361,7 +361,7 @@ const SECURITY: &[Flag] = &[
 const AUTH: &[Flag] = &[
     flag("auth-token", Text, "simple", "Type of authentication tokens: simple, or jwt with its options."),
     flag("bcrypt-cost", Uint, "10", "Cost of bcrypt when passwords are hashed: 4 to 31."),
-    flag("auth-token-ttl", Uint, "300", "Time without a request after which a simple token ends, in seconds."),
+    flag("auth-token-ttl", Uint, "300", "Time without a request after which a simple token expires, in seconds."),
 ];
 
 const MONITORING: &[Flag] = &[
@@ -376,7 +376,7 @@ const LOGGING: &[Flag] = &[
         "log-outputs",
         Words,
         "default",
-        "Outputs of the log, separated by commas: default, stderr, stdout or files; or systemd/journal alone.",
+        "Where the log output goes, separated by commas: default, stderr, stdout or files; or systemd/journal alone.",
     ),
     flag("log-level", Text, "info", "Lowest level that is logged: debug, info, warn, error, panic or fatal."),
     flag("log-format", Text, "json", "Format of log lines: json or console."),
@@ -429,7 +429,12 @@ const FEATURES: &[Flag] = &[
     flag("max-learners", Int, "1", "Highest number of learners (members without a vote)."),
     flag("downgrade-check-time", Duration, "5s", "Time between checks of a downgrade.")
         .no_effect("the leader checks every four seconds"),
-    flag("snapshot-catchup-entries", Uint, "5000", "Number of log entries kept before a snapshot for slow followers."),
+    flag(
+        "snapshot-catchup-entries",
+        Uint,
+        "5000",
+        "Number of Raft log entries kept before a snapshot for slow followers.",
+    ),
 ];
 
 const UNSAFE: &[Flag] = &[
@@ -456,7 +461,7 @@ const OLD: &[Flag] = &[
         "log-package-levels",
         Text,
         "",
-        "Levels as etcdserver=DEBUG,*=WARNING. The lowest one counts for the whole log.",
+        "Levels as etcdserver=DEBUG,*=WARNING. The lowest one counts for all log output.",
     )
     .replaced_by("log-level"),
     old_name("experimental-backend-bbolt-freelist-type", Text, "map", "backend-bbolt-freelist-type"),

@@ -97,14 +97,14 @@ fn a_database_of_format_4_opens_whole() {
 }
 
 #[test]
-fn a_database_with_the_record_of_a_request_opens_whole() {
+fn a_database_of_format_4_1_opens_whole() {
     let today = || {
         let mut bench = with_large_rows();
         bench.apply(crate::Command::Empty);
         bench.store.note_request(77);
         bench
     };
-    let store = open("4-request", today);
+    let store = open("4.1", today);
     assert_eq!(store.last_request(), Some((store.applied().0, 77)));
     assert_eq!(store.replicated(), today().store.replicated());
 }

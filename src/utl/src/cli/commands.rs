@@ -31,7 +31,7 @@ pub fn all(program: &str) -> Command {
         )
         .subcommand(
             Command::new("archive")
-                .about("Shows and checks the archive that members write with --archive")
+                .about("Shows and verifies the continuous backup that members write with --archive")
                 .infer_subcommands(true)
                 .disable_help_subcommand(true)
                 .subcommand(
@@ -61,7 +61,7 @@ pub fn all(program: &str) -> Command {
             command("defrag", "Copies the database of a stopped member into a smaller file").arg(data_dir()),
         )
         .subcommand(
-            command("migrate", "Makes a data directory fit for another version")
+            command("migrate", "Prepares a data directory for another version")
                 .arg(data_dir())
                 .arg(wal_dir())
                 .arg(value("target-version", "X.Y", "The version, 3.5 or later"))
@@ -71,7 +71,7 @@ pub fn all(program: &str) -> Command {
             command("convert", "Turns an etcd data directory into one of Quorate, or back")
                 .long_about(
                     "Turns the data directory of a stopped etcd (2.x, or 3.1 to 3.7) into one of Quorate, in place, or back. The \
-                     member keeps its identity, its log, and all data with their history, also the keys of the v2 API. The \
+                     member keeps its identity, its WAL, and all data with their history, also the keys of the v2 API. The \
                      original stays beside the new files until you remove it.",
                 )
                 .arg(data_dir())
@@ -84,9 +84,9 @@ pub fn all(program: &str) -> Command {
                 .arg(switch("dry-run", "Only print what would be done")),
         )
         .subcommand(
-            command("check", "Examines log and database of a stopped member, and changes nothing")
+            command("check", "Examines the WAL and the database of a stopped member, and changes nothing")
                 .long_about(
-                    "Examines the log and the database of a stopped member, and whether they agree. Changes nothing. Says what is \
+                    "Examines the WAL and the database of a stopped member, and whether they agree. Changes nothing. Says what is \
                      wrong, where, and what to do. Exit code 1 if something is wrong.",
                 )
                 .arg(data_dir())
@@ -94,12 +94,12 @@ pub fn all(program: &str) -> Command {
         )
         .subcommand(
             Command::new("dump")
-                .about("Prints the log or the database of a stopped member")
+                .about("Prints the WAL or the database of a stopped member")
                 .infer_subcommands(true)
                 .disable_help_subcommand(true)
                 .subcommand(
-                    command("wal", "Prints the entries of the log")
-                        .long_about(format!("Prints the entries of the log. {log_formats}"))
+                    command("wal", "Prints the entries of the WAL")
+                        .long_about(format!("Prints the entries of the WAL. {log_formats}"))
                         .arg(data_dir())
                         .arg(wal_dir())
                         .arg(value("from-index", "INDEX", "The first entry"))
@@ -155,10 +155,13 @@ fn explain() -> Command {
 fn restore() -> Command {
     command("restore", "Makes the data directory of a new cluster's member from a snapshot or an archive")
         .arg(words("FILENAME"))
-        .arg(archive().help("Restore from this archive, by default its last state, and raise the revision"))
+        .arg(
+            archive()
+                .help("Restore from this archive to a point in time, by default the latest, and raise the revision"),
+        )
         .arg(value("to-time", "TIME", "With --archive: the state at this time, such as \"10m ago\", 03:30 or RFC 3339"))
         .arg(value("to-revision", "REVISION", "With --archive: the last state with this revision"))
-        .arg(value("to-index", "INDEX", "With --archive: the state after this entry of the log"))
+        .arg(value("to-index", "INDEX", "With --archive: the state after this entry of the Raft log"))
         .arg(value(
             "series",
             "SERIES",
@@ -169,7 +172,7 @@ fn restore() -> Command {
             value("data-dir", "DIR", "The new data directory (default: the name and .etcd)")
                 .value_hint(ValueHint::DirPath),
         )
-        .arg(wal_dir().help("A separate new directory for the log"))
+        .arg(wal_dir().help("A separate new directory for the WAL"))
         .arg(value("name", "NAME", "The name of this member").default_value("default"))
         .arg(
             value("initial-cluster", "LIST", "All members of the new cluster, as name=peer-url,…")
@@ -241,6 +244,6 @@ fn data_dir() -> Arg {
 }
 
 fn wal_dir() -> Arg {
-    value("wal-dir", "DIR", "The directory of the log, if the member runs with --wal-dir")
+    value("wal-dir", "DIR", "The directory of the WAL, if the member runs with --wal-dir")
         .value_hint(ValueHint::DirPath)
 }
