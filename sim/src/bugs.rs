@@ -1654,6 +1654,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "restores-told-by-their-revision",
+        source: "found here: in review",
+        what: "members that were restored from different snapshots of one revision form a cluster",
+        checker: LAST_COPY,
+        membership: false,
+    },
+    Bug {
         name: "ready-before-authentication",
         source: "Quorate 0.3.0",
         what: "a new cluster serves before its users exist",

@@ -69,18 +69,25 @@ pub async fn overload(scene: &Scene, load: Load) {
     }
 }
 
-/// A client with a connection of its own makes one call at a time. Each must be answered before it gives up.
+/// A client with connections of its own makes one call at a time at each flooded member. One of them must answer before it
+/// gives up. A member that applies more slowly than the others need not: it falls behind, and does not slow them down.
 async fn call_quietly(scene: &Scene, calls: &Calls, timeout: Duration) {
-    let mut kv = scene.kv(1).await;
+    let mut connections = calls.connect(scene).await;
     loop {
         wait(1000).await;
-        if calls.make(&mut kv, timeout).await != Some(true) {
+        if !join_all(connections.iter_mut().map(|kv| calls.make(kv, timeout))).await.contains(&Some(true)) {
             scene.violate(OVERLOAD, format!("a quiet client has got no answer in {timeout:?} beside a flood"));
         }
     }
 }
 
 impl Calls {
+    /// New connections to the members that get the load.
+    async fn connect(&self, scene: &Scene) -> Vec<KvClient<Connection>> {
+        let machines: Vec<MachineId> = if self.load == Load::Writes { scene.voters().collect() } else { vec![1] };
+        join_all(machines.into_iter().map(|machine| scene.kv(machine))).await
+    }
+
     /// True if the call succeeds. `None` if the client gives up.
     async fn make(&self, kv: &mut KvClient<Connection>, timeout: Duration) -> Option<bool> {
         let keys = if self.load == Load::Writes { 10 } else { 30 };
@@ -116,8 +123,7 @@ async fn beside_holders(scene: &Scene, work: impl Future<Output = ()>) {
 }
 
 async fn answers_per_sec(scene: &Scene, calls: &Calls, clients: u64, timeout: Duration, lasts: Duration) -> f64 {
-    let machines: Vec<MachineId> = if calls.load == Load::Writes { scene.voters().collect() } else { vec![1] };
-    let connections = join_all(machines.iter().map(|machine| scene.kv(*machine))).await;
+    let connections = calls.connect(scene).await;
     let answers = Cell::new(0_u32);
     let client = async |number: u64| {
         let mut kv = connections[number as usize % connections.len()].clone();

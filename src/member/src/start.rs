@@ -97,6 +97,9 @@ pub async fn start(
     };
     let hasher = Hasher::new(&core.rt, core.reader.clone(), core.metrics.keys.clone());
     Box::pin(belonging::check(&core, &record, &members, &hasher)).await?;
+    if store.last_request().is_none() {
+        Box::pin(belonging::compare_database(&core, &hasher)).await?;
+    }
     check_promises(&core, (node.status().term.0, wal.last_index().0), &flush_worker).await?;
     compare_with_others(&core, &hasher).await?;
 

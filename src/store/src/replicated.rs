@@ -11,7 +11,7 @@ use quorate_types::{LeaseId, MemberId, Revision};
 
 use crate::Store;
 use crate::auth::Auth;
-use crate::error::StoreError;
+use crate::error::{ReadError, StoreError};
 use crate::lease::{Grant, LeaseSnapshot};
 use crate::membership::{Member, Membership};
 use crate::mvcc::index::KeyRange;
@@ -70,15 +70,20 @@ impl View {
     /// members that have applied the same entries. Reads and verifies all v2 keys.
     #[doc(hidden)]
     pub fn hash_beside_kv(&self) -> Result<u32, StoreError> {
-        let leases = self.leases().into_iter().map(|(id, grant)| [id.0, grant.ttl_secs].map(i64::cast_unsigned));
         let alarms = self.alarms().iter().map(|alarm| [alarm.member_id, alarm.alarm.cast_unsigned().into()]);
         let members = self.members().iter().map(|member| [member.id.0, member.is_learner.into()]);
-        let hash = crc32c::crc32c_append(self.v2().hash()?, &self.auth().encode());
-        Ok(leases
-            .chain(alarms)
-            .chain(members)
-            .flatten()
-            .fold(hash, |hash, number| crc32c::crc32c_append(hash, &number.to_be_bytes())))
+        Ok(add_numbers(self.hash_of_other_data()?, alarms.chain(members)))
+    }
+
+    /// A hash of all that clients have stored, without members and alarms. Reads all rows.
+    #[doc(hidden)]
+    pub fn hash_of_data(&self) -> Result<u64, ReadError> {
+        Ok(u64::from(self.hash_kv(Revision(0))?.hash) << 32 | u64::from(self.hash_of_other_data()?))
+    }
+
+    fn hash_of_other_data(&self) -> Result<u32, StoreError> {
+        let leases = self.leases().into_iter().map(|(id, grant)| [id.0, grant.ttl_secs].map(i64::cast_unsigned));
+        Ok(add_numbers(crc32c::crc32c_append(self.v2().hash()?, &self.auth().encode()), leases))
     }
 
     /// The state of this view. Each lease has the keys that name it. Walks through all keys.
@@ -101,6 +106,10 @@ impl View {
             ..of_members(self.membership(), self.conf_state())
         }
     }
+}
+
+fn add_numbers(hash: u32, pairs: impl Iterator<Item = [u64; 2]>) -> u32 {
+    pairs.flatten().fold(hash, |hash, number| crc32c::crc32c_append(hash, &number.to_be_bytes()))
 }
 
 fn leases(all: &LeaseSnapshot, mut keys: impl FnMut(LeaseId) -> Vec<Bytes>) -> Vec<(LeaseId, Grant, Vec<Bytes>)> {

@@ -16,6 +16,8 @@ pub struct History {
     origin: u64,
     /// What that began with: a revision, the founders' volumes, or [`UPGRADED`].
     base: u64,
+    /// A hash of the data that it began with. Two snapshots can have the same revision.
+    content: u64,
     /// The id of the last bootstrap, restore or forced start.
     id: u64,
     parent: u64,
@@ -48,10 +50,22 @@ impl TermSpan {
     }
 }
 
+fn differ(own: u64, theirs: u64) -> bool {
+    own != 0 && theirs != 0 && own != theirs
+}
+
 impl History {
     /// The history of a bootstrap or a restore at `revision`, whose log ends at `last`. `parent` is the restored history.
     pub fn begin(revision: i64, last: u64, parent: u64) -> Self {
         Self { base: revision.cast_unsigned(), parent, draws_at: last + 1, ..Self::default() }
+    }
+
+    /// Notes the hash of the data with which a bootstrap or a restore has begun; 0 if it is unknown.
+    #[must_use]
+    pub fn with_content(mut self, content: u64) -> Self {
+        // The text has the hash in the group of term 1.
+        self.reach(1, 1);
+        Self { content, ..self }
     }
 
     /// Notes the random numbers of the volumes with which `--auto-join` has bootstrapped. Release 0.3.0 records them too, so
@@ -62,10 +76,11 @@ impl History {
         }
     }
 
-    /// False if this log has certainly begun with another revision.
-    pub fn may_begin_with(&self, revision: i64) -> bool {
+    /// False if this log has certainly begun with another revision or other data.
+    pub fn may_begin_with(&self, revision: i64, content: u64) -> bool {
         // With the top bit set, `base` is no revision.
-        self.base == 0 || revision == self.base.cast_signed().max(1)
+        let is_revision = [0, UPGRADED].contains(&self.base) || revision == self.base.cast_signed().max(1);
+        is_revision && !differ(self.content, content)
     }
 
     /// Begins a child of this history after the entry `last`, for a forced start.
@@ -167,8 +182,8 @@ impl History {
 
     /// True if the two have certainly begun with different bootstraps or restores.
     pub fn is_unrelated_to(&self, other: &Self) -> bool {
-        let differ = |own: u64, theirs: u64| own != 0 && theirs != 0 && own != theirs;
-        (differ(self.origin, other.origin) || differ(self.base, other.base)) && self.common_end(other).is_none()
+        (differ(self.origin, other.origin) || differ(self.base, other.base) || differ(self.content, other.content))
+            && self.common_end(other).is_none()
     }
 
     /// The index up to which a common request proves that both logs are equal.
@@ -195,7 +210,8 @@ impl History {
         // The lower origin wins, in case that two members have named an upgraded log at once.
         let is_better = if self.id == 0 { other.id != self.parent } else { other.origin < self.origin };
         if other.id != 0 && is_better {
-            *self = Self { terms: std::mem::take(&mut self.terms), ..*other };
+            let content = if other.content == 0 { self.content } else { other.content };
+            *self = Self { terms: std::mem::take(&mut self.terms), content, ..*other };
         }
     }
 
@@ -222,7 +238,8 @@ impl History {
     /// The text for files and peers; see docs/format.md.
     pub fn encode(&self) -> String {
         let spans = self.terms.iter().map(|span| {
-            let (index, id) = span.request.unwrap_or_default();
+            // Term 1 has no request, and older programs ignore an index without an id.
+            let (index, id) = span.request.unwrap_or((if span.term == 1 { self.content } else { 0 }, 0));
             [span.term, span.first, span.last, index, id]
         });
         let groups = [[self.origin, self.base, self.id, self.parent, self.draws_at]].into_iter().chain(spans);
@@ -244,9 +261,11 @@ impl History {
                 request: (id != 0).then_some((index, id)),
             })
         };
-        let terms = groups.take(TERMS_MAX + 1).map(|group| span(group?)).collect::<Option<Vec<_>>>()?;
+        let groups = groups.take(TERMS_MAX + 1).collect::<Option<Vec<_>>>()?;
+        let content = if let Some(&[1, _, _, content, 0]) = groups.first() { content } else { 0 };
+        let terms = groups.into_iter().map(span).collect::<Option<Vec<_>>>()?;
         let is_valid = terms.len() <= TERMS_MAX && terms.is_sorted_by(|a, b| a.term < b.term);
-        is_valid.then_some(Self { origin, base, id, parent, draws_at, terms })
+        is_valid.then_some(Self { origin, base, content, id, parent, draws_at, terms })
     }
 }
 
@@ -340,10 +359,19 @@ mod tests {
     fn a_log_knows_the_revision_with_which_it_began() {
         let mut with_founders = newborn(1);
         with_founders.note_founders(&[7]);
-        let fitting = |log: &History| [1, 7, 40].map(|revision| log.may_begin_with(revision));
+        let fitting = |log: &History| [1, 7, 40].map(|revision| log.may_begin_with(revision, 0));
         assert_eq!(fitting(&newborn(40)), [false, false, true]);
         assert_eq!(fitting(&with_founders), [true, false, false]);
         assert_eq!(fitting(&History::default()), [true; 3]);
+    }
+
+    #[test]
+    fn restores_of_equal_revisions_conflict_unless_their_data_are_equal_or_unknown() {
+        let restored = |content| newborn(40).with_content(content);
+        let running = with_term(&restored(7), 2, 100, 5);
+        assert_conflict(&running, &restored(8));
+        assert!(running.contains(&restored(7)) && running.contains(&restored(0)));
+        assert_eq!([7, 8, 0].map(|content| running.may_begin_with(40, content)), [true, false, true]);
     }
 
     #[test]

@@ -38,6 +38,8 @@ enum Mishap {
     Cloned,
     Forced,
     Restored,
+    /// One member is restored from an older backup than the others, at the same revision.
+    RestoredApart,
 }
 
 /// Plays the volumes run of the world's seed.
@@ -60,6 +62,7 @@ pub async fn play(world: &Arc<World>) -> Verdict {
             *dice.pick(&[Late, Late, Lost, Swapped, RolledBack, RolledBack, DatabasesVanish, Cloned, Forced, Restored]);
         let mishap = if is_last && world.dice("without a WAL").percent(15) { LateWithoutWal } else { mishap };
         let mishap = if !is_last && world.dice("another database").percent(12) { OtherDatabase } else { mishap };
+        let mishap = if !is_last && world.dice("two backups").percent(8) { RestoredApart } else { mishap };
         let mut hosts = HOSTS;
         hosts.rotate_left(dice.below(3) as usize);
         let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
@@ -187,7 +190,16 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             struck.iter().for_each(|host| force(site, *host));
             Ok(false)
         }
-        Mishap::Restored => restore(site, struck, backup).await.map(|()| count == HOSTS.len()),
+        Mishap::Restored => restore(site, struck, backup, "").await.map(|()| count == HOSTS.len()),
+        Mishap::RestoredApart => {
+            let newer = site.back_up().await?;
+            for (hosts, backup) in [(&hosts[1..], &newer[..]), (&hosts[..1], backup)] {
+                // Each write has made one revision.
+                let bump = 1_000_000 - ledger::Writes::from_iter(ledger::writes_in(backup)).len();
+                restore(site, hosts, backup, &format!(" --mark-compacted --bump-revision {bump}")).await?;
+            }
+            Ok(false)
+        }
     }
 }
 
@@ -198,7 +210,7 @@ fn force(site: &mut Site, host: usize) {
 }
 
 /// Restores `hosts` with the ids that they had at the beginning.
-async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8]) -> Verdict {
+async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8], flags: &str) -> Verdict {
     let cluster = HOSTS.map(|host| format!("m{}={}", host + 1, url(host, PEER_PORT))).join(",");
     for host in hosts {
         site.mount(*host, None)?;
@@ -208,7 +220,7 @@ async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8]) -> Verdict {
             .expect("a healthy disk");
         let command = format!(
             "snapshot restore /backup.db --skip-hash-check --data-dir {} --name {} --initial-cluster {cluster} \
-             --initial-advertise-peer-urls {}",
+             --initial-advertise-peer-urls {}{flags}",
             config.data_dir.display(),
             config.name,
             url(*host, PEER_PORT)
@@ -234,6 +246,6 @@ async fn recover(site: &mut Site, backup: &[u8]) -> Verdict {
             return demand(site.settles(&HOSTS, HEALS_SECS).await?, "nobody joins the forced member");
         }
     }
-    restore(site, &HOSTS, backup).await?;
+    restore(site, &HOSTS, backup, "").await?;
     demand(site.settles(&HOSTS, HEALS_SECS).await?, "the restored cluster does not serve")
 }

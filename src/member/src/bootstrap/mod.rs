@@ -180,7 +180,7 @@ fn found_cluster(
     tell_start(config, own, cluster_id);
     let hard_state = batch.hard_state.unwrap_or_default();
     let log = RecoveredLog { wal, base: EntryId::default(), entries: batch.entries, hard_state };
-    let history = History::begin(store.revision().0, hard_state.commit(), 0);
+    let history = History::begin(store.revision().0, hard_state.commit(), 0).with_content(content(&store));
     Ok(MemberData { history, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
 }
 
@@ -288,6 +288,28 @@ impl StoppedMember {
         ))
     }
 
+    /// The history in the member's file; empty if there is none.
+    #[doc(hidden)]
+    pub fn saved_history(&self, rt: &Rt, config: &MemberConfig) -> std::io::Result<History> {
+        let saved = history_file::read(rt, config)?.filter(|(of, _)| *of == (self.id, self.cluster_id));
+        Ok(saved.map(|(_, history)| history).unwrap_or_default())
+    }
+
+    /// Why the database is not a state of this log, although it may end in the right term.
+    #[doc(hidden)]
+    pub fn foreign_database(&self, saved: &History) -> Option<String> {
+        let (store, revision) = (&self.store, self.store.revision());
+        // A database that was just bootstrapped or restored has no request yet.
+        if store.applied().1.0 == 1 && saved.id() != 0 && !saved.may_begin_with(revision.0, content(store)) {
+            return Some(format!(
+                "it was bootstrapped or restored at revision {revision}, and the WAL's cluster began with other data"
+            ));
+        }
+        let (index, id) = store.last_request()?;
+        let entry = self.entries.iter().find(|entry| entry.index() == index.0)?;
+        (history::request_id(entry) != id).then(|| format!("they have different requests at index {index}"))
+    }
+
     /// The last entry of the log.
     pub fn last_index(&self) -> LogIndex {
         LogIndex(self.entries.last().and_then(|entry| entry.index).unwrap_or(self.base.index))
@@ -348,13 +370,13 @@ fn restart(rt: &Rt, config: &MemberConfig, lock: Box<dyn FileLock>) -> Result<Me
 fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Result<History, StartError> {
     let (owner, path) = ((found.id, found.cluster_id), history_file::path(config));
     let io = |source| DataDirError::Io { path: path.clone(), source };
-    let saved = history_file::read(rt, config).map_err(io)?.filter(|(of, _)| *of == owner);
-    let saved = saved.map(|(_, history)| history).unwrap_or_default();
+    let saved = found.saved_history(rt, config).map_err(io)?;
     let (applied, last) = (found.store.applied(), found.last_index().0);
     let commit = found.hard_state.commit().max(applied.0.0);
     // Only a bootstrap or a restore writes term 1, whichever tool has made it.
     let mut history = if found.hard_state.term() == 1 && commit == last && last > 0 {
         History::begin(found.store.revision().0, last, if saved.id() == 0 { saved.parent() } else { 0 })
+            .with_content(content(&found.store))
     } else {
         saved.up_to(if config.force_new_cluster { commit } else { last })
     };
@@ -378,29 +400,17 @@ fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Res
     })?;
     let mut of_database = History::default();
     of_database.reach(applied.0.0, applied.1.0);
-    let why = history.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| foreign_database(found, &saved));
+    let why = history.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| found.foreign_database(&saved));
     if let Some(why) = why.filter(|_| !bug!("wal-replayed-onto-another-database")) {
-        let what = format!(
-            "this is another database than that of the WAL: {why}. If a file was copied onto member/snap/db, move both \
-             names out of the directory, and peers repair the database. To use that file's data instead, also move \
-             `member` away, and run `quorateutl snapshot restore FILE --skip-hash-check`"
-        );
-        return Err(StartError::Mismatch { path: config.database_path(), what });
+        return Err(StartError::other_database(config, &why));
     }
     history.adopt(&of_database);
     Ok(history)
 }
 
-/// Why the database is not a state of this log, although it may end in the right term.
-fn foreign_database(found: &StoppedMember, saved: &History) -> Option<String> {
-    let (store, revision) = (&found.store, found.store.revision());
-    // A database that was just bootstrapped or restored has no request yet.
-    if store.applied().1.0 == 1 && saved.id() != 0 && !saved.may_begin_with(revision.0) {
-        return Some(format!("it was bootstrapped or restored at revision {revision}, and the WAL's cluster was not"));
-    }
-    let (index, id) = store.last_request()?;
-    let entry = found.entries.iter().find(|entry| entry.index() == index.0)?;
-    (history::request_id(entry) != id).then(|| format!("they have different requests at index {index}"))
+/// The hash of a database that was just bootstrapped or restored. It is 0 for a damaged one, which is left to the repair.
+fn content(store: &Store) -> u64 {
+    store.reader().view().hash_of_data().ok().filter(|_| !bug!("restores-told-by-their-revision")).unwrap_or(0)
 }
 
 /// The log, with its content. `base` is the position before the first of `entries`.

@@ -32,6 +32,27 @@ pub async fn check(core: &Core, record: &Record, members: &[StoredMember], hashe
     what.map_or(Ok(()), |what| Err(StartError::Mismatch { path: core.config.data_dir.clone(), what }))
 }
 
+/// Fails if serving peers of this member's history have other data. It is for a database that names no request, such as
+/// that of a conversion, because the WAL cannot vouch for it.
+pub async fn compare_database(core: &Core, hasher: &Hasher) -> Result<(), StartError> {
+    let (own, view, limit) = (core.history.get(), core.reader.view(), core.config.election_timeout() / 2);
+    if own.id() == 0 || view.revision() <= Revision(1) || core.config.force_new_cluster {
+        return Ok(());
+    }
+    let urls = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().flat_map(|peer| peer.urls));
+    let running = wire::running(&core.rt, &urls, limit).await;
+    let are_all_related =
+        running.iter().filter_map(|(_, its)| its.history()).all(|theirs| own.conflict(&theirs).is_none());
+    if !are_all_related || running.iter().all(|(_, its)| its.serves_with.is_empty()) {
+        return Ok(());
+    }
+    // Damage is left to the repair.
+    let Ok(hash) = hasher.hash_kv(Revision(0)).await else { return Ok(()) };
+    let compared =
+        initial_check(&core.rt, (core.own, core.cluster_id), &view, hasher, &hash, core.config.request_timeout()).await;
+    compared.map_err(|_| StartError::other_database(&core.config, "the peers have other data at its revision"))
+}
+
 /// A directory of release 0.3.0 may have lost the start of its WAL, and with it all that tells it from a later bootstrap. So its
 /// data are compared with peers that have an id and no request in common with it.
 async fn beside_a_later_bootstrap(core: &Core, hasher: &Hasher) -> Option<String> {

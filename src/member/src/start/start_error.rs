@@ -103,6 +103,16 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// Refuses a database that is not a state of the WAL beside it.
+    pub(crate) fn other_database(config: &crate::config::MemberConfig, why: &str) -> Self {
+        let what = format!(
+            "this is another database than that of the WAL: {why}. If a file was copied onto member/snap/db, move both \
+             names out of the directory, and peers repair the database. To use that file's data instead, also move \
+             `member` away, and run `quorateutl snapshot restore FILE --skip-hash-check`"
+        );
+        Self::Mismatch { path: config.database_path(), what }
+    }
+
     /// Refuses an empty directory for the member `id`, which has been running before.
     pub(crate) fn already_bootstrapped(id: MemberId) -> Self {
         Self::AlreadyBootstrapped { id }

@@ -263,7 +263,8 @@ impl Assembler {
             }
             if consistent_index > last_kept {
                 return Err(end.damaged(format!(
-                    "the log ends here with entry {last_kept}, but the database holds entries up to {consistent_index}"
+                    "the log ends here with entry {last_kept}, but the database holds entries up to {consistent_index}. If \
+                     a file was copied onto the database, keep the log, and put the member's own database back"
                 )));
             }
             if self.hard_state.commit() > last_kept.0 {

@@ -13,7 +13,7 @@ use crate::stopped::{self, ClaimedMember};
 use crate::{files, progress};
 
 /// The suffixes of the files that are copied. Other files are temporary.
-const COPIED: [&str; 2] = [".redb", ".wal"];
+const COPIED: [&str; 3] = [".redb", ".wal", ".history"];
 
 /// Copies the member.
 pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outcome {
@@ -21,7 +21,8 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     let data_dir = &from.data_dir;
     offline::check_finished(rt, from)?;
     let mut copies = Vec::new();
-    for (dir, new_dir) in [(from.snap_dir(), new_config.snap_dir()), (from.wal_path(), new_config.wal_path())] {
+    let dirs = |config: &MemberConfig| [config.snap_dir(), config.wal_path(), config.member_dir()];
+    for (dir, new_dir) in dirs(from).into_iter().zip(dirs(new_config)) {
         for name in rt.list_dir(&dir).map_err(Failure::io("open", &dir))? {
             if COPIED.iter().any(|end| name.ends_with(end)) {
                 let file = dir.join(&name);
@@ -49,7 +50,7 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     for (file, copy, _) in &copies {
         files::copy(rt, file, copy, |bytes| bar.inc(bytes))?;
     }
-    for dir in [new_config.snap_dir(), wal] {
+    for dir in dirs(new_config) {
         files::sync_dir(rt, &dir)?;
     }
     stopped::copy_disk_alarm(rt, &from.member_dir(), &new_config.member_dir())?;

@@ -93,7 +93,7 @@ pub async fn examine(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patienc
     }
     log(&above, &config, &mut findings);
     match StoppedMember::open(&above, &config) {
-        Ok(member) => agreement(&member, &config, &mut findings),
+        Ok(member) => agreement(&above, &member, &config, &mut findings),
         Err(error) => findings.add(error.to_string()),
     }
     let database = config.database_path();
@@ -168,7 +168,7 @@ fn is_readable(entry: &Entry) -> bool {
 }
 
 /// Compares the log with the database.
-fn agreement(member: &StoppedMember, config: &MemberConfig, findings: &mut CheckReport) {
+fn agreement(rt: &Rt, member: &StoppedMember, config: &MemberConfig, findings: &mut CheckReport) {
     let view = member.store.reader().view();
     let (applied, applied_term) = view.applied();
     findings.summary.push(format!("member {} of cluster {}", member.id, member.cluster_id));
@@ -192,6 +192,8 @@ fn agreement(member: &StoppedMember, config: &MemberConfig, findings: &mut Check
         fault(format!(
             "entry {applied} has term {term}, and the database says {applied_term}: log and database belong to different members"
         ));
+    } else if let Some(why) = member.foreign_database(&member.saved_history(rt, config).unwrap_or_default()) {
+        fault(format!("log and database belong to different members: {why}"));
     }
     if member.hard_state.term() < applied_term.0 {
         fault(format!(
