@@ -8,6 +8,8 @@ const OF_CROWDS: &[&str] = &[
     "answer-outlives-its-rows",
     "no-share-for-modest-answers",
     "waiting-requests-fill-the-window",
+    "memory-given-in-order",
+    "bursts-enter-the-log-whole",
     "large-answers-all-at-once",
     "slow-reader-keeps-its-turn",
     "work-begun-too-late",
@@ -28,7 +30,7 @@ fn the_same_seed_gives_the_same_exam() {
 #[test]
 fn exams_find_their_seeded_bugs() {
     for bug in bugs::ALL.iter().filter(|bug| bug.checker == EXAM) {
-        // A seed plays only one of the six parts of `crowds`.
+        // A seed plays only one of the seven parts of `crowds`.
         let (names, seeds): (&[_], _) = match OF_CROWDS.contains(&bug.name) {
             true => (&["crowds"], 800),
             false => (&["limits", "outage", "top", "corruption"], 200),

@@ -25,12 +25,13 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     let mut bench = Bench::new(world, 1);
     bench.configure(|settings| (settings.config.inflight_bytes_max, settings.config.cache_bytes) = (4 << 20, 64 << 10));
     bench.found().await?;
-    match bench.dice.below(6) {
+    match bench.dice.below(7) {
         0 => read_slowly(&mut bench).await,
         1 => fill_the_budget(&mut bench).await,
         2 => list_together(&mut bench).await,
         3 => read_a_large_directory(&bench).await,
         4 => put_together(&mut bench).await,
+        5 => write_in_a_burst(&mut bench).await,
         _ => want_previous_values(&mut bench).await,
     }
 }
@@ -96,13 +97,44 @@ async fn fill_the_budget(bench: &mut Bench) -> Verdict {
     took("a get beside lists that wait for memory", began, 0..=200)
 }
 
-/// The puts of one connection need several times the budget. Those that wait for memory do not stop those that have it.
+/// The puts of one connection need several times the budget. Those that wait for memory do not stop those that have it,
+/// and another client's put passes them.
 async fn put_together(bench: &mut Bench) -> Verdict {
     let (examiner, value) = (bench.examiner(0), Bytes::from(vec![7; 500 << 10]));
     examiner.ask(Method::Status, &json!({})).await?;
     let put = encoded(&pb::PutRequest { key: "k".into(), value, ..Default::default() });
-    try_join_all((0..40).map(|_| examiner.answer(Method::Put, put.clone()))).await?;
-    Ok(())
+    let answered = Cell::new(0);
+    let flood = (0..40)
+        .map(|_| async { examiner.answer(Method::Put, put.clone()).await.map(|_| answered.update(|it| it + 1)) });
+    let passing = async {
+        while answered.get() == 0 {
+            wait(1).await;
+        }
+        bench.examiner(0).answer(Method::Put, put.clone()).await.map(|_| answered.get())
+    };
+    let (_, before) = quorate_runtime::try_join!(try_join_all(flood), passing)?;
+    demand(before < 36, &format!("another client's put has waited for {before} of 40 puts"))
+}
+
+/// Hundreds of slow transactions come at once. Most of them wait in front of the log, so another client's put passes them.
+async fn write_in_a_burst(bench: &mut Bench) -> Verdict {
+    fill(bench, 130, 2 << 10).await?;
+    slow_down_reads(bench);
+    let (examiner, answered) = (bench.examiner(0), Cell::new(0));
+    let slow = async |number: usize| {
+        let [key, end] = [0, 10].map(|more| base64(format!("k{:03}", number % 13 * 10 + more)));
+        let compare =
+            json!({"key": key, "range_end": end, "target": "VALUE", "result": "NOT_EQUAL", "value": base64("v")});
+        let txn = json!({"compare": [compare], "success": [{"request_put": {"key": base64("slow")}}]});
+        _ = examiner.ask(Method::Txn, &txn).await;
+        answered.update(|it| it + 1);
+    };
+    let passing = async {
+        wait(100).await;
+        bench.examiner(0).ask(Method::Put, &json!({"key": base64("a")})).await.map(|()| answered.get())
+    };
+    let before = quorate_runtime::join!(join_all((0..300).map(slow)), passing).1?;
+    demand(before < 150, &format!("a put has waited for {before} of 300 transactions"))
 }
 
 /// More clients list than the disk can serve.

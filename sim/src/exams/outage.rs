@@ -20,10 +20,45 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     let mut bench = Bench::new(world, 3);
     bench.found().await?;
     let ranked = bench.by_rank().await?;
+    if world.dice("out of touch").percent(40) {
+        return Box::pin(fall_out_of_touch(&mut bench, ranked[0], ranked[1])).await;
+    }
     Box::pin(stop_the_leader(&mut bench, ranked[0], ranked[1])).await?;
     let last = ranked[1 + bench.dice.below(2) as usize];
     let other = ranked[1] + ranked[2] - last;
     Box::pin(lose_the_quorum(&mut bench, last, other)).await
+}
+
+/// A follower that is not heard gets only heartbeats. It must not keep its clients waiting, nor after a restart in a partition.
+async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) -> Verdict {
+    let (key, watch) = (json!({"key": base64("a")}), json!({"create_request": {"key": base64("a")}}));
+    let (world, own) = (Arc::clone(&bench.world), follower as u64 + 1);
+    let others = || (1..=3).filter(|other| *other != own);
+    let mut watcher = bench.examiner(follower).begin(Method::Watch, &watch).await?;
+    watcher.more().await?;
+    others().for_each(|other| world.net.cut(own, other));
+    // More appends than a leader sends without an answer.
+    let examiner = bench.examiner(leader);
+    for _ in 0..300 {
+        examiner.ask(Method::Put, &json!({"key": base64("b")})).await?;
+    }
+    examiner.ask(Method::Put, &key).await?;
+    demand(
+        within(Duration::from_secs(9), watcher.next()).await.is_some(),
+        "a watch stays silent at a follower that is not heard",
+    )?;
+
+    others().for_each(|other| world.net.cut(other, own));
+    bench.stop(follower).await?;
+    bench.launch(follower);
+    wait(3000).await;
+    let of_go = bench.examiner(follower).with("client-api-version", "3.7");
+    let put = within(Duration::from_secs(3), of_go.ask(Method::Put, &key)).await;
+    let is_sent_on = put.is_some_and(|put| put.is_err_and(|why| why.contains("no connection available")));
+    demand(is_sent_on, "a Go client's put waits at a member that has restarted in a partition")?;
+    let watching = async { of_go.begin(Method::Watch, &watch).await?.more().await };
+    let ended = within(Duration::from_secs(9), watching).await;
+    demand(ended.is_some_and(|it| it.is_err()), "a watch waits at a member that has restarted in a partition")
 }
 
 /// A leader that gets SIGTERM hands over at once, and ends the calls that would wait for ever.

@@ -2,6 +2,7 @@
 
 pub(crate) mod arrival;
 pub(crate) mod elements;
+pub(crate) mod intake;
 pub(crate) mod large_answer;
 pub(crate) mod memory_budget;
 pub(crate) mod pace;

@@ -74,7 +74,7 @@ pub const AUTHORITIES: &str = "http2";
 ///
 /// The HTTP/2 library (h2) also counts 256 bytes for each small frame that is not read yet, and ends the connection if
 /// the sum exceeds half of its window. These sizes let many thousand watches or renewals arrive at once.
-fn windows(budget_bytes: Option<usize>) -> (u32, u32) {
+pub(crate) fn windows(budget_bytes: Option<usize>) -> (u32, u32) {
     let (least, most) = STREAM_WINDOW_BYTES;
     let Some(budget_bytes) = budget_bytes.filter(|_| !bug!("waiting-requests-fill-the-window")) else {
         return (most as u32, 8 * most as u32);

@@ -20,7 +20,7 @@ use crate::body::ApiBody;
 use crate::calls::call::{ResponseFuture, now};
 use crate::calls::method::Method;
 use crate::calls::request_body::RequestBody;
-use crate::calls::{admission, dispatch};
+use crate::calls::{admission, dispatch, elsewhere};
 use crate::grpc::respond;
 use crate::pages::{response, router};
 use crate::services::concurrency::queued_key;
@@ -114,12 +114,14 @@ impl ApiService {
         if admission::wants_leader(request.headers()) && self.api.member.raft_status().leader.is_none() {
             return now(refusal(Error::NoLeader));
         }
-        let service = self.clone();
+        let (service, method) = (self.clone(), Method::from_path(request.uri().path()).filter(|_| is_grpc));
+        let is_of_go = request.headers().contains_key(admission::CLIENT_API_VERSION);
         Box::pin(async move {
             select! {
                 biased;
                 () = service.api.member.ready() => {}
                 () = service.api.stopped() => {}
+                status = elsewhere::when_held_in_vain(&service.api, method, is_of_go) => return Ok(respond::refuse(status)),
             }
             if service.api.member.is_ready() { service.answer(request).await } else { Ok(refusal(Error::Stopped)) }
         })

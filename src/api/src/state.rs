@@ -27,6 +27,7 @@ use crate::calls::leader_watch::{LeaderLost, LeaderWatch};
 use crate::calls::method::Method;
 use crate::errors;
 use crate::limits::elements;
+use crate::limits::intake::Intake;
 use crate::limits::memory_budget::MemoryBudget;
 use crate::limits::turns::Turns;
 use crate::metrics::Metrics;
@@ -189,7 +190,9 @@ impl Api {
         let budget =
             || MemoryBudget::new(Rt::clone(&rt), member.config().inflight_bytes_max, member.config().request_timeout());
         let top = Arc::new(Viewers::new(&rt));
-        let (requests, answers, streams) = (budget(), budget(), budget());
+        let window_bytes = crate::server::windows(Some(member.config().inflight_bytes_max)).0 as usize;
+        let intake = member.config().memory_limit_bytes.map(|limit_bytes| Intake::new(limit_bytes, window_bytes));
+        let (requests, answers, streams) = (budget().with_intake(intake), budget(), budget());
         let server = ApiState {
             started: rt.wall_now(),
             turns: Turns::new(&rt),

@@ -498,8 +498,8 @@ impl Node {
         }
         let work = ReadyWork {
             number: ready.number(),
-            messages: from_raft(ready.take_messages()),
-            messages_when_durable: from_raft(ready.take_persisted_messages()),
+            messages: from_raft(ready.take_messages(), self.raw.raft.raft_log.committed),
+            messages_when_durable: from_raft(ready.take_persisted_messages(), self.raw.raft.raft_log.committed),
             snapshot: snapshot.as_ref().map(wire::snapshot_from_raft),
             hard_state: hard_state.as_ref().map(wire::hard_state_from_raft),
             entries: new_entries.iter().map(wire::entry_from_raft).collect(),
@@ -774,8 +774,16 @@ fn is_change(entry: &Entry) -> bool {
     matches!(entry.get_entry_type(), EntryType::EntryConfChange | EntryType::EntryConfChangeV2)
 }
 
-fn from_raft(messages: Vec<Message>) -> Vec<raftpb::Message> {
-    messages.into_iter().map(wire::message_from_raft).collect()
+/// A heartbeat commits only what its follower has confirmed. If more is `committed`, its unused `index` says so, and the
+/// follower knows that it is behind.
+fn from_raft(messages: Vec<Message>, committed: u64) -> Vec<raftpb::Message> {
+    let translate = |mut message: Message| {
+        if message.get_msg_type() == MessageType::MsgHeartbeat && message.commit < committed {
+            message.index = committed;
+        }
+        wire::message_from_raft(message)
+    };
+    messages.into_iter().map(translate).collect()
 }
 
 fn committed(entry: Entry) -> Committed {

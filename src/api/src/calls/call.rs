@@ -85,7 +85,7 @@ where
         // Pinned here, or `in_time` would have a second copy of it.
         let answering = pin!(async {
             let AdmittedCall { request, encoded, metered, reservation } =
-                receive_and_admit(&api, method, request, learner_may).await?;
+                receive_and_admit(&api, method, &remote, request, learner_may).await?;
             // These calls may wait for days, and must not keep other requests waiting.
             let _reservation = (!matches!(method, Method::Lock | Method::Campaign)).then_some(reservation);
             // If the deadline passes, `metered` and `logged` are dropped. Then they record that the call was given up.
@@ -175,7 +175,7 @@ where
         let api = api.for_call(request.headers());
         let wants_leader = admission::wants_leader(request.headers());
         let admitted =
-            deadline::in_time(deadline.as_ref(), receive_and_admit(&api, method, request, learner_may)).await;
+            deadline::in_time(deadline.as_ref(), receive_and_admit(&api, method, &remote, request, learner_may)).await;
         let AdmittedCall { request, encoded, metered, .. } =
             match admitted.unwrap_or_else(|| Err(deadline::time_is_over())) {
                 Ok(admitted) => admitted,
@@ -237,6 +237,7 @@ struct AdmittedCall<Q> {
 async fn receive_and_admit<Q>(
     api: &Api,
     method: Method,
+    remote: &ClientAddress,
     request: Request<RequestBody>,
     learner_may: fn(&Q) -> bool,
 ) -> Result<AdmittedCall<Q>, Status>
@@ -245,7 +246,8 @@ where
 {
     let (parts, body) = request.into_parts();
     let encoding = Encoding::of(&parts.headers)?;
-    let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests).await?;
+    let asker = Asker { deadline: None, remote: remote.clone() };
+    let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests, &asker).await?;
     elements::check(method, &message, api.elements_max)?;
     let request: Q = frame::decode(message.clone())?;
     let mut metered = api.metrics.begin(method, &parts.headers, message.len());

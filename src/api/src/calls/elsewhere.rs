@@ -37,6 +37,20 @@ pub async fn refusal(api: &Api, method: Method, headers: &HeaderMap, request: &[
     api.member.is_out_of_touch().then(|| Status::unavailable(NOT_SENT))
 }
 
+/// Completes with the refusal of a gRPC call that waits for this member to become ready, once it is better made elsewhere.
+pub async fn when_held_in_vain(api: &Api, method: Option<Method>, is_of_go: bool) -> Status {
+    match method.filter(|_| !bug!("calls-held-at-a-cut-off-member")) {
+        Some(Method::Watch | Method::LeaseKeepAlive | Method::Observe) => when_stale(api).await,
+        Some(method) if is_of_go && (method == Method::Txn || needs_quorum(method, &[])) => loop {
+            api.rt.sleep(PAUSE).await;
+            if api.member.is_out_of_touch() {
+                return Status::unavailable(NOT_SENT);
+            }
+        },
+        _ => std::future::pending().await,
+    }
+}
+
 /// Completes with the error for a call that waits for commits, once this member cannot deliver them.
 pub async fn when_stale(api: &Api) -> Status {
     if bug!("streams-stay-at-a-stale-member") {

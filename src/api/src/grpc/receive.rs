@@ -15,6 +15,7 @@ use super::compression::{Decompression, Encoding};
 use super::frame::{PREFIX_BYTES, total_bytes};
 use crate::limits::arrival::{Arrival, next_data};
 use crate::limits::memory_budget::{MemoryBudget, Reservation};
+use crate::limits::turns::Asker;
 
 /// The most memory that is allocated when a prefix announces a message. More follows as the message arrives.
 const RESERVE_BYTES_MAX: usize = 64 << 10;
@@ -76,11 +77,12 @@ pub async fn receive<B>(
     encoding: Encoding,
     limit_bytes: usize,
     budget: &MemoryBudget,
+    asker: &Asker,
 ) -> Result<(Bytes, Reservation), Status>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
-    let (is_packed, message, reservation) = receive_as_it_is(body, limit_bytes, budget).await?;
+    let (is_packed, message, reservation) = receive_as_it_is(body, limit_bytes, budget, asker).await?;
     if is_packed {
         encoding.unpack_into(budget, reservation, message, limit_bytes).await
     } else {
@@ -93,6 +95,7 @@ async fn receive_as_it_is<B>(
     body: B,
     limit_bytes: usize,
     budget: &MemoryBudget,
+    asker: &Asker,
 ) -> Result<(bool, Bytes, Reservation), Status>
 where
     B: Body<Data = Bytes, Error: Display>,
@@ -101,7 +104,7 @@ where
         false => total,
         true => Encoding::reserved_bytes(budget, total, limit_bytes),
     };
-    let (mut body, mut arrival) = (pin!(body), Arrival::new(budget));
+    let (mut body, mut arrival) = (pin!(body), Arrival::new(budget, asker));
     let missing =
         || Status::internal("cardinality violation: received no request message from non-client-streaming RPC");
     let first = arrival.next(&mut body).await?.ok_or_else(missing)?;
@@ -150,7 +153,8 @@ mod tests {
         let frames = pieces.into_iter().map(|piece| Ok::<_, Infallible>(Frame::data(Bytes::from(piece))));
         TokioRuntime::run(1, async |rt| {
             let budget = MemoryBudget::new(rt, LIMIT, Duration::ZERO);
-            let receiving = receive(StreamBody::new(stream::iter(frames)), Encoding::Identity, LIMIT, &budget);
+            let (body, asker) = (StreamBody::new(stream::iter(frames)), Asker::default());
+            let receiving = receive(body, Encoding::Identity, LIMIT, &budget, &asker);
             receiving.now_or_never().expect("all frames are there").map(|(message, _reservation)| message)
         })
     }

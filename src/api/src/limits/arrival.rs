@@ -15,6 +15,7 @@ use tonic::Status;
 
 use crate::limits::memory_budget::{MemoryBudget, NoRoom, Reservation};
 use crate::limits::pace::Pace;
+use crate::limits::turns::Asker;
 
 /// Why a body was not received.
 #[derive(Debug, PartialEq, Eq)]
@@ -54,6 +55,7 @@ impl From<ArrivalError> for Status {
 /// A body that is being received.
 pub struct Arrival<'a> {
     budget: &'a MemoryBudget,
+    asker: &'a Asker,
     reservation: Reservation,
     /// The pace of every body, and the one for reserved memory. `None` until the body has to be waited for, because
     /// most bodies are there at once.
@@ -61,8 +63,8 @@ pub struct Arrival<'a> {
 }
 
 impl<'a> Arrival<'a> {
-    pub fn new(budget: &'a MemoryBudget) -> Self {
-        Self { budget, reservation: Reservation::default(), paces: None }
+    pub fn new(budget: &'a MemoryBudget, asker: &'a Asker) -> Self {
+        Self { budget, asker, reservation: Reservation::default(), paces: None }
     }
 
     /// The next data of the body. `None` at its end.
@@ -102,8 +104,14 @@ impl<'a> Arrival<'a> {
     /// instead of letting all of them grow a little.
     pub async fn reserve(&mut self, came_bytes: usize, total_bytes: usize) -> Result<(), ArrivalError> {
         let came_bytes = if bug!("memory-reserved-for-announced-bytes") { total_bytes } else { came_bytes };
-        if !self.budget.try_grow(&mut self.reservation, came_bytes) {
-            Box::pin(self.budget.grow(&mut self.reservation, total_bytes)).await.map_err(|_| ArrivalError::NoRoom)?;
+        let waits = !self.budget.try_grow(&mut self.reservation, came_bytes);
+        if !self.budget.take_in(&mut self.reservation, came_bytes, total_bytes, waits) {
+            return Err(ArrivalError::NoRoom);
+        }
+        if waits {
+            Box::pin(self.budget.grow(&mut self.reservation, self.asker.ticket(total_bytes)))
+                .await
+                .map_err(|_| ArrivalError::NoRoom)?;
             // The wait was not the client's fault.
             self.paces = None;
         }
@@ -123,7 +131,8 @@ where
 {
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let total_bytes = announced.map_or(limit_bytes, |bytes| bytes.min(limit_bytes));
-    let (mut body, mut arrival, mut joined) = (pin!(body), Arrival::new(budget), BytesMut::new());
+    let asker = Asker::default();
+    let (mut body, mut arrival, mut joined) = (pin!(body), Arrival::new(budget, &asker), BytesMut::new());
     while let Some(data) = arrival.next(&mut body).await? {
         if joined.len() + data.len() > limit_bytes {
             return Err(ArrivalError::TooLarge);

@@ -2,12 +2,13 @@
 //!
 //! A hundred clients may ask for all keys at once, or send a megabyte each. Without a limit, the member would need
 //! memory for all of that. So each large message reserves its size in a [`MemoryBudget`]; there is one for requests, one
-//! for responses and one for streams. A call that finds too little free memory waits. Waiting calls are served first come, first
-//! served, and get an error after the request timeout. Small messages are not counted.
+//! for responses and one for streams. A call that finds too little free memory waits in a [`Queue`], and gets
+//! an error after the request timeout. Small messages never wait.
 //!
 //! - *A request* reserves memory as its bytes come (`arrival`), and keeps it until the call is answered. While it waits,
 //!   flow control stops the client. Requests that hold a part of their memory could wait for each other for ever, so
 //!   one of them at a time may exceed the budget.
+//! - *Under a memory limit* small and waiting requests are counted too, in an [`Intake`]. Beyond that they are refused at once.
 //! - *A read* knows its size before it reads its rows (`listing`), and reserves only what it needs at one time. A
 //!   response that needs more than the budget reserves all of it.
 //! - *A write* that was applied must be answered. If too little becomes free, it is sent without a reservation.
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_member::{Queue, Ticket};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use quorate_runtime::{Rt, bug, mark, select, tunable};
@@ -32,6 +34,7 @@ use tonic::Status;
 
 use crate::errors::status;
 use crate::grpc::frame;
+use crate::limits::intake::{Intake, Taken};
 use crate::limits::unread::Listed;
 
 /// A message is not counted if it has at most this size, and at most the budget divided by `SMALL_PART`.
@@ -72,6 +75,9 @@ impl From<NoRoom> for Status {
 pub struct MemoryBudget {
     rt: Rt,
     free: Arc<Semaphore>,
+    /// Only the call that has this queue's one place waits for `free`.
+    line: Queue,
+    intake: Option<Arc<Intake>>,
     /// Memory beside `free`, for messages of up to half of it.
     share: Arc<Semaphore>,
     modest_bytes: usize,
@@ -109,7 +115,32 @@ impl MemoryBudget {
         let (all, share) = ((units(bytes) - share_units).max(1), Arc::new(Semaphore::new(share_units as usize)));
         let small_bytes = SMALL_BYTES.min(bytes / SMALL_PART);
         let (free, overdraft) = (Arc::new(Semaphore::new(all as usize)), Arc::new(Semaphore::new(1)));
-        Self { rt, free, share, modest_bytes, overdraft, impatient: watch::Sender::new(0), all, small_bytes, wait_max }
+        let line = Queue::new(&rt, 1);
+        Self {
+            rt,
+            free,
+            line,
+            intake: None,
+            share,
+            modest_bytes,
+            overdraft,
+            impatient: watch::Sender::new(0),
+            all,
+            small_bytes,
+            wait_max,
+        }
+    }
+
+    /// The same budget, whose requests are also counted in `intake`.
+    pub fn with_intake(self, intake: Option<Intake>) -> Self {
+        Self { intake: intake.map(Arc::new), ..self }
+    }
+
+    /// Counts the `came_bytes` of a request, and what may come while it `waits`. False if it must be refused.
+    pub fn take_in(&self, reservation: &mut Reservation, came_bytes: usize, total_bytes: usize, waits: bool) -> bool {
+        let fits = |intake: &Arc<Intake>| intake.take(&mut reservation.taken, came_bytes, total_bytes, waits);
+        // The budget bounds the requests that have its memory. If they were refused, a flood could let none finish.
+        self.intake.as_ref().is_none_or(fits) || (!waits && !reservation.is_empty())
     }
 
     /// The runtime whose clock the budget uses.
@@ -130,7 +161,7 @@ impl MemoryBudget {
             Ok(units) = Arc::clone(&self.share).acquire_many_owned(units(bytes)), if is_modest => {
                 return Ok(Reservation { units: Some(units), ..Reservation::default() });
             }
-            grown = Box::pin(self.grow(&mut reservation, bytes)) => grown?,
+            grown = Box::pin(self.grow(&mut reservation, Ticket { size_bytes: bytes, ..Ticket::default() })) => grown?,
         }
         Ok(reservation)
     }
@@ -156,10 +187,15 @@ impl MemoryBudget {
         }
     }
 
-    /// Waits until `reservation` is large enough for a message of `bytes`. It must not be from [`Self::reserve`].
-    pub async fn grow(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), NoRoom> {
+    /// Waits until `reservation` is large enough for the message of `ticket`. It must not be from [`Self::reserve`].
+    pub async fn grow(&self, reservation: &mut Reservation, ticket: Ticket) -> Result<(), NoRoom> {
         mark!("waited_for_room");
-        let (missing, holds_some) = (self.missing_units(reservation, bytes), !reservation.is_empty());
+        let (missing, holds_some) = (self.missing_units(reservation, ticket.size_bytes), !reservation.is_empty());
+        let ticket = if bug!("memory-given-in-order") { Ticket::default() } else { ticket.patient() };
+        let in_turn = async {
+            let _turn = self.line.enter(ticket, 1).await;
+            Arc::clone(&self.free).acquire_many_owned(missing).await
+        };
         let waiting = async {
             self.rt.sleep(PATIENCE.min(self.wait_max)).await;
             let _counted = Impatient::of(self);
@@ -167,7 +203,7 @@ impl MemoryBudget {
         };
         select! {
             biased;
-            Ok(more) = Arc::clone(&self.free).acquire_many_owned(missing) => reservation.add(more),
+            Ok(more) = in_turn => reservation.add(more),
             Ok(right) = Arc::clone(&self.overdraft).acquire_owned(), if holds_some => {
                 reservation.overdraft = Some(right);
             }
@@ -255,6 +291,7 @@ pub struct Reservation {
     units: Option<OwnedSemaphorePermit>,
     overdraft: Option<OwnedSemaphorePermit>,
     wanting: Option<Impatient>,
+    taken: Option<Taken>,
 }
 
 impl Reservation {

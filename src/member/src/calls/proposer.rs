@@ -12,23 +12,23 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest, Request, RequestHeader};
 use quorate_proto::raftpb::ConfChange;
-use quorate_runtime::Rt;
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::sync::{mpsc, oneshot};
+use quorate_runtime::{Rt, bug};
 use quorate_store::v2::V2Answer;
 use quorate_store::{Response, StoreError, UnreadAnswer};
 use quorate_types::{Error, MemberId, Term};
 
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
-use crate::calls::write_queue::size_of_work;
+use crate::calls::write_queue::{self, SMALL_BYTES};
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
 use crate::leases::ahead::LeaseDecision;
 use crate::maintenance::disk_room::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::metrics::{Operation, RequestTimes};
-use crate::queue::Ticket;
+use crate::queue::{Place, Queue, Ticket};
 use crate::raft_loop::held::REQUEST_BYTES_MAX;
 use crate::readers::{ReadLength, Readers};
 use crate::status::PublishedStatus;
@@ -60,6 +60,8 @@ pub struct Proposer {
     pub timeout_causes: TimeoutCauses,
     pub early_refusal: EarlyRefusal,
     pub readers: Readers,
+    /// Has [`write_queue::RANGED_MAX`] places.
+    pub ranged: Queue,
     pub stopping: Arc<StopSignal>,
 }
 
@@ -151,9 +153,24 @@ impl Proposer {
             return Err(Error::TooManyRequests);
         }
         let is_paced = request.put.is_some() || request.txn.is_some() || request.delete_range.is_some();
-        let ticket = is_paced.then(|| Ticket { size_bytes: size_of_work(request, data.len()), ..ticket });
+        let is_ranged = write_queue::is_ranged(request);
+        let ticket = Ticket { size_bytes: data.len().max(if is_ranged { SMALL_BYTES } else { 0 }), ..ticket };
+        // Boxed, because each proposal copies this future.
+        let _place = if is_ranged { Box::pin(self.ranged_place(ticket)).await? } else { None };
+        let ticket = is_paced.then_some(ticket);
         let conditions = Conditions { only_in: decision.as_ref().map(|it| it.term), decision, ticket, repeats: true };
         self.submit(request_id, conditions, begun_at, ProposalBody::Request(data)).await
+    }
+
+    /// Waits until a ranged write may go on. It needs no place while the write queue is open.
+    async fn ranged_place(&self, ticket: Ticket) -> Result<Option<Box<Place>>, Error> {
+        if self.status.writes.is_open() || bug!("bursts-enter-the-log-whole") {
+            return Ok(None);
+        }
+        let entering = self.ranged.enter(ticket.patient(), 1);
+        let place =
+            clock::timeout(&*self.rt, self.config.request_timeout(), entering).await.map_err(|_| Error::Timeout)?;
+        Ok((!self.status.writes.is_open()).then(|| Box::new(place)))
     }
 
     /// Proposes a request about v2 keys and waits until it is applied here and visible. It gets an id. If `only_in` is

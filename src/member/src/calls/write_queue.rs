@@ -25,16 +25,18 @@ use crate::queue::{Place, Queue, Ticket};
 /// From this lag on no more writes are under way than before. From twice as much on, fewer are.
 const LAG_HIGH: Duration = Duration::from_millis(200);
 /// A write with fewer bytes is small.
-const SMALL_BYTES: usize = 2 << 10;
+pub const SMALL_BYTES: usize = 2 << 10;
+/// At most so many ranged writes are under way while there is no queue. Otherwise a burst would be in the log before any lag shows.
+pub const RANGED_MAX: usize = 64;
 /// A caller with fewer waiting writes is not the cause of an overload.
 const FEW_WRITES: usize = 16;
 /// A tick without a backlog admits so many writes more than are under way. Distant members would need long to get there by answers.
 const IDLE_ADMISSIONS: usize = 4;
 
-/// The size with which a request of `bytes` waits. One that names a range is never small, because its work is unknown.
-pub fn size_of_work(request: &InternalRaftRequest, bytes: usize) -> usize {
-    let deletes_range = request.delete_range.as_ref().is_some_and(|delete| !delete.range_end.is_empty());
-    if deletes_range || request.txn.as_ref().is_some_and(names_range) { bytes.max(SMALL_BYTES) } else { bytes }
+/// True for a write that names a range of keys. Its work is unknown, so it is never small.
+pub fn is_ranged(request: &InternalRaftRequest) -> bool {
+    request.delete_range.as_ref().is_some_and(|delete| !delete.range_end.is_empty())
+        || request.txn.as_ref().is_some_and(names_range)
 }
 
 fn names_range(txn: &TxnRequest) -> bool {

@@ -14,6 +14,9 @@ use super::{Backlog, Fitness, Health, Room};
 /// A peer applies better if its worst recent lag is less than the leader's lag divided by this number.
 const BETTER_TIMES: u32 = 2;
 
+/// For this many request timeouts a member believes that no quorum runs. A firewall refuses connections as a dead peer does.
+const STRANDED_TIMEOUTS: u32 = 10;
+
 /// The settings that the decisions depend on.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
@@ -29,8 +32,8 @@ pub struct Symptoms {
     pub role: Role,
     pub room: Room,
     pub is_damaged: bool,
-    /// The time since the member last had applied all that was committed. `None` before it has heard from a leader.
-    pub state_age: Option<Duration>,
+    /// The time since the member last had applied all that was committed, or else since its start.
+    pub state_age: Duration,
     pub backlog: Backlog,
     /// How long the WAL's present write has taken.
     pub write_age: Duration,
@@ -47,7 +50,7 @@ pub enum Role {
     Follower,
     /// The member knows no leader, but the voters that may still run are a quorum without it.
     CutOff,
-    /// No quorum runs without this member.
+    /// So many voters refuse connections that no quorum seems to run without this member.
     Stranded,
 }
 
@@ -79,11 +82,12 @@ pub enum Reason {
 
 /// The health of a member with these symptoms.
 pub fn health(of: &Symptoms, patience: &Patience) -> Health {
-    let age = of.state_age.filter(|_| patience.sends_clients_away).unwrap_or_default();
+    let age = if patience.sends_clients_away { of.state_age } else { Duration::ZERO };
     match of.role {
         Role::Leader => Health::Serving,
         _ if of.room == Room::Spared => Health::Aside,
         Role::Follower | Role::CutOff if age > patience.request => Health::Stale,
+        Role::Stranded if age > STRANDED_TIMEOUTS * patience.request => Health::Stale,
         Role::CutOff if age > patience.election => Health::OutOfTouch,
         Role::Follower | Role::CutOff | Role::Stranded => Health::Serving,
     }
@@ -141,19 +145,19 @@ mod tests {
     fn health_follows_from_role_room_and_age() {
         use Health::*;
         for (role, room, age_ms, expected, as_etcd) in [
-            (Role::Follower, Room::Enough, Some(7000), Serving, Serving),
-            (Role::Follower, Room::Enough, Some(7001), Stale, Serving),
-            (Role::Follower, Room::Short, Some(0), Serving, Serving),
-            (Role::Follower, Room::Spared, Some(0), Aside, Aside),
-            (Role::CutOff, Room::Enough, None, Serving, Serving),
-            (Role::CutOff, Room::Enough, Some(1000), Serving, Serving),
-            (Role::CutOff, Room::Enough, Some(1001), OutOfTouch, Serving),
-            (Role::CutOff, Room::Enough, Some(7001), Stale, Serving),
-            (Role::CutOff, Room::Spared, None, Aside, Aside),
-            (Role::Stranded, Room::Enough, Some(60_000), Serving, Serving),
-            (Role::Leader, Room::Spared, Some(60_000), Serving, Serving),
+            (Role::Follower, Room::Enough, 7000, Serving, Serving),
+            (Role::Follower, Room::Enough, 7001, Stale, Serving),
+            (Role::Follower, Room::Short, 0, Serving, Serving),
+            (Role::Follower, Room::Spared, 0, Aside, Aside),
+            (Role::CutOff, Room::Enough, 1000, Serving, Serving),
+            (Role::CutOff, Room::Enough, 1001, OutOfTouch, Serving),
+            (Role::CutOff, Room::Enough, 7001, Stale, Serving),
+            (Role::CutOff, Room::Spared, 0, Aside, Aside),
+            (Role::Stranded, Room::Enough, 70_000, Serving, Serving),
+            (Role::Stranded, Room::Enough, 70_001, Stale, Serving),
+            (Role::Leader, Room::Spared, 60_000, Serving, Serving),
         ] {
-            let symptoms = Symptoms { role, room, state_age: age_ms.map(ms), ..Symptoms::default() };
+            let symptoms = Symptoms { role, room, state_age: ms(age_ms), ..Symptoms::default() };
             assert_eq!(health(&symptoms, &PATIENCE), expected, "{symptoms:?}");
             assert_eq!(health(&symptoms, &Patience { sends_clients_away: false, ..PATIENCE }), as_etcd, "{symptoms:?}");
         }

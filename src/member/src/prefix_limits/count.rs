@@ -147,6 +147,9 @@ async fn recount(limits: &Arc<PrefixLimits>) {
         match &read {
             Ok(new) if *new != *rules => {
                 tracing::info!(rules = new.all().count(), "read new prefix limits");
+                if new.all().next().is_none() {
+                    tracing::warn!("the file of prefix limits has no rule any more; no prefix is limited");
+                }
                 rules = Arc::new(new.clone());
             }
             Err(reason) if told.as_ref() != Some(reason) => {

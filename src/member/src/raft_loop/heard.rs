@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_raft::node::{Node, NodeStatus};
+use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{LogIndex, MemberId};
 
@@ -40,7 +41,12 @@ impl PeerContacts {
         let is_leaders = |message: &&Message| {
             matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat) && message.term() >= raft.term.0
         };
-        if let Some(committed) = messages.iter().filter(is_leaders).map(Message::commit).max() {
+        // A heartbeat's `index` is the leader's commit index, if this member lacks entries.
+        let committed = |message: &Message| match message.r#type() {
+            MessageType::MsgHeartbeat if !bug!("heartbeats-count-as-commits") => message.commit().max(message.index()),
+            _ => message.commit(),
+        };
+        if let Some(committed) = messages.iter().filter(is_leaders).map(committed).max() {
             self.status.read_age.note(now, LogIndex(committed));
         }
     }

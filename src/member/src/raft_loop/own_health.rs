@@ -28,6 +28,7 @@ pub struct HealthRecord {
     worst_lags: [Duration; 2],
     period_began_at: Option<MonoTime>,
     was_stalled: bool,
+    first_look_at: Option<MonoTime>,
 }
 
 impl HealthRecord {
@@ -66,11 +67,12 @@ impl RaftLoop {
             request: limits.request_timeout,
             sends_clients_away: limits.fast_failover,
         };
+        let since_start = now - *self.record.first_look_at.get_or_insert(now);
         let symptoms = Symptoms {
             role: self.heard.role(&self.node),
             room: shared.findings().room,
             is_damaged: self.context.stopping.damage().is_some(),
-            state_age: self.context.status.read_age.age(now, self.applied.0),
+            state_age: self.context.status.read_age.age(now, self.applied.0).unwrap_or(since_start),
             backlog: self.queues.backlog(limits.heartbeat).unwrap_or_default(),
             write_age: self.log.write_age(now),
             faster_wal: faster_wal.map(|(faster, _)| faster),
