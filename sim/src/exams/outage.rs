@@ -21,7 +21,10 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     bench.found().await?;
     let ranked = bench.by_rank().await?;
     if world.dice("out of touch").percent(40) {
-        return Box::pin(fall_out_of_touch(&mut bench, ranked[0], ranked[1])).await;
+        Box::pin(fall_out_of_touch(&mut bench, ranked[0], ranked[2])).await?;
+        world.net.mend_all();
+        bench.serves(ranked[2]).await?;
+        wait(6000).await;
     }
     Box::pin(stop_the_leader(&mut bench, ranked[0], ranked[1])).await?;
     let last = ranked[1 + bench.dice.below(2) as usize];
@@ -31,7 +34,7 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
 
 /// A follower that is not heard gets only heartbeats. It must not keep its clients waiting, nor after a restart in a partition.
 async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) -> Verdict {
-    let (key, watch) = (json!({"key": base64("a")}), json!({"create_request": {"key": base64("a")}}));
+    let (key, watch) = (json!({"key": base64("c")}), json!({"create_request": {"key": base64("c")}}));
     let (world, own) = (Arc::clone(&bench.world), follower as u64 + 1);
     let others = || (1..=3).filter(|other| *other != own);
     let mut watcher = bench.examiner(follower).begin(Method::Watch, &watch).await?;

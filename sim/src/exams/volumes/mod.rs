@@ -162,13 +162,15 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
                 site.mount(host, Some(volume))?;
             }
             site.ledger.held[hosts[0]].clear();
-            let (rt, config) = (site.shell(hosts[0]), &site.bench.hosts[hosts[0]].settings.config);
-            let file = rt.open(&config.snap_dir().join("db"), OpenMode::ReadWrite).expect("a healthy disk");
+            let db = site.bench.hosts[hosts[0]].settings.config.snap_dir().join("db");
+            let file = site.shell(hosts[0]).open(&db, OpenMode::ReadWrite).expect("a healthy disk");
             file.set_len(0).and_then(|()| file.write_all_at(&other, 0)).expect("a healthy disk");
             drop(file);
             hosts.into_iter().for_each(|host| site.start(host));
             site.pass(20).await?;
+            // As the member's refusal says, the operator removes both names.
             site.bench.delete_database(hosts[0]).ok();
+            site.shell(hosts[0]).remove_file(&db).ok();
             site.ledger.held[hosts[0]].clear();
             site.start(hosts[0]);
             Ok(true)

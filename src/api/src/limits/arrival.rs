@@ -105,13 +105,14 @@ impl<'a> Arrival<'a> {
     pub async fn reserve(&mut self, came_bytes: usize, total_bytes: usize) -> Result<(), ArrivalError> {
         let came_bytes = if bug!("memory-reserved-for-announced-bytes") { total_bytes } else { came_bytes };
         let waits = !self.budget.try_grow(&mut self.reservation, came_bytes);
-        if !self.budget.take_in(&mut self.reservation, came_bytes, total_bytes, waits) {
+        if !self.budget.take_in(&mut self.reservation, self.asker, (came_bytes, total_bytes), waits) {
             return Err(ArrivalError::NoRoom);
         }
         if waits {
             Box::pin(self.budget.grow(&mut self.reservation, self.asker.ticket(total_bytes)))
                 .await
                 .map_err(|_| ArrivalError::NoRoom)?;
+            self.budget.take_in(&mut self.reservation, self.asker, (came_bytes, total_bytes), false);
             // The wait was not the client's fault.
             self.paces = None;
         }

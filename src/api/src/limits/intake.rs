@@ -1,80 +1,102 @@
-//! Bounds the bytes of all requests that a member holds under a memory limit: also of those that are too small to wait for
-//! memory, and of those that wait. A request beyond the bound is refused at once, because waiting would take more memory.
+//! Bounds the bytes of requests that the budget does not cover: of those that are too small to wait for memory, and of those
+//! that wait. A request beyond the bound is refused at once, because waiting would take more memory.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Requests may take the memory limit divided by this number. A write needs about three times its size until it is applied.
-const MEMORY_PART: usize = 8;
+use super::turns::Asker;
+
+/// These requests may take the memory limit divided by this number.
+const MEMORY_PART: usize = 16;
 /// A request of at most this size is not counted.
 const TINY_BYTES: usize = 2 << 10;
-/// A quarter of the bound is kept for requests of at most this size.
+/// A request of at most this size is small.
 const SMALL_BYTES: usize = 16 << 10;
 
-/// The bytes of the requests of all clients.
+/// The requests of all clients, under a memory limit.
 #[derive(Debug)]
 pub struct Intake {
-    bytes: AtomicUsize,
+    counts: Mutex<Counts>,
     bytes_max: usize,
     /// How much of a request may arrive while nobody reads it.
-    window_bytes: usize,
+    pub window_bytes: usize,
 }
 
-/// The bytes of one request. They no longer count when this is dropped.
+#[derive(Debug, Default)]
+struct Counts {
+    bytes: usize,
+    /// The number of requests of each caller.
+    callers: BTreeMap<Option<u64>, usize>,
+}
+
+/// One request. It no longer counts when this is dropped.
 #[derive(Debug)]
-pub struct Taken(Arc<Intake>, usize);
+pub struct Taken {
+    intake: Arc<Intake>,
+    caller: Option<u64>,
+    bytes: usize,
+}
 
 impl Intake {
     pub fn new(memory_limit_bytes: usize, window_bytes: usize) -> Self {
-        Self { bytes: AtomicUsize::new(0), bytes_max: memory_limit_bytes / MEMORY_PART, window_bytes }
+        Self { counts: Mutex::default(), bytes_max: memory_limit_bytes / MEMORY_PART, window_bytes }
     }
 
-    /// Raises `taken` to the `came_bytes` of a request, and to what may come while it `waits`. False if that is too much. A
-    /// request that is alone always fits.
-    pub fn take(
-        self: &Arc<Self>,
-        taken: &mut Option<Taken>,
-        came_bytes: usize,
-        total_bytes: usize,
-        waits: bool,
-    ) -> bool {
-        let bytes = total_bytes.min(came_bytes + if waits { self.window_bytes } else { 0 });
-        if bytes <= TINY_BYTES {
+    /// Counts `bytes` of a request of `total_bytes`, instead of what `taken` has counted. False if that is too much.
+    ///
+    /// An eighth of the bound is kept for small requests, and another one for callers with no other request.
+    pub fn take(self: &Arc<Self>, taken: &mut Option<Taken>, asker: &Asker, bytes: usize, total_bytes: usize) -> bool {
+        if total_bytes <= TINY_BYTES {
             return true;
         }
-        let Taken(_, own) = taken.get_or_insert_with(|| Taken(Arc::clone(self), 0));
-        let more = bytes.saturating_sub(*own);
-        let others = self.bytes.fetch_add(more, Ordering::Relaxed) - *own;
-        *own += more;
-        let bytes_max = if total_bytes <= SMALL_BYTES { self.bytes_max } else { self.bytes_max / 4 * 3 };
-        others < bytes_max || more == 0
+        let mut counts = self.counts();
+        let own = taken.get_or_insert_with(|| {
+            let caller = asker.ticket(0).caller;
+            *counts.callers.entry(caller).or_default() += 1;
+            Taken { intake: Arc::clone(self), caller, bytes: 0 }
+        });
+        let (others, grows) = (counts.bytes - own.bytes, bytes > own.bytes);
+        (counts.bytes, own.bytes) = (others + bytes, bytes);
+        let eighths = 6 + usize::from(total_bytes <= SMALL_BYTES) + usize::from(counts.callers[&own.caller] == 1);
+        !grows || others < self.bytes_max / 8 * eighths
+    }
+
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        self.0.bytes.fetch_sub(self.1, Ordering::Relaxed);
+        let mut counts = self.intake.counts();
+        counts.bytes -= self.bytes;
+        if let Some(others) = counts.callers.remove(&self.caller).map(|count| count - 1).filter(|others| *others > 0) {
+            counts.callers.insert(self.caller, others);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_runtime::net::Address;
+
     use super::*;
 
     #[test]
-    fn large_requests_leave_room_for_small_ones_and_tiny_ones_always_fit() {
-        let intake = Arc::new(Intake::new(8 << 20, 64 << 10));
-        let take_all = |came_bytes, total_bytes| {
-            let one = || {
-                let mut taken = None;
-                intake.take(&mut taken, came_bytes, total_bytes, true).then_some(taken)
-            };
-            Vec::from_iter(std::iter::from_fn(one).take(1000))
+    fn a_flood_leaves_room_for_small_requests_and_other_callers() {
+        let intake = Arc::new(Intake::new(16 << 20, 0));
+        let take = |port: u16, total_bytes: usize| {
+            let (mut taken, remote) = (None, Some(Arc::new(Address::Tcp(([10, 0, 0, 1], port).into()))));
+            let asker = Asker { deadline: None, remote };
+            intake.take(&mut taken, &asker, total_bytes.min(64 << 10), total_bytes).then_some(taken)
         };
-        let large = take_all(0, 1 << 20);
-        let small = take_all(8 << 10, 8 << 10);
-        assert_eq!([large.len(), small.len(), take_all(100, 100).len()], [12, 32, 1000]);
-        drop((large, small));
-        assert_eq!(intake.bytes.load(Ordering::Relaxed), 0);
+        let flood = |total_bytes| Vec::from_iter((0..100).map_while(|_| take(1, total_bytes)));
+        let (large, other) = (flood(1 << 20), take(2, 1 << 20));
+        let small = flood(8 << 10);
+        assert_eq!((large.len(), other.is_some(), small.len(), flood(100).len()), (12, true, 8, 100));
+        assert!(take(3, 8 << 10).is_some() && take(3, 1 << 20).is_none());
+        drop((large, other, small));
+        let counts = intake.counts();
+        assert_eq!((counts.bytes, counts.callers.len()), (0, 0));
     }
 }

@@ -35,6 +35,7 @@ use tonic::Status;
 use crate::errors::status;
 use crate::grpc::frame;
 use crate::limits::intake::{Intake, Taken};
+use crate::limits::turns::Asker;
 use crate::limits::unread::Listed;
 
 /// A message is not counted if it has at most this size, and at most the budget divided by `SMALL_PART`.
@@ -136,11 +137,20 @@ impl MemoryBudget {
         Self { intake: intake.map(Arc::new), ..self }
     }
 
-    /// Counts the `came_bytes` of a request, and what may come while it `waits`. False if it must be refused.
-    pub fn take_in(&self, reservation: &mut Reservation, came_bytes: usize, total_bytes: usize, waits: bool) -> bool {
-        let fits = |intake: &Arc<Intake>| intake.take(&mut reservation.taken, came_bytes, total_bytes, waits);
-        // The budget bounds the requests that have its memory. If they were refused, a flood could let none finish.
-        self.intake.as_ref().is_none_or(fits) || (!waits && !reservation.is_empty())
+    /// Counts what `reservation` does not cover of a request: of its `came_bytes`, and of what may come while it `waits`.
+    /// False if it must be refused.
+    pub fn take_in(
+        &self,
+        reservation: &mut Reservation,
+        asker: &Asker,
+        (came_bytes, total_bytes): (usize, usize),
+        waits: bool,
+    ) -> bool {
+        let Some(intake) = &self.intake else { return true };
+        let held_bytes = reservation.units.as_ref().map_or(0, |units| units.num_permits() * UNIT_BYTES);
+        let bytes = total_bytes.min(came_bytes + if waits { intake.window_bytes } else { 0 });
+        let bytes = if reservation.overdraft.is_some() { 0 } else { bytes.saturating_sub(held_bytes) };
+        intake.take(&mut reservation.taken, asker, bytes, total_bytes)
     }
 
     /// The runtime whose clock the budget uses.
