@@ -9,3 +9,4 @@ pub(crate) mod pace;
 pub(crate) mod stream_pieces;
 pub(crate) mod turns;
 pub(crate) mod unread;
+pub(crate) mod windows;

@@ -39,6 +39,7 @@ use quorate_runtime::{BoxFuture, Rt, bug, clock, net, select, tunable};
 use tower_service::Service;
 
 use crate::after_http::AfterHttp;
+use crate::limits::windows::windows;
 use crate::service::ApiService;
 
 /// An error of a service or a body, as hyper accepts it.
@@ -48,8 +49,6 @@ pub type BoxError = Box<dyn StdError + Send + Sync>;
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The least and the most of one request that may arrive before its handler reads it.
-const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
 /// The largest size of request headers. They may contain a signed token of several kilobytes.
 const HEADERS_BYTES_MAX: u32 = 64 << 10;
 
@@ -66,22 +65,6 @@ const STREAM_ERRORS_MAX: usize = 1024;
 
 /// The target of log events that show the authorities of HTTP/2 requests, like Go's `GODEBUG=http2debug=2`.
 pub const AUTHORITIES: &str = "http2";
-
-/// How much of one request, and of all requests of a connection, may arrive before their handlers read it.
-///
-/// Requests that wait for memory are not read. If they filled the connection's window, they would stop the requests whose
-/// memory they wait for. So that window holds those of 256 to 1,024 requests, which are smaller in a small budget.
-///
-/// The HTTP/2 library (h2) also counts 256 bytes for each small frame that is not read yet, and ends the connection if
-/// the sum exceeds half of its window. These sizes let many thousand watches or renewals arrive at once.
-pub(crate) fn windows(budget_bytes: Option<usize>) -> (u32, u32) {
-    let (least, most) = STREAM_WINDOW_BYTES;
-    let Some(budget_bytes) = budget_bytes.filter(|_| !bug!("waiting-requests-fill-the-window")) else {
-        return (most as u32, 8 * most as u32);
-    };
-    let stream_bytes = (budget_bytes / 256).clamp(least, most);
-    (stream_bytes as u32, (1024 * stream_bytes).min(256 * most) as u32)
-}
 
 /// The operator's options for connections.
 #[derive(Clone, Debug)]

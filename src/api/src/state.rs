@@ -30,6 +30,7 @@ use crate::limits::elements;
 use crate::limits::intake::Intake;
 use crate::limits::memory_budget::MemoryBudget;
 use crate::limits::turns::Turns;
+use crate::limits::windows::windows;
 use crate::metrics::Metrics;
 use crate::pages::access::Access;
 use crate::pages::recent_calls::RecentCalls;
@@ -190,7 +191,7 @@ impl Api {
         let budget =
             || MemoryBudget::new(Rt::clone(&rt), member.config().inflight_bytes_max, member.config().request_timeout());
         let top = Arc::new(Viewers::new(&rt));
-        let window_bytes = crate::server::windows(Some(member.config().inflight_bytes_max)).0 as usize;
+        let window_bytes = windows(Some(member.config().inflight_bytes_max)).0 as usize;
         let intake = member.config().memory_limit_bytes.map(|limit_bytes| Intake::new(limit_bytes, window_bytes));
         let (requests, answers, streams) = (budget().with_intake(intake), budget(), budget());
         let server = ApiState {

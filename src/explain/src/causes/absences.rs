@@ -3,15 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::processes::RESTART;
-use super::stalls::STALL;
+use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Trouble, details, names};
 use crate::event::{Event, Failure, Kind, Micros, SECOND};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
 use crate::words::span;
-
-/// A failed probe is logged up to this much later.
-pub const LAG: Micros = 10 * SECOND;
 
 /// A time in which one member could not reach another.
 #[derive(Clone, Debug)]

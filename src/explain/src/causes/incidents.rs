@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cause, Finding, Gravity, Trouble, Verdict, stalls};
+use super::{Cause, Finding, Gravity, Incident, Trouble, Verdict, stalls};
 use crate::event::{Micros, SECOND};
 use crate::night::Night;
 
@@ -14,22 +14,6 @@ const REACH: Micros = 1800 * SECOND;
 
 /// An incident that is this much older than the last fault is not the likely cause.
 const NIGHT: Micros = 12 * 3600 * SECOND;
-
-/// Troubles that are close in time. Incidents that follow each other and have the same cause count as one.
-#[derive(Clone, Debug)]
-pub struct Incident {
-    /// When its first trouble began.
-    pub from: Micros,
-    /// When its last one ended, or when the logs show it last.
-    pub until: Micros,
-    /// The trouble that did the most harm.
-    pub cause: Finding,
-    /// Its other faults, the worst first.
-    pub also: Vec<Finding>,
-    weight: Micros,
-    /// When its last trouble began.
-    last: Micros,
-}
 
 /// The incidents with the newest first, and the verdict on all of them. `troubles` are in the order of their beginning.
 pub fn find(night: &Night, troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {

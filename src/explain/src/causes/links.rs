@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::absences::{Away, Complaint, LAG};
+use super::absences::{Away, Complaint};
+use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, names};
 use crate::event::{Failure, Kind, Micros, SECOND};
 use crate::member::Proof;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::absences::{Away, LAG};
+use super::absences::Away;
 use super::processes::RESTART;
+use super::trouble::LAG;
 use super::{Cause, ELECTION_HARM, Gravity, Trouble, names};
 use crate::event::{Kind, Micros, SECOND};
 use crate::leaders::Election;

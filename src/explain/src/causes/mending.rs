@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::absences::LAG;
+use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble};
 use crate::event::{Ending, Event, Kind, Micros, Note, Start, Step};
 use crate::member::Proof;

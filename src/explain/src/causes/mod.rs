@@ -17,11 +17,9 @@ mod stalls;
 mod trouble;
 mod warnings;
 
-pub use incidents::Incident;
 pub use kinds::Cause;
-pub(crate) use stalls::Stall;
-pub(crate) use trouble::Gravity;
-pub use trouble::{Finding, Trouble, Verdict};
+pub use trouble::{Finding, Incident, Trouble, Verdict};
+pub(crate) use trouble::{Gravity, Stall};
 
 use crate::event::{Event, Kind, Micros, SECOND};
 use crate::leaders::{self, Election};

@@ -1,6 +1,6 @@
 //! Troubles of a member's process: it ends, does not start, or starts without its data.
 
-use super::absences::LAG;
+use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, names, warnings};
 use crate::event::{Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Down, Exit, Proof, Standing};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::absences::LAG;
+use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, names};
 use crate::event::{Kind, Micros};
 use crate::member::Proof;

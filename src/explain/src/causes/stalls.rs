@@ -1,23 +1,11 @@
 //! Measures when requests waited, before any cause is looked for. Each stall then gets a cause, or stays open.
 
-use super::absences::LAG;
+use super::trouble::{LAG, STALL, Stall};
 use super::{Cause, Gravity, Trouble};
 use crate::event::{Act, Kind, Micros, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::span;
-
-/// A shorter stall also happens in a healthy cluster on a busy machine.
-pub const STALL: Micros = 2 * SECOND;
-
-/// A time in which one member always had a request or a heartbeat that was late by a second or more.
-#[derive(Clone, Copy, Debug)]
-pub struct Stall {
-    pub from: Micros,
-    pub until: Micros,
-    /// The line with the longest wait.
-    pub proof: Proof,
-}
 
 /// The stalls of all members, in the order of their beginning.
 pub fn measure(night: &Night) -> Vec<Stall> {

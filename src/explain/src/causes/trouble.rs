@@ -1,8 +1,39 @@
 //! A trouble that the logs show, and the verdict on all of them.
 
 use super::kinds::Cause;
-use crate::event::Micros;
+use crate::event::{Micros, SECOND};
 use crate::member::Proof;
+
+/// A failed probe is logged up to this much later.
+pub const LAG: Micros = 10 * SECOND;
+
+/// A shorter stall also happens in a healthy cluster on a busy machine.
+pub const STALL: Micros = 2 * SECOND;
+
+/// A time in which one member always had a request or a heartbeat that was late by a second or more.
+#[derive(Clone, Copy, Debug)]
+pub struct Stall {
+    pub from: Micros,
+    pub until: Micros,
+    /// The line with the longest wait.
+    pub proof: Proof,
+}
+
+/// Troubles that are close in time. Incidents that follow each other and have the same cause count as one.
+#[derive(Clone, Debug)]
+pub struct Incident {
+    /// When its first trouble began.
+    pub from: Micros,
+    /// When its last one ended, or when the logs show it last.
+    pub until: Micros,
+    /// The trouble that did the most harm.
+    pub cause: Finding,
+    /// Its other faults, the worst first.
+    pub also: Vec<Finding>,
+    pub(super) weight: Micros,
+    /// When its last trouble began.
+    pub(super) last: Micros,
+}
 
 /// One thing that went wrong, once.
 #[derive(Clone, Debug)]

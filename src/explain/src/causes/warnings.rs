@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::absences::{Away, LAG};
+use super::absences::Away;
+use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, names, stalls};
 use crate::event::{Ending, Event, Id, Kind, Micros, SECOND};
 use crate::member::{Exit, Proof, Standing};
