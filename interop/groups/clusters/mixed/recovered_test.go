@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -86,14 +87,19 @@ func TestQuorateJoinsAnEtcdThatWasKilled(t *testing.T) {
 	time.Sleep(200 * time.Millisecond)
 	c.Must(c.Members[0].Kill())
 	c.Must(c.Members[0].Spawn())
-	c.Eventually("etcd returns the list of members", func(ctx context.Context) error {
+	// Until etcd has applied its WAL again, its list may lack the joiner, which would then refuse to start.
+	c.Eventually("etcd lists the new member", func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.Members[0].PeerURL+"/members", http.NoBody)
 		c.Must(err)
 		answer, err := http.DefaultClient.Do(request)
-		if err == nil {
-			err = answer.Body.Close()
+		if err != nil {
+			return err
 		}
-		return err
+		defer answer.Body.Close()
+		if list, _ := io.ReadAll(answer.Body); !strings.Contains(string(list), joiner.PeerURL) {
+			return fmt.Errorf("its list is %s", list)
+		}
+		return nil
 	})
 	c.Must(joiner.Spawn())
 	c.AwaitReady()
