@@ -46,6 +46,7 @@ fn print(text: std::fmt::Arguments<'_>) {
             let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGPIPE);
         }
         eprintln!("cannot write the output: {error}");
+        #[expect(clippy::disallowed_methods, reason = "a hook cannot return to main")]
         std::process::exit(1);
     }
 }
