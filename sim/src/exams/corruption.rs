@@ -119,6 +119,8 @@ async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
 async fn make_history(bench: &mut Bench, name: &str) -> Verdict<(u64, u64)> {
     const LAST_INDEX: u64 = 20;
     bench.configure(|settings| settings.config.data_dir = format!("/{name}").into());
+    // A start compares no request before the WAL's snapshot record, so only the hashes can tell the databases apart.
+    bench.configure(|settings| settings.config.snapshot_count = LAST_INDEX);
     bench.found().await?;
     let examiner = bench.examiner(ODD);
     for (key, value) in [("a", "same"), ("b", "same"), ("c", name)] {

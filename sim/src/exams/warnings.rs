@@ -24,6 +24,7 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("prober detected unhealthy status", "outage", &[CLUSTERS]),
     ("waiting for ", "", &[CLUSTERS]),
     ("no leader since the start", "", &[CLUSTERS]),
+    ("could not publish this member", "", &["outage"]),
     ("lost TCP streaming connection", "growth peers outage members", &[STOPS]),
     ("peer became inactive", "growth peers outage members", &[STOPS]),
     // The refusal of a founder that is still starting can arrive after that founder's own first stream.

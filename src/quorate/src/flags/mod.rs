@@ -383,7 +383,7 @@ mod tests {
     fn help_says_which_flags_do_not_work() {
         let help = help();
         for part in [
-            "--max-wals '5'\n    Has no effect: log files are removed",
+            "--max-wals '5'\n    Has no effect: WAL files are removed",
             "--socket-reuse-address 'false'\n    Has no effect: ",
             "--experimental-downgrade-check-time '5s'\n    Has no effect. Old name of --downgrade-check-time.",
         ] {
