@@ -53,11 +53,11 @@ fn every_scenario_names_a_bug_and_is_written_as_it_is_read() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
 fn the_scenarios_for_programs_and_a_budget_are_written_as_they_are_read() {
-    for file in std::fs::read_dir("../scenarios/programs").unwrap() {
+    let files = std::fs::read_dir("../scenarios/programs").unwrap().map(|file| file.unwrap().path());
+    for file in files.filter(|file| file.extension().is_some_and(|extension| extension == "scenario")) {
         let budget =
             "budget: at most 1 election\nbudget: at most 2 leases of 1m lost\nbudget: at most 1.5s without service\n";
-        let scenario =
-            parse("a", &(budget.to_owned() + &std::fs::read_to_string(file.unwrap().path()).unwrap())).unwrap();
+        let scenario = parse("a", &(budget.to_owned() + &std::fs::read_to_string(file).unwrap())).unwrap();
         let again = parse("a", &scenario.to_string()).unwrap();
         assert_eq!((again.to_string(), again.budget.map(|budget| budget.len())), (scenario.to_string(), Some(3)));
     }
