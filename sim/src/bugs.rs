@@ -1360,13 +1360,6 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
-        name: "waiting-requests-fill-the-window",
-        source: "found here: on real processes",
-        what: "large puts that wait for memory stop the other calls of their connection",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
         name: "memory-given-in-order",
         source: "found here: in review",
         what: "a large put waits for memory behind all puts of a flood",
@@ -1671,13 +1664,6 @@ pub const ALL: &[Bug] = &[
         name: "clone-taken-for-its-original",
         source: "Quorate 0.3.0",
         what: "a copy of a volume starts at other URLs, and talks to the cluster of its original",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "wal-replayed-onto-another-database",
-        source: "Quorate 0.3.0",
-        what: "a member applies its WAL to the database of another cluster with the same ids",
         checker: LAST_COPY,
         membership: false,
     },

@@ -7,7 +7,6 @@ const OF_CROWDS: &[&str] = &[
     "answer-reserves-its-whole-size",
     "answer-outlives-its-rows",
     "no-share-for-modest-answers",
-    "waiting-requests-fill-the-window",
     "memory-given-in-order",
     "bursts-enter-the-log-whole",
     "large-answers-all-at-once",

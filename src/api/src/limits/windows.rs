@@ -1,7 +1,5 @@
 //! The sizes of HTTP/2's windows for requests.
 
-use quorate_runtime::bug;
-
 /// The least and the most of one request that may arrive before its handler reads it.
 const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
 
@@ -14,7 +12,7 @@ const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
 /// the sum exceeds half of its window. These sizes let many thousand watches or renewals arrive at once.
 pub fn windows(budget_bytes: Option<usize>) -> (u32, u32) {
     let (least, most) = STREAM_WINDOW_BYTES;
-    let Some(budget_bytes) = budget_bytes.filter(|_| !bug!("waiting-requests-fill-the-window")) else {
+    let Some(budget_bytes) = budget_bytes else {
         return (most as u32, 8 * most as u32);
     };
     let stream_bytes = (budget_bytes / 256).clamp(least, most);

@@ -401,7 +401,7 @@ fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Res
     let mut of_database = History::default();
     of_database.reach(applied.0.0, applied.1.0);
     let why = history.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| found.foreign_database(&saved));
-    if let Some(why) = why.filter(|_| !bug!("wal-replayed-onto-another-database")) {
+    if let Some(why) = why {
         return Err(StartError::other_database(config, &why));
     }
     history.adopt(&of_database);
