@@ -301,11 +301,12 @@ fn shards_merge_to_the_whole_soak_and_a_missing_doubled_or_foreign_one_is_notice
     let (_, said) = program("merge a b a");
     assert!(said.contains("NOT WHOLE: shard 0/2 is there twice") && table(&said) == whole, "{said}");
 
-    program("soak --seeds 1 --shard 1/2 --reports c");
+    let passing = "soak --seeds 1 --seconds 1 --operations 0 --members 1 --fault kill";
+    program(&format!("{passing} --shard 1/2 --reports c"));
     let (_, said) = program("merge a b c");
     assert!(said.contains("NOT WHOLE: c/shard-1-of-2.json is left out") && table(&said) == whole, "{said}");
     assert_eq!(program("merge c").0, 1, "no run has failed, but a shard is missing");
-    program("soak --seeds 0 --shard 0/2 --reports c");
+    program(&format!("{passing} --shard 0/2 --reports c"));
     assert_eq!(program("merge c").0, 0);
     assert_eq!(program("soak --shard 2/2 --reports c").0, 2);
 }
