@@ -132,12 +132,12 @@ impl MemoryBudget {
         }
     }
 
-    /// The same budget, whose requests are also counted in `intake`.
+    /// Makes this budget count its small and waiting requests in `intake`, and refuse those that do not fit.
     pub fn with_intake(self, intake: Option<Intake>) -> Self {
         Self { intake: intake.map(Arc::new), ..self }
     }
 
-    /// Counts what `reservation` does not cover of a request: of its `came_bytes`, and of what may come while it `waits`.
+    /// Counts the bytes of a request that `reservation` does not cover: of its `came_bytes`, and of what may come while it `waits`.
     /// False if it must be refused.
     pub fn take_in(
         &self,
