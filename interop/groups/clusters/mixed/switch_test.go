@@ -14,8 +14,8 @@ import (
 
 // Three members change from http to https under load, one after the other, as docs/security.md says: between members at once,
 // and for clients to both at the same address. No request may need more than one retry.
+// It does not run beside the group's other clusters, because its requests have deadlines.
 func TestSwitchToHTTPS(t *testing.T) {
-	t.Parallel()
 	files, settings := cluster.Files(t)
 	c := cluster.New(t, files, cluster.Quorate, cluster.Quorate, cluster.Quorate)
 	c.Start()
