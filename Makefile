@@ -19,7 +19,8 @@ tool-links = ln -sf quorate $(TARGET)/$(1)/quoratectl && ln -sf quorate $(TARGET
 
 # Builds the tests and all programs. Tests and examples need more features of some dependencies than programs. So all debug
 # builds include the examples, or cargo would build most crates twice.
-BUILD_ALL := env OUTER_RUSTC_WRAPPER=$(RUSTC_WRAPPER) RUSTC_WRAPPER=$(abspath scripts/rustc.sh) $(CARGO) build $(WORKSPACE) --tests --bins --examples
+BUILD := env OUTER_RUSTC_WRAPPER=$(RUSTC_WRAPPER) RUSTC_WRAPPER=$(abspath scripts/rustc.sh) $(CARGO) build $(WORKSPACE)
+BUILD_ALL := $(BUILD) --tests --bins --examples
 
 # The debug build of the simulator, because it builds fastest. `make nightly` uses the build that runs fastest.
 SIMULATOR := $(TARGET)/debug/quorate-sim
@@ -185,7 +186,7 @@ debug-server:
 	@$(call tool-links,debug)
 
 sim-binary: ## build the simulator, in target/debug
-	$(CARGO) build $(WORKSPACE) --bin quorate-sim --examples
+	$(BUILD) --bin quorate-sim --examples
 
 server-with-bugs: ## build a server whose seeded bugs can be switched on, for tests that must find them
 	$(CARGO) build $(WORKSPACE) --bin quorate --examples
