@@ -128,6 +128,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "streams-wait-for-a-hanging-read",
+        source: "found here: by a service run",
+        what: "watches stay open and silent while a read for them hangs, because their member still applies in memory",
+        checker: service::STREAMS,
+        membership: false,
+    },
+    Bug {
         name: "lease-known-by-its-id",
         source: "found here: on real processes",
         what: "after a hand-over a lease gets the remaining time of an earlier lease with its id",

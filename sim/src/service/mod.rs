@@ -104,7 +104,10 @@ async fn try_out(scene: &Scene) {
             Box::pin(leases::renew_a_fleet(scene)).await;
             Box::pin(leases::renew_at_a_hanging_follower(scene)).await;
         }
-        Trial::IdGrantedAgain => Box::pin(leases::grant_an_id_again(scene)).await,
+        Trial::IdGrantedAgain => {
+            Box::pin(leases::grant_an_id_again(scene)).await;
+            Box::pin(streams::watch_at_a_hanging_member(scene)).await;
+        }
     }
     scene.set_reads(|_| scene.plan.read);
     scene.world.net.tune(|knobs| knobs.latency = scene::steady(scene.plan.round_trip / 2));

@@ -6,7 +6,8 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 
 use super::STREAMS;
-use super::scene::{Scene, prefix, wait};
+use super::scene::{PODS, Scene, pod, prefix, wait};
+use crate::actions::Action;
 use crate::run::by;
 use crate::world::clock;
 use crate::world::net::MachineId;
@@ -44,4 +45,23 @@ async fn follow_once(scene: &Scene, machine: MachineId) -> Option<()> {
             scene.violate(STREAMS, format!("a watch at m{machine} is open, and lacks revision {revision} of {at}"));
         }
     }
+}
+
+/// A watch needs a previous value from a database that hangs, while its member still applies in memory.
+pub async fn watch_at_a_hanging_member(scene: &Scene) -> Option<()> {
+    const HANG: Duration = Duration::from_secs(12);
+    let (mut dice, voters) = (scene.world.dice("hanging watch"), scene.voters().collect::<Vec<_>>());
+    let (machine, number) = (*dice.pick(&voters), dice.below(PODS));
+    let (other, put) = (voters.into_iter().find(|other| *other != machine)?, pod(&mut dice, number));
+    let mut stream = WatchStream::open(&scene.connect(machine).await, false).await.ok()?;
+    stream.create(pb::WatchCreateRequest { key: put.key.clone(), prev_kv: true, ..Default::default() });
+    stream.next().await.ok()??;
+    Action::DatabaseHangs(machine, HANG).perform(&scene.world, &scene.cluster);
+    let is_acknowledged = scene.kv(other).await.put(put).await.is_ok();
+    let deadline = clock::now().plus(SILENCE_MAX + 2 * scene.plan.round_trip);
+    if is_acknowledged && by(deadline, stream.next()).await.is_none() {
+        scene.violate(STREAMS, format!("a watch at m{machine} is open and silent while its database hangs"));
+    }
+    clock::sleep(HANG).await;
+    Some(())
 }

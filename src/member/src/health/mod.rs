@@ -9,12 +9,14 @@ pub mod survey;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::MemberId;
+
+use crate::readers::RunningJobs;
 
 /// How well this member can serve clients. Each state includes the consequences of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +24,8 @@ pub enum Health {
     Serving,
     /// A call that needs a quorum would probably time out here, and may succeed at another member.
     OutOfTouch,
-    /// This member lacks commits that are older than the request timeout, so it ends the streams that wait for commits.
+    /// This member lacks commits that are older than the request timeout, or a read of its database has hung for as long. So it
+    /// ends the streams that wait for commits.
     Stale,
     /// This member takes no part in Raft.
     Aside,
@@ -77,6 +80,8 @@ pub struct SharedHealth {
     findings: Mutex<Findings>,
     /// Has the task in `survey` ask the other voters.
     pub wants_survey: Notify,
+    /// The reads of a few rows that run on workers.
+    pub short_reads: Arc<RunningJobs>,
 }
 
 impl SharedHealth {
