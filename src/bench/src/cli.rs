@@ -163,6 +163,10 @@ fn costs_command() -> Command {
         .arg(path("before", "Path of a second quorate to compare with"))
         .arg(path("kube-apiserver", "Path of kube-apiserver; without it the row `pods` is left out"))
         .arg(names("rows", costs::row_names(), "Rows to measure [default: all]"))
+        .arg(
+            number("rounds", "N", "1", "Number of rounds; each figure is their median")
+                .value_parser(value_parser!(u64).range(1..)),
+        )
         .arg(text("scale", "FACTOR", "1", "Multiplies the numbers of keys and the times; 0.05 for a smoke test"))
 }
 
@@ -328,6 +332,7 @@ pub fn subcommand(matches: &ArgMatches) -> anyhow::Result<Subcommand> {
             kube_apiserver: matches.get_one::<PathBuf>("kube-apiserver").cloned(),
             rows: matches.get_many::<String>("rows").unwrap_or_default().cloned().collect(),
             scale: positive(matches, "scale")?,
+            rounds: size(matches, "rounds")?,
             check: matches.get_flag("check"),
             json: matches.get_flag("json"),
         })),

@@ -42,6 +42,7 @@ use self::medians::{Medians, MemorySample, RunSample};
 pub use self::options::{CompareOptions, ServerSetup, peer_url};
 use self::runs::{RunPlan, fill_spec, run_all};
 pub use self::runs::{all_accepted, run_accepted};
+pub use self::secure::with_tls;
 use self::server::MeasuredServer;
 pub use self::server_kind::ServerKind;
 use crate::generator;

@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use quorate_proto::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
 use rcgen::{CertificateParams, KeyPair};
 
-use super::options::{CompareOptions, TlsSetup};
+use super::options::{CompareOptions, ServerSetup, TlsSetup};
 use super::runs::{RunPlan, all_accepted, fill_spec, run_all};
 use super::server::MeasuredServer;
 use super::server_kind::ServerKind;
@@ -30,19 +30,26 @@ const CONNECTING: (usize, usize) = (10, 10);
 
 /// Starts a server with TLS on an empty directory, makes clients log in, fills it with keys, and measures it.
 pub fn measure(kind: ServerKind, options: &CompareOptions) -> anyhow::Result<Vec<RunResult>> {
-    let (cert_file, key_file) = write_certificate(options)?;
-    tls::with_trusting_client(|clients| {
-        let mut options = options.clone();
-        options.setup.security = Some(TlsSetup { cert_file, key_file, clients });
-        measure_secured(kind, &options)
+    with_tls(&options.setup, |setup| measure_secured(kind, &CompareOptions { setup: setup.clone(), ..options.clone() }))
+}
+
+/// Runs `measure` with a setup whose members use TLS, for clients and between each other.
+pub fn with_tls<T: Send>(
+    setup: &ServerSetup,
+    measure: impl FnOnce(&ServerSetup) -> anyhow::Result<T> + Send,
+) -> anyhow::Result<T> {
+    let (cert_file, key_file) = write_certificate(setup)?;
+    tls::with_trusting_client(|mut clients| {
+        clients.hosts = vec![clients.hosts[0].clone(); setup.members];
+        measure(&ServerSetup { security: Some(TlsSetup { cert_file, key_file, clients }), ..setup.clone() })
     })
 }
 
-fn write_certificate(options: &CompareOptions) -> anyhow::Result<(PathBuf, PathBuf)> {
-    fs::create_dir_all(&options.setup.dir)?;
+fn write_certificate(setup: &ServerSetup) -> anyhow::Result<(PathBuf, PathBuf)> {
+    fs::create_dir_all(&setup.dir)?;
     let key = KeyPair::generate()?;
     let certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()])?.self_signed(&key)?;
-    let (cert_file, key_file) = (options.setup.dir.join("server.crt"), options.setup.dir.join("server.key"));
+    let (cert_file, key_file) = (setup.dir.join("server.crt"), setup.dir.join("server.key"));
     fs::write(&cert_file, certificate.pem()).with_context(|| format!("cannot write {}", cert_file.display()))?;
     fs::write(&key_file, key.serialize_pem()).with_context(|| format!("cannot write {}", key_file.display()))?;
     Ok((cert_file, key_file))

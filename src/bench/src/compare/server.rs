@@ -46,6 +46,7 @@ impl ServerKind {
             return Ok(command);
         }
         let scheme = if setup.security.is_some() { "https" } else { "http" };
+        let peer_url = |client| peer_url(client).replacen("http", scheme, 1);
         let (client, peer) = (format!("{scheme}://{client}"), peer_url(client));
         let founder = |(member, client): (usize, &SocketAddr)| format!("{}={}", member_name(member), peer_url(*client));
         let founders: Vec<_> = addresses.iter().enumerate().map(founder).collect();
@@ -56,6 +57,7 @@ impl ServerKind {
         command.arg(format!("--quota-backend-bytes={}", setup.quota_bytes)).args(&setup.flags);
         if let Some(security) = &setup.security {
             command.arg("--cert-file").arg(&security.cert_file).arg("--key-file").arg(&security.key_file);
+            command.arg("--peer-auto-tls");
         }
         if setup.has_v2 {
             command.arg("--enable-v2");

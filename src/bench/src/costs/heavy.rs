@@ -71,6 +71,11 @@ pub fn list(trial: &Trial<'_>, values: &Values) -> anyhow::Result<Outcome> {
     };
     Ok(Outcome::default()
         .with("processor, whole, ms", cpu_ms(&|| ask(trial, Rpc::Range, &everything(), bytes))?, RatioAtMost(0.4))
+        .with(
+            "processor, as a stream, ms",
+            cpu_ms(&|| ask(trial, Rpc::RangeStream, &everything(), bytes))?,
+            RatioAtMost(0.5),
+        )
         .with("processor, in pages of 500, ms", cpu_ms(&|| list_in_pages(trial))?, RatioAtMost(0.4)))
 }
 

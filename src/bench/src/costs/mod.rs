@@ -7,11 +7,14 @@
 
 mod heavy;
 mod kubernetes;
+mod nodes;
+mod plot;
 mod rows;
 mod table;
 mod trial;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
@@ -20,11 +23,11 @@ use std::{fs, thread};
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
-use self::rows::{PODS, ROWS, Row};
+use self::rows::{NODES, NODES_TLS, PODS, ROWS, Row};
 use self::table::{Column, Line};
 use self::trial::{Goal, Outcome, Trial};
 use crate::compare::server::MeasuredServer;
-use crate::compare::{ServerKind, ServerSetup};
+use crate::compare::{ServerKind, ServerSetup, with_tls};
 use crate::disk::DeviceCounts;
 use crate::{interrupt, report};
 
@@ -43,6 +46,8 @@ pub struct CostsOptions {
     pub rows: Vec<String>,
     /// Multiplies numbers of keys and times.
     pub scale: f64,
+    /// Each figure is the median of this many rounds, in which the servers take turns.
+    pub rounds: usize,
     /// Whether a missed goal is an error.
     pub check: bool,
     pub json: bool,
@@ -105,12 +110,25 @@ pub fn run(options: &CostsOptions) -> anyhow::Result<()> {
         let measured = measure_row(row, &contenders, options);
         interrupt::check()?;
         match measured {
-            Ok(lines) => report.lines.extend(lines),
+            Ok(lines) => {
+                if [NODES, NODES_TLS].contains(&row.name) {
+                    let path = dir.join(format!("{}.svg", row.name));
+                    let columns: Vec<_> = report.versions.keys().copied().collect();
+                    let written = fs::write(&path, plot::svg(row.name, &columns, &lines));
+                    written.with_context(|| format!("cannot write {}", path.display()))?;
+                    report.notes.push(format!("The plot of `{}` is {}.", row.name, path.display()));
+                }
+                // A step that no server has reached needs no line.
+                report.lines.extend(lines.into_iter().filter(|line| line.goal.is_some() || !line.values.is_empty()));
+            }
             Err(error) => {
                 eprintln!("{}: {error:#}", row.name);
                 report.failures.push(format!("{}: {error:#}", row.name));
             }
         }
+    }
+    if options.before.is_some() {
+        report.notes.push(worse_than_before(&report.lines, options.rounds));
     }
     let json = report::save_json(&dir.join("costs.json"), &report)?;
     let short = report.lines.iter().filter(|line| line.falls_short == Some(true)).count();
@@ -129,6 +147,16 @@ pub fn run(options: &CostsOptions) -> anyhow::Result<()> {
     ensure!(report.failures.is_empty(), "rows that failed: {}", report.failures.join("; "));
     ensure!(!options.check || short == 0, "{short} goals missed");
     Ok(())
+}
+
+fn worse_than_before(lines: &[Line], rounds: usize) -> String {
+    let worse: Vec<_> =
+        lines.iter().filter(|line| line.is_worse).map(|line| format!("`{}`: {}", line.row, line.figure)).collect();
+    match (rounds, worse.is_empty()) {
+        (..2, _) => "One round cannot tell a worse figure from noise: use --rounds 3.".to_owned(),
+        (_, true) => "No figure is worse than before, beyond the noise.".to_owned(),
+        (_, false) => format!("Worse than before: {}.", worse.join("; ")),
+    }
 }
 
 fn contenders(options: &CostsOptions) -> Vec<Contender> {
@@ -160,8 +188,18 @@ fn version(contender: &Contender) -> anyhow::Result<String> {
 
 fn measure_row(row: &Row, contenders: &[Contender], options: &CostsOptions) -> anyhow::Result<Vec<Line>> {
     let measure_all = |rate_hz| -> anyhow::Result<BTreeMap<Column, Outcome>> {
-        let measure = |one: &Contender| measure(row, one, rate_hz, options).with_context(|| one.column.name());
-        contenders.iter().map(|one| Ok((one.column, measure(one)?))).collect()
+        let mut outcomes = BTreeMap::new();
+        for one in (0..options.rounds).flat_map(|_| contenders) {
+            let setup = ServerSetup { members: row.members, ..one.setup.clone() };
+            let measure = |setup: &ServerSetup| measure(row, one, setup, rate_hz, options);
+            let outcome = if row.name == NODES_TLS { with_tls(&setup, measure) } else { measure(&setup) };
+            let outcome = outcome.with_context(|| one.column.name())?;
+            match outcomes.entry(one.column) {
+                Entry::Vacant(first) => _ = first.insert(outcome),
+                Entry::Occupied(mut earlier) => earlier.get_mut().add_round(outcome),
+            }
+        }
+        Ok(outcomes)
     };
     let outcomes = measure_all(None)?;
     let mut lines = table::lines(row.name, row.title, &outcomes);
@@ -182,9 +220,14 @@ fn measure_row(row: &Row, contenders: &[Contender], options: &CostsOptions) -> a
     Ok(lines)
 }
 
-fn measure(row: &Row, contender: &Contender, rate_hz: Option<f64>, options: &CostsOptions) -> anyhow::Result<Outcome> {
+fn measure(
+    row: &Row,
+    contender: &Contender,
+    setup: &ServerSetup,
+    rate_hz: Option<f64>,
+    options: &CostsOptions,
+) -> anyhow::Result<Outcome> {
     let (started, kind) = (Instant::now(), contender.kind);
-    let setup = &ServerSetup { members: row.members, ..contender.setup.clone() };
     let server = MeasuredServer::start_empty(kind, setup)?;
     let (kube_apiserver, scale) = (options.kube_apiserver.as_deref(), options.scale);
     let outcome = (row.measure)(&Trial { kind, setup, server: &server, kube_apiserver, scale, rate_hz });

@@ -7,10 +7,10 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 
-use super::heavy;
 use super::kubernetes::ApiServer;
 use super::trial::Goal::{AtMost, RatioAtLeast, RatioAtMost};
 use super::trial::{Outcome, Trial};
+use super::{heavy, nodes};
 use crate::compare::{ServerKind, all_accepted, run_accepted};
 use crate::generator::grpc::Rpc;
 use crate::generator::values::Values;
@@ -35,6 +35,13 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// The name of the row that needs a kube-apiserver.
 pub const PODS: &str = "pods";
 
+/// The rows that are also drawn. The second one uses TLS, for clients and between members.
+pub const NODES: &str = "nodes";
+pub const NODES_TLS: &str = "nodes-tls";
+
+/// So many small keys do not fit the caches of a freshly loaded member.
+const MANY_KEYS: u64 = 100_000;
+
 /// One load, measured on each server.
 pub struct Row {
     /// The name for `--rows`.
@@ -45,7 +52,9 @@ pub struct Row {
 }
 
 /// All rows, in the order of the table.
-pub const ROWS: [Row; 16] = [
+pub const ROWS: [Row; 21] = [
+    Row { name: NODES, title: "three members under Kubernetes nodes", members: 3, measure: nodes::carried },
+    Row { name: NODES_TLS, title: "the same with TLS", members: 3, measure: nodes::carried },
     Row { name: PODS, title: "2,500 pods from kube-apiserver, each changed twice", members: 1, measure: pods },
     Row { name: "random", title: "20,000 random values of 17 kB", members: 1, measure: random },
     Row {
@@ -76,6 +85,24 @@ pub const ROWS: [Row; 16] = [
         title: "linearizable get, 256 B, three members",
         members: 3,
         measure: |trial| small(trial, Workload::Get, 0.35),
+    },
+    Row {
+        name: "get-many",
+        title: "get of 100,000 keys",
+        members: 1,
+        measure: |trial| small_of(trial, MANY_KEYS, Workload::Get, 0.25),
+    },
+    Row {
+        name: "cas-many",
+        title: "compare-and-put of 100,000 keys",
+        members: 1,
+        measure: |trial| small_of(trial, MANY_KEYS, Workload::CompareAndPut, 0.3),
+    },
+    Row {
+        name: "get-many-three",
+        title: "get of 100,000 keys, three members",
+        members: 3,
+        measure: |trial| small_of(trial, MANY_KEYS, Workload::Get, 0.4),
     },
     Row {
         name: "cold-pod",
@@ -255,7 +282,11 @@ fn watch_files(trial: &Trial<'_>, living_bytes: f64) -> anyhow::Result<(f64, Opt
 
 /// The processor time for a call with small values, from 100 clients. Watchers get their events from 10 clients.
 fn small(trial: &Trial<'_>, workload: Workload, ratio_max: f64) -> anyhow::Result<Outcome> {
-    let fill = trial.load(trial.count(10_000).max(100), &Values::random(SMALL_BYTES));
+    small_of(trial, 10_000, workload, ratio_max)
+}
+
+fn small_of(trial: &Trial<'_>, keys: u64, workload: Workload, ratio_max: f64) -> anyhow::Result<Outcome> {
+    let fill = trial.load(trial.count(keys).max(100), &Values::random(SMALL_BYTES));
     run_accepted(&fill)?;
     let (clients, rate_hz) = match workload {
         Workload::Watch { watchers } => (10, trial.rate_hz.map(|events_hz| events_hz / watchers as f64)),

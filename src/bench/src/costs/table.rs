@@ -41,6 +41,8 @@ pub struct Line {
     pub goal: Option<Goal>,
     /// `None` without a goal, or if a figure is missing that it needs.
     pub falls_short: Option<bool>,
+    /// True if the figure is worse than that of the second quorate, beyond the noise.
+    pub is_worse: bool,
     pub notes: Vec<String>,
 }
 
@@ -61,7 +63,7 @@ pub fn lines(row: &'static str, title: &'static str, outcomes: &BTreeMap<Column,
     let mut lines = Vec::new();
     for (place, figure) in first.figures.iter().enumerate() {
         let values: BTreeMap<Column, f64> =
-            outcomes.iter().filter_map(|(column, outcome)| Some((*column, outcome.figures[place].value?))).collect();
+            outcomes.iter().filter_map(|(column, outcome)| Some((*column, outcome.figures[place].median()?))).collect();
         let own = values.get(&Column::Quorate).copied();
         let ratio = |column| {
             let other = values.get(&column).filter(|other| other.is_finite())?;
@@ -73,8 +75,22 @@ pub fn lines(row: &'static str, title: &'static str, outcomes: &BTreeMap<Column,
             Goal::RatioAtLeast(limit) => ratio_to_etcd.map(|ratio| ratio < limit),
             Goal::AtMost(limit) => own.map(|own| own > limit),
         });
-        let (goal, figure, notes) = (figure.goal, figure.name.to_owned(), std::mem::take(&mut notes));
-        lines.push(Line { row, title, figure, values, ratio_to_etcd, ratio_to_before, goal, falls_short, notes });
+        let of = |column| outcomes.get(&column).map(|outcome| &outcome.figures[place]);
+        let is_worse =
+            of(Column::Quorate).zip(of(Column::Before)).is_some_and(|(own, before)| own.is_worse_than(before));
+        let (goal, figure, notes) = (figure.goal, figure.name.clone(), std::mem::take(&mut notes));
+        lines.push(Line {
+            row,
+            title,
+            figure,
+            values,
+            ratio_to_etcd,
+            ratio_to_before,
+            goal,
+            falls_short,
+            is_worse,
+            notes,
+        });
     }
     lines
 }
@@ -129,6 +145,24 @@ pub fn markdown(columns: &[Column], lines: &[Line]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_figure_is_worse_only_beyond_the_spread_of_its_rounds() {
+        let line = |own: &[f64], before: &[f64], goal: Option<Goal>| {
+            let rounds = |values: &[f64]| {
+                let mut outcome = Outcome::default().with("a", None, goal);
+                values.iter().for_each(|value| outcome.add_round(Outcome::default().with("a", *value, goal)));
+                outcome
+            };
+            lines("r", "t", &[(Column::Quorate, rounds(own)), (Column::Before, rounds(before))].into()).remove(0)
+        };
+        assert_eq!(line(&[9.0, 1.0, 2.0], &[3.0, 5.0], None).ratio_to_before, Some(0.5));
+        assert!(line(&[13.0, 12.0], &[10.0, 11.0], None).is_worse);
+        assert!(!line(&[20.0, 20.0, 10.0], &[10.0, 11.0], None).is_worse);
+        assert!(!line(&[10.2, 10.3], &[10.0, 10.1], None).is_worse);
+        assert!(!line(&[20.0], &[10.0], None).is_worse);
+        assert!(line(&[5.0, 6.0], &[10.0, 11.0], Some(Goal::RatioAtLeast(1.0))).is_worse);
+    }
 
     #[test]
     fn a_figure_is_judged_only_if_all_that_its_goal_needs_was_measured() {

@@ -19,6 +19,9 @@ use crate::report::RunResult;
 /// What a server does in this time after a load is a cost of that load. A quiet member writes its database every 5 s.
 const AFTERMATH: Duration = Duration::from_secs(6);
 
+/// Figures that differ by less than this factor count as equal.
+const NOISE: f64 = 1.1;
+
 /// What a figure should be.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -35,10 +38,25 @@ pub enum Goal {
 #[derive(Clone, Debug)]
 pub struct Figure {
     /// What was measured, with the unit.
-    pub name: &'static str,
-    /// `None` if it cannot be measured on this machine.
-    pub value: Option<f64>,
+    pub name: String,
+    /// The value of each round in which it could be measured, in rising order.
+    pub values: Vec<f64>,
     pub goal: Option<Goal>,
+}
+
+impl Figure {
+    pub fn median(&self) -> Option<f64> {
+        let middle = |count: usize| self.values.get(count / 2);
+        Some(f64::midpoint(*middle(self.values.len().checked_sub(1)?)?, *middle(self.values.len())?))
+    }
+
+    /// True if each round is worse than each round of `before`, and the median by more than [`NOISE`].
+    pub fn is_worse_than(&self, before: &Self) -> bool {
+        let (low, high) =
+            if matches!(self.goal, Some(Goal::RatioAtLeast(_))) { (self, before) } else { (before, self) };
+        let has_rounds = low.values.len() > 1 && high.values.len() > 1;
+        has_rounds && low.values.last() < high.values.first() && low.median().map(|low| low * NOISE) < high.median()
+    }
 }
 
 /// What one server showed in one row.
@@ -58,9 +76,24 @@ impl Outcome {
     }
 
     /// Adds a figure.
-    pub fn with(mut self, name: &'static str, value: impl Into<Option<f64>>, goal: impl Into<Option<Goal>>) -> Self {
-        self.figures.push(Figure { name, value: value.into(), goal: goal.into() });
+    pub fn with(
+        mut self,
+        name: impl Into<String>,
+        value: impl Into<Option<f64>>,
+        goal: impl Into<Option<Goal>>,
+    ) -> Self {
+        self.figures.push(Figure { name: name.into(), values: value.into().into_iter().collect(), goal: goal.into() });
         self
+    }
+
+    /// Adds the values and the notes of another round.
+    pub fn add_round(&mut self, round: Self) {
+        for (figure, more) in self.figures.iter_mut().zip(round.figures) {
+            figure.values.extend(more.values);
+            figure.values.sort_by(f64::total_cmp);
+        }
+        let new_notes: Vec<_> = round.notes.into_iter().filter(|note| !self.notes.contains(note)).collect();
+        self.notes.extend(new_notes);
     }
 }
 
@@ -114,7 +147,8 @@ impl Trial<'_> {
 
     /// A load that puts `count` keys, each once.
     pub fn load(&self, count: u64, values: &Values) -> LoadSpec {
-        self.server.load(count, values, true)
+        let tls = self.setup.security.as_ref().map(|security| security.clients.clone());
+        LoadSpec { tls, ..self.server.load(count, values, true) }
     }
 
     /// Makes a few puts, and waits until the server has done what it does after a start, such as preparing its log.

@@ -111,10 +111,12 @@ pub enum Rpc {
     HashKv,
     /// etcdserverpb.Maintenance/Snapshot
     Snapshot,
+    /// etcdserverpb.KV/RangeStream
+    RangeStream,
 }
 
 /// The path of each method, in the order of [`Rpc`].
-const PATHS: [&str; 16] = [
+const PATHS: [&str; 17] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/Txn",
@@ -131,6 +133,7 @@ const PATHS: [&str; 16] = [
     "/etcdserverpb.KV/DeleteRange",
     "/etcdserverpb.Maintenance/HashKV",
     "/etcdserverpb.Maintenance/Snapshot",
+    "/etcdserverpb.KV/RangeStream",
 ];
 
 /// The parts that are equal in all requests to one server.

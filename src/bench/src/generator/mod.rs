@@ -13,6 +13,7 @@
 //! with an error, because results with fewer connections would not be comparable.
 
 pub mod grpc;
+pub mod nodes;
 mod pace;
 pub mod pod;
 pub mod v2;

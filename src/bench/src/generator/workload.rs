@@ -13,6 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
 use super::grpc::{Answers, CallError, Channel, Rpc};
+use super::nodes::{self, NodeCall};
 use super::v2::V2Client;
 use super::values::Values;
 
@@ -67,6 +68,8 @@ pub enum Workload {
         /// Number of watchers. Each has a stream, and [`WATCHERS_ON_A_CONNECTION`] share a connection.
         watchers: u64,
     },
+    /// Makes the calls of as many Kubernetes nodes as the key space has keys.
+    Nodes,
     /// Puts a random key with the v2 API.
     V2Put,
     /// Gets a random key with the v2 API, from the member's own state.
@@ -99,6 +102,7 @@ impl Workload {
             Workload::DeleteHalf => "delete",
             Workload::LeaseGrant => "lease-grant",
             Workload::Watch { .. } => "watch",
+            Workload::Nodes => "nodes",
             Workload::V2Put => "v2-put",
             Workload::V2Get => "v2-get",
             Workload::V2Load => "v2-load",
@@ -223,6 +227,9 @@ impl LoadClient {
         if let Workload::Watch { watchers } = workload {
             client.add_watchers(watchers).await?;
         }
+        if workload == Workload::Nodes {
+            nodes::call(0);
+        }
         Ok(client)
     }
 
@@ -278,6 +285,7 @@ impl LoadClient {
                 self.channel.call(Rpc::LeaseGrant, &request).await.map(drop)
             }
             Workload::Watch { .. } => self.put_and_watch().await,
+            Workload::Nodes => self.call_for_a_node(turn).await,
             Workload::V2Put => {
                 let number = self.random_number();
                 self.v2_put(number).await
@@ -292,6 +300,30 @@ impl LoadClient {
             }
             Workload::V2Load => self.v2_put(self.keys.in_order(KeyOrder::Random, turn)).await,
         }
+    }
+
+    async fn call_for_a_node(&mut self, turn: u64) -> Result<(), CallError> {
+        let (node, count) = (self.random_number(), self.keys.count);
+        let key_of_node = |prefix: &str| KeySpace { prefix: prefix.to_owned(), count }.key(node);
+        // An API server knows an object's revision from its cache. Here "it exists" is compared, which costs a server the same.
+        let (key, result, values) = match nodes::call(turn) {
+            NodeCall::Update(prefix, values) => (key_of_node(prefix), compare::CompareResult::Greater, values),
+            NodeCall::Create(prefix, values) => {
+                (format!("{prefix}{node}.{count}.{turn}").into(), compare::CompareResult::Equal, values)
+            }
+            NodeCall::Get(prefix) => {
+                let answer = self.range(&RangeRequest { key: key_of_node(prefix), ..Default::default() }).await?;
+                return if answer.kvs.is_empty() { Err(missing(&key_of_node(prefix))) } else { Ok(()) };
+            }
+        };
+        let put = PutRequest { key: key.clone(), value: values.make(node, &mut self.dice), ..Default::default() };
+        let get = RangeRequest { key: key.clone(), ..Default::default() };
+        let request = TxnRequest {
+            compare: vec![compare_mod_revision(key.clone(), result, 0)],
+            success: vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }],
+            failure: vec![RequestOp { request: Some(request_op::Request::RequestRange(get)) }],
+        };
+        if self.txn(request).await?.succeeded { Ok(()) } else { Err(missing(&key)) }
     }
 
     async fn v2_put(&mut self, number: u64) -> Result<(), CallError> {
@@ -337,13 +369,7 @@ impl LoadClient {
         let answer = self.range(&RangeRequest { key: key.clone(), ..Default::default() }).await?;
         let found = answer.kvs.into_iter().next().ok_or_else(|| missing(&key))?;
         let found = decode::<KeyValue>(found)?;
-        let unchanged = Compare {
-            result: compare::CompareResult::Equal.into(),
-            target: compare::CompareTarget::Mod.into(),
-            key,
-            target_union: Some(compare::TargetUnion::ModRevision(found.mod_revision)),
-            ..Default::default()
-        };
+        let unchanged = compare_mod_revision(key, compare::CompareResult::Equal, found.mod_revision);
         let request = TxnRequest { compare: vec![unchanged], success: vec![self.put_op(number)], failure: Vec::new() };
         let answer = self.txn(request).await?;
         Ok(if answer.succeeded { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
@@ -404,6 +430,16 @@ impl LoadClient {
         // The high half of the product is uniform up to a bias of `count` / 2^64.
         let wide = u128::from(self.dice.next_u64()) * u128::from(self.keys.count);
         u64::try_from(wide >> 64).expect("the high half of a product of two u64")
+    }
+}
+
+fn compare_mod_revision(key: Bytes, result: compare::CompareResult, revision: i64) -> Compare {
+    Compare {
+        result: result.into(),
+        target: compare::CompareTarget::Mod.into(),
+        key,
+        target_union: Some(compare::TargetUnion::ModRevision(revision)),
+        ..Default::default()
     }
 }
 

@@ -1,0 +1,189 @@
+//! The rows about the size of a Kubernetes cluster: three members get the load of more and more nodes, until they are too slow.
+//!
+//! Each member has an API server, which makes a third of the calls and watches all but the events with `prev_kv`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use futures_util::future::try_join_all;
+use prost::Message as _;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::etcdserverpb::{self as pb, WatchResponse};
+
+use super::trial::Goal::{RatioAtLeast, RatioAtMost};
+use super::trial::{Cost, Outcome, Trial};
+use crate::calls;
+use crate::compare::run_accepted;
+use crate::generator::grpc::{Answers, Channel, Rpc};
+use crate::generator::nodes::{CALLS_HZ_PER_NODE, WATCHED};
+use crate::generator::values::Values;
+use crate::generator::workload::{KeyOrder, KeySpace, Workload};
+use crate::generator::{self, Extent, LoadSpec};
+use crate::report::{RunResult, rounded};
+
+/// The numbers of nodes.
+pub const STEPS: [u64; 10] = [2500, 5000, 10_000, 15_000, 20_000, 30_000, 40_000, 50_000, 70_000, 100_000];
+/// At these steps the costs are shown, too.
+const COSTED_STEPS: [u64; 2] = [5000, 10_000];
+
+/// A step is carried if its p99 is below this, no call is refused, and the watchers keep up.
+pub const P99_MS_MAX: f64 = 50.0;
+const WATCH_LAG_MAX: Duration = Duration::from_secs(1);
+/// One slow step may be chance.
+const FAILED_STEPS_MAX: usize = 2;
+
+const STEP_SECS: f64 = 20.0;
+const COMPACTIONS_IN_A_STEP: u32 = 2;
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// The key that is put after a step, below each watched prefix.
+const LAST_KEY: &str = "last";
+
+struct Step {
+    run: RunResult,
+    cost: Cost,
+    watch_lag: Duration,
+}
+
+impl Step {
+    /// Why the step is not carried, apart from its latency.
+    fn trouble(&self) -> Option<String> {
+        match self.run.refused.values().sum::<u64>() {
+            0 if self.watch_lag < WATCH_LAG_MAX => None,
+            0 => Some(format!("watchers are {:.1} s late", self.watch_lag.as_secs_f64())),
+            refused => Some(format!("{refused} calls are refused")),
+        }
+    }
+
+    fn p99_ms(&self) -> f64 {
+        self.run.latency.p99_us / 1e3
+    }
+}
+
+/// The name of the figure with the p99 of a step.
+pub fn p99_figure(nodes: u64) -> String {
+    format!("p99 at {} nodes, ms", rounded(nodes as f64))
+}
+
+/// Measures one step after the other.
+pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
+    let (mut steps, mut notes) = (Vec::new(), Vec::new());
+    let (mut filled, mut carried, mut failed) = (0, 0, 0);
+    for nodes in STEPS.map(|nodes| trial.count(nodes)) {
+        fill(trial, filled, nodes)?;
+        let step = measure(trial, nodes).with_context(|| format!("at {nodes} nodes"))?;
+        eprintln!("{nodes} nodes: p99 {} ms", rounded(step.p99_ms()));
+        let is_carried = step.p99_ms() < P99_MS_MAX && step.trouble().is_none();
+        (filled, carried, failed) = if is_carried { (nodes, nodes, 0) } else { (nodes, carried, failed + 1) };
+        notes.extend(step.trouble().map(|trouble| format!("at {nodes} nodes {trouble}")));
+        notes.extend(step.run.is_generator_the_limit.then(|| format!("at {nodes} nodes the generator is the limit")));
+        steps.push(step);
+        if failed >= FAILED_STEPS_MAX {
+            break;
+        }
+    }
+    let mut outcome = Outcome { notes, ..Outcome::default() }.with("nodes carried", carried as f64, RatioAtLeast(5.0));
+    for (place, nodes) in STEPS.into_iter().enumerate() {
+        let (step, at) = (steps.get(place), rounded(nodes as f64));
+        outcome = outcome.with(p99_figure(nodes), step.map(Step::p99_ms), None);
+        if COSTED_STEPS.contains(&nodes) {
+            let cpu_us = step.and_then(|step| step.run.server.as_ref()).map(|server| server.cpu_us_per_op);
+            let written = step.and_then(|step| step.cost.written_per(step.run.operations as f64 * 1e3));
+            outcome = outcome
+                .with(
+                    format!("p50 at {at} nodes, ms"),
+                    step.map(|step| step.run.latency.p50_us / 1e3),
+                    RatioAtMost(1.0),
+                )
+                .with(format!("CPU time per call at {at} nodes, µs"), cpu_us, RatioAtMost(0.4))
+                .with(format!("written per call at {at} nodes, kB"), written, RatioAtMost(0.6));
+        }
+    }
+    Ok(outcome)
+}
+
+/// Puts the objects of the nodes `from..nodes`.
+fn fill(trial: &Trial<'_>, from: u64, nodes: u64) -> anyhow::Result<()> {
+    const BATCH: u64 = 20;
+    for kind in WATCHED.iter().filter(|_| nodes > from) {
+        run_accepted(&LoadSpec {
+            workload: Workload::Load { batch: BATCH, order: KeyOrder::Random, from },
+            keys: KeySpace { prefix: kind.prefix.to_owned(), count: nodes },
+            extent: Extent::Operations((nodes - from).div_ceil(BATCH)),
+            clients: 6,
+            ..trial.load(nodes, &Values::pods(kind.bytes))
+        })?;
+    }
+    trial.until_still()
+}
+
+fn measure(trial: &Trial<'_>, nodes: u64) -> anyhow::Result<Step> {
+    let load = LoadSpec {
+        workload: Workload::Nodes,
+        rate_hz: Some(nodes as f64 * CALLS_HZ_PER_NODE),
+        clients: 600,
+        connections: trial.server.addresses.len(),
+        ..trial.load(nodes, &Values::random(0))
+    };
+    let work = || generator::run_during(&load, || calls::block_on(PATIENCE, watch_and_compact(trial)));
+    let ((run, watch_lag), cost) = trial.cost_of(work)?;
+    Ok(Step { run, cost, watch_lag })
+}
+
+/// Does the rest of the API servers' work for one step. Returns how late their watchers are at its end.
+async fn watch_and_compact(trial: &Trial<'_>) -> anyhow::Result<Duration> {
+    let mut watches = Vec::new();
+    for address in &trial.server.addresses {
+        let mut channel = Channel::connect(trial.setup.endpoint(*address)).await?;
+        for kind in &WATCHED {
+            let (key, range_end) = (kind.prefix.into(), format!("{}0", kind.prefix.trim_end_matches('/')).into());
+            let create = pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
+            let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            watches.push(until_last_key(channel.open(Rpc::Watch, &request).await?, kind.prefix));
+        }
+    }
+    let (_, ended) = futures_util::future::try_join(try_join_all(watches), compact(trial)).await?;
+    Ok(ended.elapsed())
+}
+
+async fn until_last_key(mut answers: Answers, prefix: &str) -> anyhow::Result<()> {
+    let last_key = format!("{prefix}{LAST_KEY}");
+    let finder = memchr::memmem::Finder::new(&last_key);
+    loop {
+        // Decoding the events would take the CPU from the servers.
+        let answer = answers.next().await?;
+        if finder.find(&answer).is_some() {
+            return Ok(());
+        }
+        if answer.len() < 200 {
+            let WatchResponse { canceled, compact_revision, .. } = WatchResponse::decode(answer)?;
+            ensure!(!canceled, "a watch of {prefix} was cancelled; compacted revision: {compact_revision}");
+        }
+    }
+}
+
+/// As kube-apiserver does, each compaction goes up to the revision at the one before. Then puts the last keys, and returns when
+/// that was acknowledged.
+async fn compact(trial: &Trial<'_>) -> anyhow::Result<Instant> {
+    let mut channel = Channel::connect(trial.setup.endpoint(trial.address())).await?;
+    let pause = trial.secs(STEP_SECS) / (COMPACTIONS_IN_A_STEP + 1);
+    let mut before = None;
+    for _ in 0..=COMPACTIONS_IN_A_STEP {
+        // The put makes sure that each compaction has a revision of its own.
+        let now = put(&mut channel, "compact_rev_key".to_owned()).await?;
+        if let Some(revision) = before.replace(now) {
+            channel.call(Rpc::Compact, &pb::CompactionRequest { revision, physical: false }).await?;
+        }
+        tokio::time::sleep(pause).await;
+    }
+    for kind in &WATCHED {
+        put(&mut channel, format!("{}{LAST_KEY}", kind.prefix)).await?;
+    }
+    Ok(Instant::now())
+}
+
+/// Returns the revision of the put.
+async fn put(channel: &mut Channel, key: String) -> anyhow::Result<i64> {
+    let answer = channel.call(Rpc::Put, &pb::PutRequest { key: key.into(), ..Default::default() }).await?;
+    Ok(pb::PutResponse::decode(answer)?.header.context("an answer without a header")?.revision)
+}
