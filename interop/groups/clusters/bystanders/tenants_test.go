@@ -149,6 +149,30 @@ func TestTenantsBesideAFlood(t *testing.T) {
 	}
 }
 
+// The flood's puts wait for their prefix's window, and must leave a neighbour its share of the memory for requests.
+func TestMemoryOfAFloodingTenant(t *testing.T) {
+	c, _ := limited(t, fmt.Sprint("/tenants/* bytes=", 20*mb), 2000*mb, q)
+	m, value := c.Members[0], random(100_000)
+	c.Must(m.Stop())
+	m.Flags = append(m.Flags, fmt.Sprint("--memory-limit-bytes=", limitBytes))
+	c.Must(m.Spawn())
+	c.AwaitReady()
+	flooder, err := clientv3.New(clientv3.Config{Endpoints: []string{m.ClientURL}, Logger: m.Client().GetLogger()})
+	c.Must(err)
+	defer flooder.Close()
+	defer flood(600, func(loop int) { _, _ = flooder.Put(t.Context(), fmt.Sprint("/tenants/flood/", loop), value) })()
+	var times []time.Duration
+	for range 100 {
+		sent := time.Now()
+		if _, err := m.Client().Put(t.Context(), "/tenants/neighbour/key", value); err != nil {
+			t.Errorf("a neighbour's put: %v", err)
+		}
+		times = append(times, time.Since(sent))
+		time.Sleep(30 * time.Millisecond)
+	}
+	t.Logf("100 puts of 100 kB beside the flood: p99 %s", p99(times))
+}
+
 func TestTenantsEventsOfKubernetes(t *testing.T) {
 	c, _ := limited(t, "/registry/events/ bytes=5MB", 20*mb, q, q, q)
 	api := c.StartAPIServer()
