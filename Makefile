@@ -230,9 +230,9 @@ instructions: debug-server ## check that the main calls take as many instruction
 # With its defaults, `compare` alone takes longer than a part of `make nightly` may.
 COMPARE = $(BENCH) compare --etcd "$(call interop-path,etcd37)" --rounds 3 --duration 2s --warmup 500ms --memory-rounds 1 --memory-key-count 300000
 
-bench: measured ## compare with etcd 3.7: disk and processor, throughput, and a member that catches up
+bench: measured ## compare with etcd 3.7: Kubernetes nodes, disk and processor, throughput, and a member that catches up
 	@command -v etcd >/dev/null || { apt-get update && apt-get install -y etcd-server; }
-	$(BENCH) costs --etcd "$(call interop-path,etcd37)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver"
+	$(BENCH) costs --etcd "$(call interop-path,etcd37)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver" $(OPTIONS)
 	$(COMPARE) --etcd-v2 "$$(command -v etcd)"
 	$(COMPARE) --members 3 --servers quorate,etcd --without-v2
 	$(BENCH) catch-up

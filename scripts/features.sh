@@ -28,6 +28,7 @@ refuses profile --enable-pprof
 for word in quoratectl quorateutl gateway grpc-proxy --proxy=on; do refuses tools $word; done
 
 # Not optimised, which changes only the time.
+export AWS_LC_SYS_NO_JITTER_ENTROPY=1
 cargo install --profile quick --root . --locked --git "$repository" quorate
 bin/quorate --listen-client-urls unix://client:1 --advertise-client-urls unix://client:1 --listen-peer-urls unix://peer:1 2>log &
 trap 'kill $!; wait; rm -rf "$work"' EXIT

@@ -84,6 +84,10 @@ def check(report: Report, options: Namespace, work: Path) -> None:
         # Without a leader kube-apiserver sometimes does repeat its watches without a pause. Its own log must then show that.
         if name == "apiserver-no-leader" and sum(log.read_bytes().count(b"no leader") for log in home.glob("*/program.txt")) > 100:
             allowed += ("no-pause",)
+        # Without events this kube-apiserver has no lease, so that fault cannot hit it.
+        if name == "apiserver-lease-ends":
+            report.check(f"{name}: not judged", done.returncode == 1 and "had no lease" in done.stdout and not named, done.stdout)
+            return
         is_right = [kind for kind in named if kind not in allowed] == wanted and done.returncode == int(bool(named))
         was_judged = bool(named) or "no mistake was seen" in done.stdout
         if report.check(f"{name}: {', '.join(named) or 'no mistake'}", is_right and was_judged, done.stdout) and named:

@@ -53,7 +53,10 @@ pub async fn overload(scene: &Scene, load: Load) {
             "{clients} clients that wait {timeout:?} (stated: {}) got {answered:.1} of {capacity:.1} answers a second",
             calls.states_deadlines
         );
-        scene.world.tell(what.clone());
+        let applied = |machine| scene.cluster.machine(machine).member().map(|member| member.raft_status().applied.0);
+        scene
+            .world
+            .tell(format!("{what}; the members have applied {:?}", Vec::from_iter(scene.voters().filter_map(applied))));
         if 2.0 * answered < capacity || capacity < 1.0 {
             scene.violate(OVERLOAD, what);
         }

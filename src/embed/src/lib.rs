@@ -1,5 +1,5 @@
 //! Quorate, a consensus store that is compatible with etcd, inside your own program or test: etcd's `embed` for Rust.
-//! **Linux only.**
+//! **Linux only.** Build with `AWS_LC_SYS_NO_JITTER_ENTROPY=1`, or the first TLS handshake stops a thread for 150 ms.
 //!
 //! [`Server::start`] runs the same server as the program `quorate`, and any client of etcd can talk to it. One member on
 //! free ports is `Server::start(Settings::new(data_dir))`. This test starts three, and goes on without one:

@@ -770,10 +770,10 @@ impl Member {
         self.parts.core.status.health.get() >= Health::Stale
     }
 
-    /// Completes while this member [is stale](Member::is_stale).
+    /// Completes while this member [is stale](Member::is_stale), or a read for its watchers hangs.
     #[doc(hidden)]
     pub async fn until_stale(&self) {
-        self.parts.core.status.health.until(Health::Stale).await;
+        self.parts.core.status.health.until_streams_starve().await;
     }
 
     /// Why this member takes no part in its cluster for now; `None` if it does.

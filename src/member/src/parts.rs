@@ -104,7 +104,7 @@ impl MemberParts {
         let Core { rt, config, own, reader, metrics, status, stopping, .. } = core;
         let own = *own;
         let HandleQueues { proposals, reads, raft_commands, apply_commands, compacted, ready } = queues;
-        let readers = Readers::new(rt, Arc::clone(&status.health.short_reads));
+        let readers = Readers::new(rt);
         let linearizer = Arc::new(Linearizer {
             rt: rt.clone(),
             request_timeout: config.request_timeout(),

@@ -4,9 +4,7 @@
 //! when all others are busy.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{Report, Worker};
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, tunable};
@@ -36,10 +34,10 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Starts no thread yet. The short reads that run are noted in `short_reads`.
-    pub fn new(rt: &Rt, short_reads: Arc<RunningJobs>) -> Self {
+    /// Starts no thread yet.
+    pub fn new(rt: &Rt) -> Self {
         Self {
-            short: WorkerPool::noting(rt, "read", tunable!("short-readers", SHORT_WORKERS), short_reads),
+            short: WorkerPool::new(rt, "read", tunable!("short-readers", SHORT_WORKERS)),
             long: WorkerPool::new(rt, "long-read", tunable!("long-readers", LONG_WORKERS)),
         }
     }
@@ -64,54 +62,18 @@ impl Readers {
     }
 }
 
-/// When each running job of a pool began.
-#[derive(Debug, Default)]
-pub struct RunningJobs(Mutex<Vec<MonoTime>>);
-
-impl RunningJobs {
-    /// For how long the oldest has run. Its wait for a worker does not count, so overload does not raise this.
-    pub fn oldest_age(&self, now: MonoTime) -> Duration {
-        self.with(|began| began.iter().min().map_or(Duration::ZERO, |at| now.max(*at) - *at))
-    }
-
-    fn with<T>(&self, work: impl FnOnce(&mut Vec<MonoTime>) -> T) -> T {
-        work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-/// Counts as a running job until it is dropped, also by a panic.
-struct RunningJob(Arc<RunningJobs>, MonoTime);
-
-impl RunningJob {
-    fn begin(jobs: &Arc<RunningJobs>, now: MonoTime) -> Self {
-        jobs.with(|began| began.push(now));
-        Self(Arc::clone(jobs), now)
-    }
-}
-
-impl Drop for RunningJob {
-    fn drop(&mut self) {
-        self.0.with(|began| began.iter().position(|at| *at == self.1).map(|place| began.swap_remove(place)));
-    }
-}
-
 /// Workers that each run one job at a time. Callers wait in a [`Queue`] for a free one.
 pub struct WorkerPool {
     rt: Rt,
     name: &'static str,
     places: Queue,
     idle: Mutex<Vec<Arc<dyn Worker>>>,
-    running: Arc<RunningJobs>,
 }
 
 impl WorkerPool {
     /// A pool of at most `count` threads with this name.
     pub fn new(rt: &Rt, name: &'static str, count: usize) -> Arc<Self> {
-        Self::noting(rt, name, count, Arc::default())
-    }
-
-    fn noting(rt: &Rt, name: &'static str, count: usize, running: Arc<RunningJobs>) -> Arc<Self> {
-        Arc::new(Self { rt: rt.clone(), name, places: Queue::new(rt, count), idle: Mutex::default(), running })
+        Arc::new(Self { rt: rt.clone(), name, places: Queue::new(rt, count), idle: Mutex::default() })
     }
 
     /// Runs `job`. If the caller stops waiting after the job has begun, the job keeps its worker until it ends.
@@ -134,11 +96,9 @@ impl WorkerPool {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let worker = idle.unwrap_or_else(|| self.rt.worker(self.name));
         let (pool, own, (reply, answer)) = (Arc::clone(self), Arc::clone(&worker), oneshot::channel());
-        let running = RunningJob::begin(&self.running, self.rt.mono_now());
         worker.submit(Box::new(move || -> Report {
             let result = job();
             Box::new(move || {
-                drop(running);
                 pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(own);
                 place.finish();
                 // The caller may have gone away.

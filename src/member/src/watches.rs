@@ -13,18 +13,27 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use quorate_runtime::sync::Notify;
-use quorate_runtime::{BoxFuture, Rt, select};
-use quorate_store::watch::{NewWatch, StreamId, WatchAnswer, WatchCounts, WatchHub, WatchLimits};
+use quorate_runtime::{BoxFuture, Rt, bug, select};
+use quorate_store::watch::{
+    HistoryRead, HistoryReadOutcome, NewWatch, StreamId, WatchAnswer, WatchCounts, WatchHub, WatchLimits,
+};
 use quorate_store::{ReadError, StoreError, StoreReader};
+use quorate_types::{Error, GoDuration};
 
 use crate::metrics::Metrics;
+use crate::parts::Core;
 use crate::readers::{ReadLength, Readers};
+use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
 /// The number of reactors does not make a step smaller than this.
 const STEP_BYTES_MIN: usize = 64 << 10;
+
+/// The wait for a read has this many parts, so that a pause of the process counts as only one of them.
+const PATIENCE_PARTS: u32 = 10;
 
 /// The hubs of all reactors. Cheap to clone.
 #[derive(Clone)]
@@ -90,7 +99,8 @@ impl WatchHubs {
     }
 
     /// Spawns the driver of each hub on the hub's reactor. The drivers run until the member stops.
-    pub fn drive(&self, rt: &Rt, reader: &StoreReader, readers: &Readers, stopping: &Arc<StopSignal>) {
+    pub fn drive(&self, core: &Core, readers: &Readers) {
+        let Core { rt, reader, stopping, status, config, .. } = core;
         for (reactor, hub) in self.hubs.iter().enumerate() {
             let driver = HubDriver {
                 rt: rt.clone(),
@@ -98,6 +108,8 @@ impl WatchHubs {
                 reader: reader.clone(),
                 readers: readers.clone(),
                 stopping: Arc::clone(stopping),
+                status: Arc::clone(status),
+                patience: config.fast_failover.then(|| config.request_timeout()),
             };
             rt.spawn_on(reactor, Box::new(move || Box::pin(driver.run())));
         }
@@ -123,6 +135,9 @@ struct HubDriver {
     reader: StoreReader,
     readers: Readers,
     stopping: Arc<StopSignal>,
+    status: Arc<PublishedStatus>,
+    /// After a read has taken this long, clients are sent to other members.
+    patience: Option<Duration>,
 }
 
 impl HubDriver {
@@ -146,7 +161,7 @@ impl HubDriver {
                 (finished.and_then(|()| hub.step(&self.reader)), hub.take_read())
             });
             if let Some(read) = read {
-                reading = Some(Box::pin(self.readers.run(ReadLength::Short, || read.run())));
+                reading = Some(Box::pin(self.read(read)));
             }
             match stepped {
                 Ok(true) => {
@@ -159,6 +174,27 @@ impl HubDriver {
                 Err(error) => return self.stopping.fail_in("reading for watchers", &error),
             }
         }
+    }
+
+    /// Runs `read` on a worker. Entries may still be applied in memory while it hangs, so no other symptom would show it.
+    async fn read(&self, read: HistoryRead) -> Result<HistoryReadOutcome, Error> {
+        let reading = self.readers.run(ReadLength::Short, || read.run());
+        let Some(patience) = self.patience.filter(|_| !bug!("streams-wait-for-a-hanging-read")) else {
+            return reading.await;
+        };
+        quorate_runtime::pin!(reading);
+        for _ in 0..PATIENCE_PARTS {
+            select! {
+                biased;
+                outcome = &mut reading => return outcome,
+                () = self.rt.sleep(patience / PATIENCE_PARTS) => {}
+            }
+        }
+        tracing::warn!(waited = %GoDuration::from(patience), "a read for watchers hangs: streams end, so that their clients move");
+        self.status.health.set_hub_hanging(true);
+        let outcome = reading.await;
+        self.status.health.set_hub_hanging(false);
+        outcome
     }
 }
 

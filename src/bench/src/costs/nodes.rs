@@ -19,6 +19,7 @@ use crate::generator::nodes::{CALLS_HZ_PER_NODE, WATCHED};
 use crate::generator::values::Values;
 use crate::generator::workload::{KeyOrder, KeySpace, Workload};
 use crate::generator::{self, Extent, LoadSpec};
+use crate::interrupt::InterruptError;
 use crate::report::{RunResult, rounded};
 
 /// The numbers of nodes.
@@ -70,8 +71,15 @@ pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let (mut steps, mut notes) = (Vec::new(), Vec::new());
     let (mut filled, mut carried, mut failed) = (0, 0, 0);
     for nodes in STEPS.map(|nodes| trial.count(nodes)) {
-        fill(trial, filled, nodes)?;
-        let step = measure(trial, nodes).with_context(|| format!("at {nodes} nodes"))?;
+        let step = match fill(trial, filled, nodes).and_then(|()| measure(trial, nodes)) {
+            Ok(step) => step,
+            // An overloaded server may cancel a watch, or not answer at all.
+            Err(error) if !steps.is_empty() && !error.is::<InterruptError>() => {
+                notes.push(format!("at {nodes} nodes: {error:#}"));
+                break;
+            }
+            Err(error) => return Err(error),
+        };
         eprintln!("{nodes} nodes: p99 {} ms", rounded(step.p99_ms()));
         let is_carried = step.p99_ms() < P99_MS_MAX && step.trouble().is_none();
         (filled, carried, failed) = if is_carried { (nodes, nodes, 0) } else { (nodes, carried, failed + 1) };
@@ -87,7 +95,7 @@ pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
         let (step, at) = (steps.get(place), rounded(nodes as f64));
         outcome = outcome.with(p99_figure(nodes), step.map(Step::p99_ms), None);
         if COSTED_STEPS.contains(&nodes) {
-            let cpu_us = step.and_then(|step| step.run.server.as_ref()).map(|server| server.cpu_us_per_op);
+            let cpu_us = step.map(|step| step.cost.cpu.as_secs_f64() * 1e6 / step.run.operations as f64);
             let written = step.and_then(|step| step.cost.written_per(step.run.operations as f64 * 1e3));
             outcome = outcome
                 .with(

@@ -114,8 +114,8 @@ enum Phase {
 struct RunState {
     spec: LoadSpec,
     phase: AtomicU8,
-    /// The number of the next operation.
-    next_turn: AtomicU64,
+    /// The number of operations that each lane has begun. Lane `n` of `N` has the operations `n`, `n + N`, and so on.
+    begun: Vec<AtomicU64>,
     /// Set once all reactors are connected; clients wait for it.
     pace: OnceLock<Pace>,
     connected: Barrier,
@@ -131,11 +131,12 @@ impl RunState {
     }
 
     /// Takes the number of the next operation. `None` once the run is over.
-    fn take_turn(&self) -> Option<u64> {
+    fn take_turn(&self, connection: usize) -> Option<u64> {
         if self.is_in(Phase::Stop) {
             return None;
         }
-        let turn = self.next_turn.fetch_add(1, Ordering::Relaxed);
+        let (lanes, lane) = (self.begun.len(), connection % self.begun.len());
+        let turn = self.begun[lane].fetch_add(1, Ordering::Relaxed) * lanes as u64 + lane as u64;
         match self.spec.extent {
             Extent::Operations(total) if turn >= total => None,
             _ => Some(turn),
@@ -173,13 +174,15 @@ pub fn run(spec: &LoadSpec) -> anyhow::Result<RunResult> {
     ensure!(spec.keys.count >= 1, "the key space has no key");
     let connections = spec.connections.min(spec.clients);
     let threads = spec.threads.min(connections);
+    // An API server keeps to its member. With one lane, the calls of a stalled member would go to the others, and look fast.
+    let lanes = if spec.workload == Workload::Nodes { connections } else { 1 };
     let run = Arc::new(RunState {
         spec: spec.clone(),
         phase: AtomicU8::new(match spec.extent {
             Extent::Time { .. } => Phase::WarmUp as u8,
             Extent::Until { .. } | Extent::Operations(_) => Phase::Measure as u8,
         }),
-        next_turn: AtomicU64::new(0),
+        begun: (0..lanes).map(|_| AtomicU64::new(0)).collect(),
         pace: OnceLock::new(),
         connected: Barrier::new(threads + 1),
     });
@@ -303,7 +306,8 @@ async fn work(
             for client_number in client_numbers {
                 let LoadSpec { workload, keys, values, seed, .. } = &run.spec;
                 let stream = u64::try_from(client_number)?;
-                clients.push(LoadClient::start(*workload, keys, values, *seed, stream, channel.clone()).await?);
+                let client = LoadClient::start(*workload, keys, values, *seed, stream, channel.clone()).await?;
+                clients.push((connection_number, client));
             }
         }
         anyhow::Ok(())
@@ -337,10 +341,10 @@ async fn live(
     stats: Arc<Mutex<ClientStats>>,
     ended: Arc<AtomicU64>,
     pace: Pace,
-    mut client: LoadClient,
+    (connection, mut client): (usize, LoadClient),
 ) -> anyhow::Result<()> {
     let mut timer = FineTimer::new()?;
-    while let Some(turn) = run.take_turn() {
+    while let Some(turn) = run.take_turn(connection) {
         let start = match pace.due(turn) {
             Some(due) => {
                 timer.sleep_until(due).await?;

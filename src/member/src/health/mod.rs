@@ -8,15 +8,13 @@ pub mod policy;
 pub mod survey;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::MemberId;
-
-use crate::readers::RunningJobs;
 
 /// How well this member can serve clients. Each state includes the consequences of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +22,7 @@ pub enum Health {
     Serving,
     /// A call that needs a quorum would probably time out here, and may succeed at another member.
     OutOfTouch,
-    /// This member lacks commits that are older than the request timeout, or a read of its database has hung for as long. So it
-    /// ends the streams that wait for commits.
+    /// This member lacks commits that are older than the request timeout, so it ends the streams that wait for commits.
     Stale,
     /// This member takes no part in Raft.
     Aside,
@@ -76,12 +73,12 @@ pub struct Findings {
 pub struct SharedHealth {
     /// A [`Health`]. Each call reads it, so it has no lock.
     state: AtomicU8,
+    /// The number of watch hubs whose read of the database hangs.
+    hanging_hubs: AtomicUsize,
     changed: watch::Sender<()>,
     findings: Mutex<Findings>,
     /// Has the task in `survey` ask the other voters.
     pub wants_survey: Notify,
-    /// The reads of a few rows that run on workers.
-    pub short_reads: Arc<RunningJobs>,
 }
 
 impl SharedHealth {
@@ -100,10 +97,20 @@ impl SharedHealth {
         before
     }
 
-    /// Completes while the health is `health` or worse.
-    pub async fn until(&self, health: Health) {
+    /// Notes that the read of a watch hub hangs, or no longer does. Calls may still be served from memory, so the health stays.
+    pub fn set_hub_hanging(&self, hangs: bool) {
+        match hangs {
+            true => self.hanging_hubs.fetch_add(1, Ordering::AcqRel),
+            false => self.hanging_hubs.fetch_sub(1, Ordering::AcqRel),
+        };
+        self.changed.send_replace(());
+    }
+
+    /// Completes while the streams that wait for commits do not get them.
+    pub async fn until_streams_starve(&self) {
+        let starve = |(): &()| self.get() >= Health::Stale || self.hanging_hubs.load(Ordering::Acquire) > 0;
         // The sender lives in `self`, so waiting cannot fail.
-        let _ = self.changed.subscribe().wait_for(|()| self.get() >= health).await;
+        let _ = self.changed.subscribe().wait_for(starve).await;
     }
 
     pub fn findings(&self) -> MutexGuard<'_, Findings> {

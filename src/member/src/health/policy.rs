@@ -35,8 +35,6 @@ pub struct Symptoms {
     /// The time since the member last had applied all that was committed, or else since its start.
     pub state_age: Duration,
     pub backlog: Backlog,
-    /// How long the oldest read of a few rows has taken. Watchers may wait for it while entries are still applied in memory.
-    pub read_age: Duration,
     /// How long the WAL's present write has taken.
     pub write_age: Duration,
     /// A voter whose WAL has been much faster than this leader's for an election timeout.
@@ -85,14 +83,13 @@ pub enum Reason {
 /// The health of a member with these symptoms.
 pub fn health(of: &Symptoms, patience: &Patience) -> Health {
     let age = if patience.sends_clients_away { of.state_age } else { Duration::ZERO };
-    let cannot_read = patience.sends_clients_away && of.read_age > patience.request;
     match of.role {
-        Role::Follower | Role::CutOff | Role::Stranded if of.room == Room::Spared => Health::Aside,
-        _ if cannot_read && !bug!("streams-wait-for-a-hanging-read") => Health::Stale,
+        Role::Leader => Health::Serving,
+        _ if of.room == Room::Spared => Health::Aside,
         Role::Follower | Role::CutOff if age > patience.request => Health::Stale,
         Role::Stranded if age > STRANDED_TIMEOUTS * patience.request => Health::Stale,
         Role::CutOff if age > patience.election => Health::OutOfTouch,
-        _ => Health::Serving,
+        Role::Follower | Role::CutOff | Role::Stranded => Health::Serving,
     }
 }
 
@@ -163,16 +160,6 @@ mod tests {
             let symptoms = Symptoms { role, room, state_age: ms(age_ms), ..Symptoms::default() };
             assert_eq!(health(&symptoms, &PATIENCE), expected, "{symptoms:?}");
             assert_eq!(health(&symptoms, &Patience { sends_clients_away: false, ..PATIENCE }), as_etcd, "{symptoms:?}");
-        }
-    }
-
-    #[test]
-    fn a_hanging_read_makes_any_member_stale() {
-        for role in [Role::Leader, Role::Follower, Role::CutOff, Role::Stranded] {
-            let after = |age_ms| Symptoms { role, read_age: ms(age_ms), ..Symptoms::default() };
-            assert_eq!(health(&after(7000), &PATIENCE), Health::Serving);
-            assert_eq!(health(&after(7001), &PATIENCE), Health::Stale);
-            assert_eq!(health(&after(7001), &Patience { sends_clients_away: false, ..PATIENCE }), Health::Serving);
         }
     }
 

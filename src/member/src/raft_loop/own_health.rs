@@ -74,7 +74,6 @@ impl RaftLoop {
             is_damaged: self.context.stopping.damage().is_some(),
             state_age: self.context.status.read_age.age(now, self.applied.0).unwrap_or(since_start),
             backlog: self.queues.backlog(limits.heartbeat).unwrap_or_default(),
-            read_age: shared.short_reads.oldest_age(now),
             write_age: self.log.write_age(now),
             faster_wal: faster_wal.map(|(faster, _)| faster),
             is_pausing: self.record.is_pausing(now, limits.election),

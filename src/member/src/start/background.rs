@@ -51,7 +51,7 @@ pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<
     let reader = || parts.core.reader.clone();
     let (proposer, linearizer) = (|| Arc::clone(&parts.proposer), || Arc::clone(&parts.linearizer));
 
-    parts.watches.drive(rt, &parts.core.reader, &parts.readers, &parts.core.stopping);
+    parts.watches.drive(&parts.core, &parts.readers);
     let publisher = Publisher {
         rt: rt.clone(),
         own,
