@@ -135,6 +135,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "fastest-member-sets-the-rate",
+        source: "found here: by a service run",
+        what: "under overload a somewhat slower voter falls ever further behind, and its clients wait long after the load",
+        checker: service::BYSTANDER,
+        membership: false,
+    },
+    Bug {
         name: "lease-known-by-its-id",
         source: "found here: on real processes",
         what: "after a hand-over a lease gets the remaining time of an earlier lease with its id",

@@ -31,6 +31,7 @@ pub(crate) mod log_read;
 pub(crate) mod log_write;
 pub(crate) mod log_writer;
 mod own_health;
+mod pacing;
 mod queues;
 pub(crate) mod read_age;
 #[cfg(test)]
@@ -127,6 +128,7 @@ pub struct RaftLoop {
     elections: ElectionReport,
     slow_disk: SlowDisk,
     record: HealthRecord,
+    pacing: pacing::Pacing,
     queues: EntryQueues,
     /// The last term in which this member knew a leader.
     led_term: Term,
@@ -181,6 +183,7 @@ impl RaftLoop {
             elections: ElectionReport::new(context.rt.mono_now()),
             slow_disk: SlowDisk::default(),
             record: HealthRecord::default(),
+            pacing: pacing::Pacing::default(),
             queues: EntryQueues::new(context.limits.memory_limit_bytes),
             led_term: Term(0),
             delayed_commit: None,
@@ -295,13 +298,13 @@ impl RaftLoop {
             return false;
         }
         self.node.on_persisted(number);
-        self.outbox.send(messages);
+        self.send(messages);
         let now = self.context.rt.mono_now();
         if let Some(faster) = self.slow_disk.end(now, &self.context.limits) {
             self.look_at_health(now, Some(faster));
         }
         if let Some(confirmed) = self.delayed_commit.take_if(|delayed_commit| delayed_commit.number <= number) {
-            self.outbox.send(confirmed.messages);
+            self.send(confirmed.messages);
             self.hand_to_apply(confirmed.committed);
         }
         if let Some((index, term)) = installed {
@@ -315,9 +318,14 @@ impl RaftLoop {
             // Raft's work that came during the write needs no write itself.
             self.node.on_persisted(self.log.next.number);
             let messages = std::mem::take(&mut self.log.next.messages);
-            self.outbox.send(messages);
+            self.send(messages);
         }
         true
+    }
+
+    fn send(&mut self, mut messages: Vec<raftpb::Message>) {
+        self.pacing.stamp(|| self.context.rt.mono_now(), &mut messages);
+        self.outbox.send(messages);
     }
 
     fn on_peer_messages(&mut self, messages: &mut Vec<raftpb::Message>) {
@@ -326,6 +334,7 @@ impl RaftLoop {
         promises::note(&mut self.promises, messages);
         self.elections.messages(now, &self.raft_status, messages);
         for message in messages.drain(..) {
+            self.pacing.on_message(now, self.raft_status.term, |peer| self.node.voters().contains(&peer), &message);
             if message.r#type() == raftpb::MessageType::MsgSnap {
                 self.on_snapshot(message);
                 continue;
@@ -504,7 +513,11 @@ impl RaftLoop {
         self.heard.tick(now, &self.raft_status, &self.node);
         self.queues.on_tick();
         self.context.status.revocations.on_applied(self.applied.0);
-        self.context.status.writes.on_tick(&self.context.rt, self.queues.backlog(limits.heartbeat));
+        let backlog = self.queues.backlog(limits.heartbeat);
+        let is_pause = self.pacing.on_tick(now, self.raft_status.is_leader, backlog.unwrap_or_default());
+        let writes = &self.context.status.writes;
+        let backlog = if writes.is_open() { self.pacing.backlog_for_writes(now, backlog) } else { backlog };
+        writes.on_tick(&self.context.rt, backlog, is_pause);
         self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {
             self.hold_proposals(proposals);
@@ -639,7 +652,7 @@ impl RaftLoop {
                 delayed_commit.committed.extend(work.committed);
             }
             None => {
-                self.outbox.send(work.messages);
+                self.send(work.messages);
                 self.hand_to_apply(work.committed);
             }
         }
@@ -672,7 +685,7 @@ impl RaftLoop {
         invariant!(work.number > next.number, "the numbers of writes rise");
         next.number = work.number;
         if bug!("follower-answers-before-its-disk") {
-            self.outbox.send(work.messages_when_durable);
+            self.send(work.messages_when_durable);
         } else {
             self.log.next.messages.extend(work.messages_when_durable);
         }
@@ -681,7 +694,7 @@ impl RaftLoop {
         if writes_nothing && !self.log.next.is_due() && self.log.is_idle() {
             let messages = std::mem::take(&mut self.log.next.messages);
             self.node.on_persisted(work.number);
-            self.outbox.send(messages);
+            self.send(messages);
         }
     }
 

@@ -9,6 +9,7 @@
 //! - The queue opens when entries lag although the member applies. One long entry or a hanging disk is no overload.
 //! - Each answered write admits the next: two while the lag is small, and one for two while it is large.
 //! - Small and large writes take turns.
+//! - An open queue admits nothing while the cluster pauses for a slower voter (`raft_loop::pacing`).
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +24,7 @@ use crate::health::Backlog;
 use crate::queue::{Place, Queue, Ticket};
 
 /// From this lag on no more writes are under way than before. From twice as much on, fewer are.
-const LAG_HIGH: Duration = Duration::from_millis(200);
+pub const LAG_HIGH: Duration = Duration::from_millis(200);
 /// A write with fewer bytes is small.
 pub const SMALL_BYTES: usize = 2 << 10;
 /// At most so many ranged writes are under way while there is no queue. Otherwise a burst would be in the log before any lag shows.
@@ -65,6 +66,8 @@ struct State {
     lag: Duration,
     /// Alternates with each answer at a large lag.
     skips_next: bool,
+    /// During a pause, the number of writes that were under way when it began.
+    paused_with: Option<usize>,
 }
 
 /// The place of a write that is under way. It goes with the write, and is dropped when that is answered.
@@ -108,7 +111,7 @@ impl WriteQueue {
     }
 
     /// Called at each tick, with the backlog if there is one.
-    pub fn on_tick(&self, rt: &Rt, backlog: Option<Backlog>) {
+    pub fn on_tick(&self, rt: &Rt, backlog: Option<Backlog>, is_pause: bool) {
         let Backlog { lag, stall } = backlog.unwrap_or_default();
         if !self.is_open() && (lag < LAG_HIGH || !stall.is_zero() || bug!("writes-enter-the-log-at-any-lag")) {
             return;
@@ -118,12 +121,19 @@ impl WriteQueue {
         state.lag = lag;
         // A write may be given up just after its admission. Then no answer admits the next one.
         let count = if backlog.is_none() { self.under_way() + IDLE_ADMISSIONS } else { (self.under_way() == 0).into() };
-        self.admit(&mut state, count);
-        self.is_open.store(self.waiters(None).0 > 0 || !lag.is_zero(), Ordering::Release);
+        let paused_with = state.paused_with.take();
+        if !is_pause {
+            // Those that are still under way keep their places.
+            let as_before = |before: usize| before.max(1).saturating_sub(self.under_way());
+            self.admit(&mut state, paused_with.map_or(count, as_before));
+        }
+        let is_open = self.waiters(None).0 > 0 || !lag.is_zero();
+        state.paused_with = (is_pause && is_open).then(|| paused_with.unwrap_or_else(|| self.under_way()));
+        self.is_open.store(is_open, Ordering::Release);
     }
 
     fn admit(&self, state: &mut State, count: usize) {
-        let Some(lanes) = self.lanes.get() else { return };
+        let Some(lanes) = self.lanes.get().filter(|_| state.paused_with.is_none()) else { return };
         for _ in 0..count {
             let in_turn = [state.next_lane, 1 - state.next_lane];
             let Some(lane) = in_turn.into_iter().find(|lane| lanes[*lane].admit_next()) else { return };
@@ -167,7 +177,7 @@ mod tests {
 
     fn tick(queue: &WriteQueue, lag_ms: u64, stall_ms: u64) {
         let backlog = Backlog { lag: Duration::from_millis(lag_ms), stall: Duration::from_millis(stall_ms) };
-        queue.on_tick(&TestDisk::default().rt(), Some(backlog));
+        queue.on_tick(&TestDisk::default().rt(), Some(backlog), false);
     }
 
     #[test]
@@ -184,6 +194,21 @@ mod tests {
             order.push(admitted[0].0);
         }
         assert_eq!(order, [0, 1, 4, 2, 5, 3]);
+    }
+
+    #[test]
+    fn a_pause_holds_writes_only_at_an_open_queue() {
+        let (queue, rt) = (Arc::<WriteQueue>::default(), TestDisk::default().rt());
+        queue.on_tick(&rt, None, true);
+        assert!(!queue.is_open());
+        queue.on_tick(&rt, Some(Backlog { lag: LAG_HIGH, stall: Duration::ZERO }), true);
+        let mut write = Box::pin(queue.enter(Ticket::default()));
+        let is_admitted = [true, true, false].map(|is_pause| {
+            assert!((&mut write).now_or_never().is_none());
+            queue.on_tick(&rt, None, is_pause);
+            queue.under_way() == 1
+        });
+        assert_eq!(is_admitted, [false, false, true]);
     }
 
     #[test]
