@@ -38,6 +38,8 @@ pub struct CheckpointNumber(u64);
 pub struct LeaseCount {
     /// The term in which this member leads; `None` if this member does not count.
     term: Option<Term>,
+    /// No inherited lease ends before this time, so that its holder can find the new leader.
+    extended_to: Option<MonoTime>,
     leases: BTreeMap<LeaseId, CountedLease>,
     /// Every lease, by the time at which it ends or is to be revoked again.
     queue: BTreeSet<(MonoTime, LeaseId)>,
@@ -88,7 +90,7 @@ impl LeaseCount {
     /// has no checkpoint. Each lease also gets the `extension`, so that its holder has time to find the new leader.
     pub fn begin(&mut self, term: Term, leases: Vec<(LeaseId, Grant)>, now: MonoTime, extension: Duration) {
         self.end();
-        self.term = Some(term);
+        (self.term, self.extended_to) = (Some(term), Some(now + extension));
         let mut counted = Vec::with_capacity(leases.len());
         for (id, grant) in leases {
             let mut left = if grant.remaining_ttl_secs > 0 { grant.remaining_ttl_secs } else { grant.ttl_secs };
@@ -118,8 +120,9 @@ impl LeaseCount {
     }
 
     /// Lets a lease end at `ends_at`, as the leader of the term before has counted it. Does nothing if that is no
-    /// earlier, or if the lease was granted or renewed in this term.
+    /// earlier, or if the lease was granted or renewed in this term. The lease keeps the extension of this term's beginning.
     pub fn take_over(&mut self, id: LeaseId, ends_at: MonoTime, now: MonoTime) {
+        let ends_at = self.extended_to.map_or(ends_at, |least| least.max(ends_at));
         if let Some(counted) = self.leases.get(&id).copied().filter(|of| of.is_inherited && ends_at < of.ends_at) {
             self.revoked(id);
             self.insert(id, counted.ttl_secs, ends_at, counted.checkpoint, now);
@@ -388,6 +391,20 @@ mod tests {
         old.hand_over().into_iter().for_each(|(id, ends_at)| new.take_over(id, ends_at, at(8)));
         assert_eq!([1, 2, 3].map(|id| new.ends_at(LeaseId(id))), [10, 17, 18].map(|secs| Some(at(secs))));
         assert_eq!(old.term(), None);
+    }
+
+    #[test]
+    fn a_late_hand_over_does_not_extend_a_lease_again() {
+        let mut count = LeaseCount::default();
+        count.begin(
+            TERM,
+            vec![(LeaseId(1), grant(10, 0)), (LeaseId(2), grant(10, 0))],
+            at(100),
+            Duration::from_secs(2),
+        );
+        count.take_over(LeaseId(1), at(101), at(101));
+        count.take_over(LeaseId(2), at(103), at(103));
+        assert_eq!([1, 2].map(|id| count.ends_at(LeaseId(id))), [Some(at(102)), Some(at(103))]);
     }
 
     #[test]

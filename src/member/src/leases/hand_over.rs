@@ -7,7 +7,7 @@
 //! - The old leader has ended its count before it tells it, so it renews nothing afterwards.
 //! - It has applied all entries of its term by then, so an id that was granted again has its new time.
 //! - The successor leads in the very next term, so no other leader has renewed anything.
-//! - A lease that the successor has renewed keeps that time, and each lease keeps an election timeout.
+//! - A lease that the successor has renewed keeps that time, and each lease keeps the first election timeout of the term.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl LeaseHandler {
     /// See [`Member::take_over_leases`](crate::Member::take_over_leases).
     pub async fn take_over(&self, body: Bytes) -> bool {
         let (Ok(handed), limit) = (HandedLeases::decode(body), self.config.request_timeout()) else { return false };
-        let (came_at, least) = (now(&self.rt), self.config.election_timeout());
+        let came_at = now(&self.rt);
         // The count begins with the first applied entry of the term.
         let has_begun =
             self.lessor.counts_in(&self.status).is_some() || self.confirm_lead(limit, || Some(limit)).await.is_ok();
@@ -88,7 +88,7 @@ impl LeaseHandler {
         }
         mark!("lease_times_taken_over");
         for (id, left_ms) in handed.ids.into_iter().zip(handed.left_ms) {
-            let left = Duration::from_millis(left_ms).max(least);
+            let left = Duration::from_millis(left_ms);
             // A time beyond the lease's own cannot be added to the clock safely, and would change nothing.
             if count.left(LeaseId(id), came_at).is_some_and(|(_, own)| left < own) {
                 count.take_over(LeaseId(id), came_at + left, came_at);
