@@ -400,6 +400,8 @@ func largeWrites(c *cluster.Cluster) load {
 		})
 		took := since(began)
 		frozen.Resume()
+		// It needs a snapshot of 600 MB, which may take longer than a start.
+		_ = frozen.AwaitReady()
 		c.AwaitReady()
 		return fmt.Sprintf("%d of 100 done in %v, %d puts repeated", done, took, refused.Load()), err
 	}}
