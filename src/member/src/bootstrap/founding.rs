@@ -72,7 +72,7 @@ pub(super) async fn plan_empty(rt: &Rt, config: &MemberConfig) -> Result<Foundin
     Ok(founding)
 }
 
-/// The plan, with true if another founder runs already.
+/// The plan, with true if the cluster has served already, so that this member is only late.
 async fn ask_others(rt: &Rt, config: &MemberConfig) -> Result<(FoundingPlan, bool), StartError> {
     initial_cluster::check_advertised(rt, config).await?;
     let founding = FoundingPlan::of(config)?;
@@ -88,7 +88,12 @@ async fn ask_others(rt: &Rt, config: &MemberConfig) -> Result<(FoundingPlan, boo
             {
                 return Err(StartError::already_bootstrapped(own));
             }
-            Ok(cluster) => is_running |= cluster.id == founding.cluster_id,
+            // Founders that have not published may be a quorum, and would then serve without the others' data.
+            Ok(cluster) => {
+                let has_published = |id| cluster.get(id).is_some_and(|member| !member.client_urls.is_empty());
+                let published = founding.members.iter().filter(|founder| has_published(MemberId(founder.id))).count();
+                is_running |= cluster.id == founding.cluster_id && 2 * published >= founding.members.len();
+            }
             Err(reason) => tracing::debug!(reason, "asked a member whether this one has been running before"),
         }
     }

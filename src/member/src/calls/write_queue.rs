@@ -116,13 +116,15 @@ impl WriteQueue {
         if !self.is_open() && (lag < LAG_HIGH || !stall.is_zero() || bug!("writes-enter-the-log-at-any-lag")) {
             return;
         }
-        self.lanes.get_or_init(|| [Queue::new(rt, 0), Queue::new(rt, 0)]);
+        let lanes = self.lanes.get_or_init(|| [Queue::new(rt, 0), Queue::new(rt, 0)]);
         let mut state = self.lock();
         state.lag = lag;
         // A write may be given up just after its admission. Then no answer admits the next one.
         let count = if backlog.is_none() { self.under_way() + IDLE_ADMISSIONS } else { (self.under_way() == 0).into() };
         let paused_with = state.paused_with.take();
-        if !is_pause {
+        if is_pause {
+            lanes.iter().for_each(Queue::resume_in_turn);
+        } else {
             // Those that are still under way keep their places.
             let as_before = |before: usize| before.max(1).saturating_sub(self.under_way());
             self.admit(&mut state, paused_with.map_or(count, as_before));
