@@ -24,7 +24,6 @@ use quorate_store::{ReadError, StoreError, StoreReader};
 use quorate_types::{Error, GoDuration};
 
 use crate::metrics::Metrics;
-use crate::parts::Core;
 use crate::readers::{ReadLength, Readers};
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
@@ -99,8 +98,15 @@ impl WatchHubs {
     }
 
     /// Spawns the driver of each hub on the hub's reactor. The drivers run until the member stops.
-    pub fn drive(&self, core: &Core, readers: &Readers) {
-        let Core { rt, reader, stopping, status, config, .. } = core;
+    pub fn drive(
+        &self,
+        rt: &Rt,
+        reader: &StoreReader,
+        readers: &Readers,
+        stopping: &Arc<StopSignal>,
+        status: &Arc<PublishedStatus>,
+        patience: Option<Duration>,
+    ) {
         for (reactor, hub) in self.hubs.iter().enumerate() {
             let driver = HubDriver {
                 rt: rt.clone(),
@@ -109,7 +115,7 @@ impl WatchHubs {
                 readers: readers.clone(),
                 stopping: Arc::clone(stopping),
                 status: Arc::clone(status),
-                patience: config.fast_failover.then(|| config.request_timeout()),
+                patience,
             };
             rt.spawn_on(reactor, Box::new(move || Box::pin(driver.run())));
         }

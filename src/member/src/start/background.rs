@@ -51,7 +51,8 @@ pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<
     let reader = || parts.core.reader.clone();
     let (proposer, linearizer) = (|| Arc::clone(&parts.proposer), || Arc::clone(&parts.linearizer));
 
-    parts.watches.drive(&parts.core, &parts.readers);
+    let patience = config.fast_failover.then(|| config.request_timeout());
+    parts.watches.drive(rt, &reader(), &parts.readers, &stopping(), &status(), patience);
     let publisher = Publisher {
         rt: rt.clone(),
         own,
