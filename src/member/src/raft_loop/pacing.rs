@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use quorate_proto::raftpb::{Message, MessageType};
+use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark};
 use quorate_types::{MemberId, Term};
 
 use crate::calls::write_queue::LAG_HIGH;
@@ -57,7 +57,6 @@ impl Pacing {
         let is_asked = std::mem::take(&mut self.is_asked) || LAGS.contains(&self.own_lag);
         let may_begin = is_leader && self.began_at.is_none_or(|at| now - at >= CYCLE);
         if is_asked && may_begin && !bug!("fastest-member-sets-the-rate") {
-            mark!("writes_pause_for_a_slower_voter");
             (self.began_at, self.ends_at) = (Some(now), Some(now + PAUSE));
         }
         self.ends_at.take_if(|at| *at <= now);
