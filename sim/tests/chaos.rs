@@ -106,7 +106,12 @@ fn members_that_do_not_sync_are_reported() {
     let mut reports = (0..100).map(|seed| run(&Options { seed, ..options.clone() }));
     let loss = reports.find_map(|report| {
         // A single power failure may lose only bytes that no promise depends on, such as a commit index.
-        assert!(!report.is_good() || report.disk.crashes_with_loss <= 1, "lost bytes and found nothing:\n{report}");
+        // A loss after which a member has repaired itself from a majority was found, too.
+        let repairs = report.marks.get("database_repaired").copied().unwrap_or(0);
+        assert!(
+            !report.is_good() || report.disk.crashes_with_loss <= 1 + repairs,
+            "lost bytes and found nothing:\n{report}"
+        );
         let found = |checker| report.violations.iter().any(|violation| violation.checker == checker);
         (found("durable_acks") && found("linearizable")).then_some(report)
     });
