@@ -50,6 +50,7 @@ impl Step {
     /// Why the step is not carried, apart from its latency.
     fn trouble(&self) -> Option<String> {
         match self.run.refused.values().sum::<u64>() {
+            0 if self.run.operations == 0 => Some("no call is answered".to_owned()),
             0 if self.watch_lag < WATCH_LAG_MAX => None,
             0 => Some(format!("watchers are {:.1} s late", self.watch_lag.as_secs_f64())),
             refused => Some(format!("{refused} calls are refused")),
@@ -126,10 +127,12 @@ fn fill(trial: &Trial<'_>, from: u64, nodes: u64) -> anyhow::Result<()> {
 }
 
 fn measure(trial: &Trial<'_>, nodes: u64) -> anyhow::Result<Step> {
+    let rate_hz = nodes as f64 * CALLS_HZ_PER_NODE;
     let load = LoadSpec {
         workload: Workload::Nodes,
-        rate_hz: Some(nodes as f64 * CALLS_HZ_PER_NODE),
-        clients: 600,
+        rate_hz: Some(rate_hz),
+        // Each client waits for a turn of its own, so more of them would wait far beyond the end of the step.
+        clients: (rate_hz as usize / 2).clamp(3, 600),
         connections: trial.server.addresses.len(),
         ..trial.load(nodes, &Values::random(0))
     };
