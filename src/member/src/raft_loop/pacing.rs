@@ -55,7 +55,8 @@ impl Pacing {
     pub fn on_tick(&mut self, now: MonoTime, is_leader: bool, backlog: Backlog) -> bool {
         self.own_lag = if backlog.stall < STALL_MAX { backlog.lag } else { Duration::ZERO };
         let is_asked = std::mem::take(&mut self.is_asked) || LAGS.contains(&self.own_lag);
-        let may_begin = is_leader && self.began_at.is_none_or(|at| now - at >= CYCLE);
+        // With long ticks, such as heartbeats of 500 ms, one pause would otherwise follow the other without a gap.
+        let may_begin = is_leader && self.ends_at.is_none() && self.began_at.is_none_or(|at| now - at >= CYCLE);
         if is_asked && may_begin && !bug!("fastest-member-sets-the-rate") {
             (self.began_at, self.ends_at) = (Some(now), Some(now + PAUSE));
         }
@@ -107,6 +108,13 @@ mod tests {
             send(&follower, &mut leader, MessageType::MsgHeartbeatResp);
         }
         seen
+    }
+
+    #[test]
+    fn long_ticks_leave_a_tick_between_two_pauses() {
+        let (mut leader, backlog) = (Pacing::default(), Backlog { lag: LAGS.start, stall: Duration::ZERO });
+        let pauses = [0, 1, 2, 3].map(|tick| leader.on_tick(MonoTime::from_nanos(tick * 500_000_000), true, backlog));
+        assert_eq!(pauses, [true, true, false, true]);
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl std::fmt::Debug for HistoryRead {
 }
 
 impl Gathering<'_> {
-    /// The same read, for another thread.
+    /// Makes a read that owns its inputs, so that a worker can run it.
     pub(super) fn for_later(self) -> HistoryRead {
         let Self { limits, revisions, leaves_previous, .. } = self;
         let owned = (self.reader.clone(), self.recent.clone(), Arc::clone(self.interests), self.held.clone());
