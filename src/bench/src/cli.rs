@@ -1,6 +1,7 @@
 //! The command line of `quorate-bench`: its subcommands and their options. `main` calls [`subcommand`], which parses
 //! and checks them.
 
+use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -163,6 +164,11 @@ fn costs_command() -> Command {
         .arg(path("before", "Path of a second quorate to compare with"))
         .arg(path("kube-apiserver", "Path of kube-apiserver; without it the row `pods` is left out"))
         .arg(names("rows", costs::row_names(), "Rows to measure [default: all]"))
+        .arg(
+            text("nodes", "COUNTS", costs::STEPS, "Numbers of nodes for the rows `nodes` and `nodes-tls`")
+                .value_delimiter(',')
+                .value_parser(value_parser!(u64).range(1..)),
+        )
         .arg(
             number("rounds", "N", "1", "Number of rounds; each figure is their median")
                 .value_parser(value_parser!(u64).range(1..)),
@@ -331,6 +337,7 @@ pub fn subcommand(matches: &ArgMatches) -> anyhow::Result<Subcommand> {
             before: matches.get_one::<PathBuf>("before").cloned(),
             kube_apiserver: matches.get_one::<PathBuf>("kube-apiserver").cloned(),
             rows: matches.get_many::<String>("rows").unwrap_or_default().cloned().collect(),
+            nodes: Vec::from_iter(BTreeSet::from_iter(matches.get_many::<u64>("nodes").unwrap_or_default().copied())),
             scale: positive(matches, "scale")?,
             rounds: size(matches, "rounds")?,
             check: matches.get_flag("check"),

@@ -1,6 +1,7 @@
 //! CPU time and memory of processes, read from Linux's `/proc`. The load generator measures the servers and itself with
 //! it, and `compare` measures a restarted server.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
@@ -73,17 +74,63 @@ fn cpu_times(pids: &[u32]) -> anyhow::Result<Duration> {
 
 /// CPU time of all threads so far, user and system, ended threads included.
 fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
-    let stat = read(pid, "stat")?;
+    cpu_time_in(&read(pid, "stat")?).ok_or_else(|| anyhow!("/proc/{pid}/stat is not as expected"))
+}
+
+fn cpu_time_in(stat: &str) -> Option<Duration> {
     // The second field is the program's name in parentheses, which may hold anything; utime and stime are fields 14 and
     // 15.
     let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
     let ticks =
         |index: usize| after_name.split_ascii_whitespace().nth(index - 3).and_then(|ticks| ticks.parse::<u64>().ok());
-    let ticks = ticks(14)
-        .zip(ticks(15))
-        .map(|(user, system)| user + system)
-        .ok_or_else(|| anyhow!("/proc/{pid}/stat is not as expected"))?;
-    Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+    let ticks = ticks(14)? + ticks(15)?;
+    Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+}
+
+/// What one thread has used.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ThreadUse {
+    pub cpu: Duration,
+    /// Voluntary context switches: the thread went to sleep, and had to be woken.
+    pub wake_ups: u64,
+}
+
+/// Measures each thread of a set of processes. It misses threads that end meanwhile, because `/proc` forgets them.
+pub struct ThreadMeter {
+    pids: Vec<u32>,
+    at_start: BTreeMap<String, ThreadUse>,
+}
+
+impl ThreadMeter {
+    pub fn start(pids: &[u32]) -> anyhow::Result<Self> {
+        Ok(Self { pids: pids.to_vec(), at_start: threads(pids)? })
+    }
+
+    /// Returns what each thread has used since the start.
+    pub fn finish(self) -> anyhow::Result<Vec<ThreadUse>> {
+        let since_start = |(id, now): (String, ThreadUse)| {
+            let then = self.at_start.get(&id).copied().unwrap_or_default();
+            ThreadUse { cpu: now.cpu.saturating_sub(then.cpu), wake_ups: now.wake_ups.saturating_sub(then.wake_ups) }
+        };
+        Ok(threads(&self.pids)?.into_iter().map(since_start).collect())
+    }
+}
+
+fn threads(pids: &[u32]) -> anyhow::Result<BTreeMap<String, ThreadUse>> {
+    let of_thread = |pid: u32, id: &str| {
+        let status = read(pid, &format!("task/{id}/status")).ok()?;
+        let wake_ups = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        let cpu = cpu_time_in(&read(pid, &format!("task/{id}/stat")).ok()?)?;
+        Some(ThreadUse { cpu, wake_ups: wake_ups.trim().parse().ok()? })
+    };
+    let mut threads = BTreeMap::new();
+    for pid in pids {
+        for entry in fs::read_dir(format!("/proc/{pid}/task")).context("is the server process still there?")? {
+            let id = entry?.file_name().to_string_lossy().into_owned();
+            threads.extend(of_thread(*pid, &id).map(|used| (id, used)));
+        }
+    }
+    Ok(threads)
 }
 
 /// The processor on which this process has run last.

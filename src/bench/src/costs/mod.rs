@@ -23,6 +23,7 @@ use std::{fs, thread};
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
+pub use self::nodes::STEPS;
 use self::rows::{NODES, NODES_TLS, PODS, ROWS, Row};
 use self::table::{Column, Line};
 use self::trial::{Goal, Outcome, Trial};
@@ -44,6 +45,8 @@ pub struct CostsOptions {
     pub kube_apiserver: Option<PathBuf>,
     /// The names of the rows to measure; empty for all.
     pub rows: Vec<String>,
+    /// The steps of the rows about nodes, in rising order.
+    pub nodes: Vec<u64>,
     /// Multiplies numbers of keys and times.
     pub scale: f64,
     /// Each figure is the median of this many rounds, in which the servers take turns.
@@ -114,7 +117,7 @@ pub fn run(options: &CostsOptions) -> anyhow::Result<()> {
                 if [NODES, NODES_TLS].contains(&row.name) {
                     let path = dir.join(format!("{}.svg", row.name));
                     let columns: Vec<_> = report.versions.keys().copied().collect();
-                    let written = fs::write(&path, plot::svg(row.name, &columns, &lines));
+                    let written = fs::write(&path, plot::svg(&options.nodes, &columns, &lines));
                     written.with_context(|| format!("cannot write {}", path.display()))?;
                     report.notes.push(format!("The plot of `{}` is {}.", row.name, path.display()));
                 }
@@ -230,7 +233,8 @@ fn measure(
     let (started, kind) = (Instant::now(), contender.kind);
     let server = MeasuredServer::start_empty(kind, setup)?;
     let (kube_apiserver, scale) = (options.kube_apiserver.as_deref(), options.scale);
-    let outcome = (row.measure)(&Trial { kind, setup, server: &server, kube_apiserver, scale, rate_hz });
+    let outcome =
+        (row.measure)(&Trial { kind, setup, server: &server, kube_apiserver, nodes: &options.nodes, scale, rate_hz });
     drop(server);
     setup.remove_data(kind)?;
     // Otherwise the file system would free these blocks while the next server is measured.

@@ -2,17 +2,17 @@
 //!
 //! Each member has an API server, which makes a third of the calls and watches all but the events with `prev_kv`.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use futures_util::future::try_join_all;
+use futures_util::future::{select, try_join, try_join_all};
 use prost::Message as _;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchResponse};
 
 use super::trial::Goal::{RatioAtLeast, RatioAtMost};
 use super::trial::{Cost, Outcome, Trial};
-use crate::calls;
 use crate::compare::run_accepted;
 use crate::generator::grpc::{Answers, Channel, Rpc};
 use crate::generator::nodes::{CALLS_HZ_PER_NODE, WATCHED};
@@ -20,10 +20,12 @@ use crate::generator::values::Values;
 use crate::generator::workload::{KeyOrder, KeySpace, Workload};
 use crate::generator::{self, Extent, LoadSpec};
 use crate::interrupt::InterruptError;
+use crate::process::{ThreadMeter, ThreadUse, UsageMeter};
 use crate::report::{RunResult, rounded};
+use crate::{calls, disk};
 
-/// The numbers of nodes.
-pub const STEPS: [u64; 10] = [2500, 5000, 10_000, 15_000, 20_000, 30_000, 40_000, 50_000, 70_000, 100_000];
+/// The default numbers of nodes.
+pub const STEPS: &str = "2500,5000,10000,15000,20000,30000,40000,50000,70000,100000";
 /// At these steps the costs are shown, too.
 const COSTED_STEPS: [u64; 2] = [5000, 10_000];
 
@@ -34,6 +36,10 @@ const WATCH_LAG_MAX: Duration = Duration::from_secs(1);
 const FAILED_STEPS_MAX: usize = 2;
 
 const STEP_SECS: f64 = 20.0;
+/// A costed step has as many calls as fill one WAL segment of 64 MB. Quorate fills each segment with zeros ahead of time, and a
+/// shorter step would pay for a whole segment or for none.
+const COSTED_CALLS: f64 = 37_500.0;
+const MEMORY_INTERVAL: Duration = Duration::from_millis(200);
 const COMPACTIONS_IN_A_STEP: u32 = 2;
 const PATIENCE: Duration = Duration::from_secs(600);
 
@@ -42,8 +48,19 @@ const LAST_KEY: &str = "last";
 
 struct Step {
     run: RunResult,
-    cost: Cost,
+    /// `None` unless the step is one of [`COSTED_STEPS`].
+    cost: Option<Cost>,
     watch_lag: Duration,
+    threads: Vec<ThreadUse>,
+    busiest: MemberUse,
+}
+
+/// What one member needs during a step.
+#[derive(Clone, Copy)]
+struct MemberUse {
+    cores: f64,
+    memory_bytes: u64,
+    files_bytes: u64,
 }
 
 impl Step {
@@ -70,9 +87,10 @@ pub fn p99_figure(nodes: u64) -> String {
 /// Measures one step after the other.
 pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let (mut steps, mut notes) = (Vec::new(), Vec::new());
-    let (mut filled, mut carried, mut failed) = (0, 0, 0);
-    for nodes in STEPS.map(|nodes| trial.count(nodes)) {
-        let step = match fill(trial, filled, nodes).and_then(|()| measure(trial, nodes)) {
+    let (mut filled, mut highest, mut failed) = (0, None, 0);
+    for full in trial.nodes {
+        let nodes = trial.count(*full);
+        let step = match fill(trial, filled, nodes).and_then(|()| measure(trial, nodes, *full)) {
             Ok(step) => step,
             // An overloaded server may cancel a watch, or not answer at all.
             Err(error) if !steps.is_empty() && !error.is::<InterruptError>() => {
@@ -83,7 +101,8 @@ pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
         };
         eprintln!("{nodes} nodes: p99 {} ms", rounded(step.p99_ms()));
         let is_carried = step.p99_ms() < P99_MS_MAX && step.trouble().is_none();
-        (filled, carried, failed) = if is_carried { (nodes, nodes, 0) } else { (nodes, carried, failed + 1) };
+        (filled, highest, failed) =
+            if is_carried { (nodes, Some(steps.len()), 0) } else { (nodes, highest, failed + 1) };
         notes.extend(step.trouble().map(|trouble| format!("at {nodes} nodes {trouble}")));
         notes.extend(step.run.is_generator_the_limit.then(|| format!("at {nodes} nodes the generator is the limit")));
         steps.push(step);
@@ -91,24 +110,50 @@ pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
             break;
         }
     }
+    let carried = highest.map_or(0, |place| trial.count(trial.nodes[place]));
+    notes.extend((highest == Some(trial.nodes.len() - 1)).then(|| "the last step is carried".to_owned()));
     let mut outcome = Outcome { notes, ..Outcome::default() }.with("nodes carried", carried as f64, RatioAtLeast(5.0));
-    for (place, nodes) in STEPS.into_iter().enumerate() {
-        let (step, at) = (steps.get(place), rounded(nodes as f64));
-        outcome = outcome.with(p99_figure(nodes), step.map(Step::p99_ms), None);
-        if COSTED_STEPS.contains(&nodes) {
-            let cpu_us = step.map(|step| step.cost.cpu.as_secs_f64() * 1e6 / step.run.operations as f64);
-            let written = step.and_then(|step| step.cost.written_per(step.run.operations as f64 * 1e3));
-            outcome = outcome
-                .with(
-                    format!("p50 at {at} nodes, ms"),
-                    step.map(|step| step.run.latency.p50_us / 1e3),
-                    RatioAtMost(1.0),
-                )
-                .with(format!("CPU time per call at {at} nodes, µs"), cpu_us, RatioAtMost(0.4))
-                .with(format!("written per call at {at} nodes, kB"), written, RatioAtMost(0.6));
+    for (place, nodes) in trial.nodes.iter().enumerate() {
+        let (step, at) = (steps.get(place), format!("at {} nodes", rounded(*nodes as f64)));
+        outcome = outcome.with(p99_figure(*nodes), step.map(Step::p99_ms), None);
+        if COSTED_STEPS.contains(nodes) {
+            outcome = with_sizes(with_costs(outcome, step, &at), step, &at);
         }
     }
-    Ok(outcome)
+    Ok(with_sizes(outcome, highest.map(|place| &steps[place]), "at the highest step carried"))
+}
+
+fn with_costs(outcome: Outcome, step: Option<&Step>, at: &str) -> Outcome {
+    let per_call = |total: &dyn Fn(&Step, &Cost) -> Option<f64>| {
+        let step = step.filter(|step| step.run.operations > 0)?;
+        Some(total(step, step.cost.as_ref()?)? / step.run.operations as f64)
+    };
+    let cpu_us = per_call(&|_, cost| Some(cost.cpu.as_secs_f64() * 1e6));
+    let thread_us = per_call(&|step, _| Some(step.threads.iter().map(|used| used.cpu).max()?.as_secs_f64() * 1e6));
+    let wake_ups = per_call(&|step, _| Some(step.threads.iter().map(|used| used.wake_ups as f64).sum()));
+    outcome
+        .with(format!("p50 {at}, ms"), step.map(|step| step.run.latency.p50_us / 1e3), RatioAtMost(1.0))
+        .with(format!("CPU time per call {at}, µs"), cpu_us, RatioAtMost(0.4))
+        .with(format!("CPU time of the busiest thread per call {at}, µs"), thread_us, None)
+        .with(format!("wake-ups per call {at}"), wake_ups, None)
+        .with(format!("written per call {at}, kB"), per_call(&|_, cost| cost.written_per(1e3)), RatioAtMost(0.6))
+        .with(format!("disk flushes per call {at}"), per_call(&|_, cost| cost.flushes_per(1.0)), None)
+}
+
+fn with_sizes(outcome: Outcome, step: Option<&Step>, at: &str) -> Outcome {
+    let member = step.map(|step| step.busiest);
+    outcome
+        .with(format!("busiest member {at}: cores"), member.map(|used| used.cores), None)
+        .with(
+            format!("busiest member {at}: anonymous memory, MB"),
+            member.map(|used| used.memory_bytes as f64 / 1e6),
+            None,
+        )
+        .with(
+            format!("busiest member {at}: database files, MB"),
+            member.map(|used| used.files_bytes as f64 / 1e6),
+            None,
+        )
 }
 
 /// Puts the objects of the nodes `from..nodes`.
@@ -126,7 +171,8 @@ fn fill(trial: &Trial<'_>, from: u64, nodes: u64) -> anyhow::Result<()> {
     trial.until_still()
 }
 
-fn measure(trial: &Trial<'_>, nodes: u64) -> anyhow::Result<Step> {
+/// Measures the step of `full` nodes, which the scale has made `nodes`.
+fn measure(trial: &Trial<'_>, nodes: u64, full: u64) -> anyhow::Result<Step> {
     let rate_hz = nodes as f64 * CALLS_HZ_PER_NODE;
     let load = LoadSpec {
         workload: Workload::Nodes,
@@ -136,13 +182,45 @@ fn measure(trial: &Trial<'_>, nodes: u64) -> anyhow::Result<Step> {
         connections: trial.server.addresses.len(),
         ..trial.load(nodes, &Values::random(0))
     };
-    let work = || generator::run_during(&load, || calls::block_on(PATIENCE, watch_and_compact(trial)));
-    let ((run, watch_lag), cost) = trial.cost_of(work)?;
-    Ok(Step { run, cost, watch_lag })
+    if !COSTED_STEPS.contains(&full) {
+        return run_step(trial, &load, trial.secs(STEP_SECS));
+    }
+    let length = trial.secs(COSTED_CALLS / (full as f64 * CALLS_HZ_PER_NODE));
+    let (step, cost) = trial.cost_of(|| run_step(trial, &load, length))?;
+    Ok(Step { cost: Some(cost), ..step })
+}
+
+fn run_step(trial: &Trial<'_>, load: &LoadSpec, length: Duration) -> anyhow::Result<Step> {
+    let pids = trial.server.pids();
+    let mut meters = pids.iter().map(|pid| UsageMeter::start(&[*pid])).collect::<anyhow::Result<Vec<_>>>()?;
+    let threads = ThreadMeter::start(&pids)?;
+    let work = async {
+        select(pin!(watch_and_compact(trial, length)), pin!(sample_memory(&mut meters))).await.factor_first().0
+    };
+    let (run, watch_lag) = generator::run_during(load, || calls::block_on(length + PATIENCE, work))?;
+    let mut members = Vec::new();
+    for (member, meter) in meters.into_iter().enumerate() {
+        let (cpu, memory) = meter.finish()?;
+        members.push(MemberUse {
+            cores: cpu.as_secs_f64() / run.elapsed_secs,
+            memory_bytes: memory.anonymous_peak_bytes,
+            files_bytes: disk::database_bytes(&trial.setup.member_dir(trial.kind, member))?,
+        });
+    }
+    let busiest = members.into_iter().max_by(|a, b| a.cores.total_cmp(&b.cores)).context("no member")?;
+    Ok(Step { run, cost: None, watch_lag, threads: threads.finish()?, busiest })
+}
+
+/// Returns only after an error.
+async fn sample_memory<T>(meters: &mut [UsageMeter]) -> anyhow::Result<T> {
+    loop {
+        tokio::time::sleep(MEMORY_INTERVAL).await;
+        meters.iter_mut().try_for_each(UsageMeter::sample)?;
+    }
 }
 
 /// Does the rest of the API servers' work for one step. Returns how late their watchers are at its end.
-async fn watch_and_compact(trial: &Trial<'_>) -> anyhow::Result<Duration> {
+async fn watch_and_compact(trial: &Trial<'_>, length: Duration) -> anyhow::Result<Duration> {
     let mut watches = Vec::new();
     for address in &trial.server.addresses {
         let mut channel = Channel::connect(trial.setup.endpoint(*address)).await?;
@@ -153,7 +231,7 @@ async fn watch_and_compact(trial: &Trial<'_>) -> anyhow::Result<Duration> {
             watches.push(until_last_key(channel.open(Rpc::Watch, &request).await?, kind.prefix));
         }
     }
-    let (_, ended) = futures_util::future::try_join(try_join_all(watches), compact(trial)).await?;
+    let (_, ended) = try_join(try_join_all(watches), compact(trial, length)).await?;
     Ok(ended.elapsed())
 }
 
@@ -175,9 +253,9 @@ async fn until_last_key(mut answers: Answers, prefix: &str) -> anyhow::Result<()
 
 /// As kube-apiserver does, each compaction goes up to the revision at the one before. Then puts the last keys, and returns when
 /// that was acknowledged.
-async fn compact(trial: &Trial<'_>) -> anyhow::Result<Instant> {
+async fn compact(trial: &Trial<'_>, length: Duration) -> anyhow::Result<Instant> {
     let mut channel = Channel::connect(trial.setup.endpoint(trial.address())).await?;
-    let pause = trial.secs(STEP_SECS) / (COMPACTIONS_IN_A_STEP + 1);
+    let pause = length / (COMPACTIONS_IN_A_STEP + 1);
     let mut before = None;
     for _ in 0..=COMPACTIONS_IN_A_STEP {
         // The put makes sure that each compaction has a revision of its own.

@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 
-use super::nodes::{P99_MS_MAX, STEPS, p99_figure};
+use super::nodes::{P99_MS_MAX, p99_figure};
 use super::table::{Column, Line};
 use crate::report::rounded;
 
-const NODE_TICKS: [f64; 6] = [2500.0, 5000.0, 10_000.0, 20_000.0, 50_000.0, 100_000.0];
+/// The least distance between two labels of the horizontal axis.
+const LABEL_WIDTH: f64 = 50.0;
 const MS_TICKS: [f64; 5] = [1.0, 10.0, 100.0, 1000.0, 10_000.0];
 const LEFT: f64 = 70.0;
 const RIGHT: f64 = 600.0;
@@ -19,9 +20,11 @@ fn place(value: f64, ticks: &[f64], from: f64, to: f64) -> f64 {
     (from + (to - from) * (value.clamp(low, high) / low).ln() / (high / low).ln()).round()
 }
 
-/// The picture of the lines of `row`.
-pub fn svg(row: &str, columns: &[Column], lines: &[Line]) -> String {
-    let (x, y) = (|nodes| place(nodes, &NODE_TICKS, LEFT, RIGHT), |ms| place(ms, &MS_TICKS, BOTTOM, TOP));
+/// The picture of the lines of one row. `steps` are its numbers of nodes, in rising order.
+pub fn svg(steps: &[u64], columns: &[Column], lines: &[Line]) -> String {
+    // A single step also needs an axis with two ends.
+    let ends = [steps[0] as f64, (steps[steps.len() - 1] as f64).max(steps[0] as f64 + 1.0)];
+    let (x, y) = (|nodes| place(nodes, &ends, LEFT, RIGHT), |ms| place(ms, &MS_TICKS, BOTTOM, TOP));
     let mut parts = vec![
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 640 380" font-family="sans-serif" font-size="13">"#
             .to_owned(),
@@ -32,7 +35,12 @@ pub fn svg(row: &str, columns: &[Column], lines: &[Line]) -> String {
         parts.push(format!(r#"<path d="M{LEFT} {}H{RIGHT}" stroke="lightgray"/>"#, y(ms)));
         parts.push(format!(r#"<text x="62" y="{}" text-anchor="end">{ms}</text>"#, y(ms) + 4.0));
     }
-    for nodes in NODE_TICKS {
+    let mut labelled = f64::NEG_INFINITY;
+    for nodes in steps.iter().map(|nodes| *nodes as f64) {
+        if x(nodes) < labelled + LABEL_WIDTH {
+            continue;
+        }
+        labelled = x(nodes);
         parts.push(format!(r#"<text x="{}" y="342" text-anchor="middle">{}</text>"#, x(nodes), rounded(nodes)));
     }
     parts.push(format!(r#"<path d="M{LEFT} {}H{RIGHT}" stroke="black" stroke-dasharray="4"/>"#, y(P99_MS_MAX)));
@@ -44,8 +52,8 @@ pub fn svg(row: &str, columns: &[Column], lines: &[Line]) -> String {
             Column::Etcd => "chocolate",
         };
         let mut points = String::new();
-        for nodes in STEPS {
-            let line = lines.iter().find(|line| line.row == row && line.figure == p99_figure(nodes));
+        for &nodes in steps {
+            let line = lines.iter().find(|line| line.figure == p99_figure(nodes));
             if let Some(ms) = line.and_then(|line| line.values.get(column)) {
                 let (x, y) = (x(nodes as f64), y(*ms));
                 write!(points, "{x},{y} ").expect("a string takes any text");
@@ -69,6 +77,6 @@ mod tests {
         let outcome = Outcome::default().with(p99_figure(2500), 1.0, None).with(p99_figure(5000), None, None);
         let outcome = outcome.with(p99_figure(100_000), 1e9, None);
         let lines = table::lines("nodes", "", &[(Column::Etcd, outcome)].into());
-        assert!(svg("nodes", &[Column::Etcd], &lines).contains(r#"points="70,320 600,40 ""#));
+        assert!(svg(&[2500, 5000, 100_000], &[Column::Etcd], &lines).contains(r#"points="70,320 600,40 ""#));
     }
 }

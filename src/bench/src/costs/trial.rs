@@ -123,6 +123,8 @@ pub struct Trial<'a> {
     pub setup: &'a ServerSetup,
     pub server: &'a MeasuredServer,
     pub kube_apiserver: Option<&'a Path>,
+    /// The steps of the rows about nodes, in rising order.
+    pub nodes: &'a [u64],
     /// Multiplies numbers of keys and times.
     pub scale: f64,
     /// The rate for a load that otherwise runs as fast as it can.
@@ -162,13 +164,15 @@ impl Trial<'_> {
     /// Waits until the server has not written for half a second, but no longer than 10 s.
     pub fn until_still(&self) -> anyhow::Result<()> {
         let (started, pids) = (Instant::now(), self.server.pids());
-        loop {
-            let before = process::written_bytes(&pids)?;
-            interrupt::sleep(self.secs(0.5))?;
-            if process::written_bytes(&pids)? == before || started.elapsed() > Duration::from_secs(10) {
-                return Ok(());
+        let (mut written, mut changed) = (process::written_bytes(&pids)?, started);
+        while changed.elapsed() < self.secs(0.5) && started.elapsed() < Duration::from_secs(10) {
+            interrupt::sleep(Duration::from_millis(25))?;
+            let now = process::written_bytes(&pids)?;
+            if now != written {
+                (written, changed) = (now, Instant::now());
             }
         }
+        Ok(())
     }
 
     /// Does `work`, waits for its aftermath, and returns what both have cost.
