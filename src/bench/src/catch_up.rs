@@ -1,5 +1,4 @@
-//! `quorate-bench catch-up`: how long a follower needs to catch up, and what that costs the clients of the leader.
-//! `main` calls `run` for this subcommand.
+//! The row of `quorate-bench catch-up`: how long a follower needs to catch up, and what that costs the clients of the leader.
 //!
 //! 1. Three members start on this machine and are filled with keys.
 //! 2. The leader's highest rate of puts is measured, and then its latency at half that rate. This is the quiet case.
@@ -17,18 +16,16 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use serde::Serialize;
 
 use crate::calls;
-use crate::compare::ServerSetup;
-use crate::compare::goals::{self, Goal};
-use crate::compare::server::MeasuredServer;
-use crate::compare::{self, ServerKind};
+use crate::compare::LoadOptions;
+use crate::driver::figure::Goal::{MoreAtMost, TimesAtMost};
+use crate::driver::figure::Other::Own;
+use crate::driver::figure::{Better, Outcome};
+use crate::driver::{self, DriverOptions, ServerSetup, Trial};
 use crate::generator::values::Values;
-use crate::generator::workload::{KeyOrder, KeySpace, Workload};
-use crate::generator::{self, Extent, LoadSpec};
-use crate::interrupt;
-use crate::report::{self, RunResult};
+use crate::generator::workload::{KeySpace, Workload};
+use crate::generator::{self, Extent, LoadSpec, run_accepted};
 
 /// Puts in one request while the members are filled.
 const FILL_BATCH: u64 = 100;
@@ -50,136 +47,84 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// Options of `quorate-bench catch-up`.
 #[derive(Clone, Debug)]
 pub struct CatchUpOptions {
-    /// The servers, their keys, the load, and the length of a measurement. `rounds` and the options for memory are not
-    /// used.
-    pub servers: compare::CompareOptions,
+    pub driver: DriverOptions,
+    pub load: LoadOptions,
     /// Number of log entries that the follower misses.
     pub behind: u64,
     /// Where the follower's data moves before it catches up.
     pub follower_dir: Option<PathBuf>,
 }
 
-impl CatchUpOptions {
-    /// How the follower is started again.
-    fn follower_setup(&self) -> ServerSetup {
-        let setup = &self.servers.setup;
-        ServerSetup { dir: self.follower_dir.as_ref().unwrap_or(&setup.dir).clone(), ..setup.clone() }
-    }
-}
-
-/// The results of one kind of server.
-#[derive(Debug, Serialize)]
-struct CatchUpResult {
-    server: ServerKind,
-    highest: RunResult,
-    quiet: RunResult,
-    catching_up: RunResult,
-    caught_up_secs: f64,
-    missed_entries: u64,
-    goals: Vec<Goal>,
-    /// A copy of `goals` for programs that read it by its old name.
-    marks: Vec<Goal>,
-}
-
-/// Measures each server and prints the result. Fails if `--check` was given and quorate missed a goal.
+/// Measures each server and prints the result.
 pub fn run(options: &CatchUpOptions) -> anyhow::Result<()> {
-    interrupt::note_signals()?;
-    let mut missed = 0;
-    for kind in &options.servers.servers {
-        let result = measure(*kind, options).with_context(|| format!("measuring {}", kind.name()))?;
-        if *kind == ServerKind::Quorate {
-            missed += result.goals.iter().filter(|goal| !goal.passed).count();
-        }
-        if options.servers.json {
-            println!("{}", serde_json::to_string_pretty(&result)?);
-        } else {
-            print(&result);
-        }
-        options.servers.setup.remove_data(*kind)?;
-        options.follower_setup().remove_data(*kind)?;
-    }
-    ensure!(!options.servers.check || missed == 0, "{missed} goals missed");
-    Ok(())
+    let row =
+        options.driver.row("catch-up", "puts at half the highest rate, beside a member that catches up", |trial| {
+            let dir = options.follower_dir.as_ref().unwrap_or(&trial.setup.dir).clone();
+            let elsewhere = ServerSetup { dir, ..trial.setup.clone() };
+            let outcome = measure(trial, options, &elsewhere);
+            // The driver does not know the follower's directory.
+            (0..trial.setup.members).try_for_each(|member| trial.server.kill_member(member))?;
+            elsewhere.remove_data(trial.kind)?;
+            outcome
+        });
+    driver::measure(&options.driver, &[row])?.publish("catch-up", &options.driver)
 }
 
-fn measure(kind: ServerKind, options: &CatchUpOptions) -> anyhow::Result<CatchUpResult> {
-    let note = |text: String| {
-        if !options.servers.json {
-            eprintln!("{}: {text}", kind.name());
-        }
-    };
-    let setting = &options.servers;
-    let mut server = MeasuredServer::start_empty(kind, &setting.setup)?;
-    let leader = leader(&server.addresses)?;
-    let spec = LoadSpec {
-        endpoints: vec![server.addresses[leader]],
+/// `elsewhere` says how the follower is started again.
+fn measure(trial: &mut Trial<'_>, options: &CatchUpOptions, elsewhere: &ServerSetup) -> anyhow::Result<Outcome> {
+    let (kind, load, addresses) = (trial.kind, &options.load, trial.server.addresses.clone());
+    let leader = leader(&addresses)?;
+    let puts = LoadSpec {
+        endpoints: vec![addresses[leader]],
         workload: Workload::Put,
-        clients: setting.clients,
-        connections: setting.connections,
-        extent: Extent::Time { warm_up: setting.warm_up, measure: setting.measure },
-        server_pids: vec![server.pids()[leader]],
-        ..server.load(setting.key_count, &setting.values, !setting.json)
+        extent: load.extent.clone(),
+        server_pids: vec![trial.server.pids()[leader]],
+        ..load.fill(trial, load.key_count)
     };
+    eprintln!("putting {} keys with values of {} bytes", load.key_count, load.values.bytes());
+    run_accepted(&puts.in_batches(FILL_BATCH, 0))?;
+    eprintln!("measuring the highest rate, then the latency at half of it");
+    let highest = generator::run(&puts)?;
+    let half = LoadSpec { rate_hz: Some(highest.per_second / 2.0), seed: 2, ..puts.clone() };
+    let quiet = generator::run(&half)?;
 
-    note(format!("putting {} keys with values of {} bytes", setting.key_count, setting.values.bytes()));
-    let fill = LoadSpec {
-        workload: Workload::Load { batch: FILL_BATCH, order: KeyOrder::Random, from: 0 },
-        extent: Extent::Operations(setting.key_count.div_ceil(FILL_BATCH)),
-        ..spec.clone()
-    };
-    compare::all_accepted(&generator::run(&fill)?)?;
-    note("measuring the highest rate, then the latency at half of it".to_owned());
-    let mut highest = generator::run(&spec)?;
-    highest.workload = "put, highest rate".to_owned();
-    let half = LoadSpec { rate_hz: Some(highest.per_second / 2.0), seed: 2, ..spec.clone() };
-    let mut quiet = generator::run(&half)?;
-    quiet.workload = "put at half the rate, quiet".to_owned();
+    let follower = (leader + 1) % addresses.len();
+    trial.server.kill_member(follower)?;
+    eprintln!("killed a follower; putting {} entries without it", options.behind);
+    let keys = KeySpace { prefix: "missed/".to_owned(), count: MISSED_KEYS };
+    let (values, extent) = (Values::random(MISSED_VALUE_BYTES), Extent::Operations(options.behind));
+    run_accepted(&LoadSpec { keys, values, extent, ..puts })?;
 
-    let follower = (leader + 1) % server.addresses.len();
-    server.kill_member(follower)?;
-    note(format!("killed a follower; putting {} entries without it", options.behind));
-    let missed = LoadSpec {
-        keys: KeySpace { prefix: "missed/".to_owned(), count: MISSED_KEYS },
-        values: Values::random(MISSED_VALUE_BYTES),
-        extent: Extent::Operations(options.behind),
-        ..spec.clone()
-    };
-    compare::all_accepted(&generator::run(&missed)?)?;
-
-    let elsewhere = options.follower_setup();
-    if elsewhere.dir != setting.setup.dir {
+    if elsewhere.dir != trial.setup.dir {
         elsewhere.remove_data(kind)?;
-        let (from, to) = (setting.setup.member_dir(kind, follower), elsewhere.data_dir(kind));
+        let (from, to) = (trial.setup.member_dir(kind, follower), elsewhere.data_dir(kind));
         std::fs::create_dir_all(&to).with_context(|| format!("cannot create {}", to.display()))?;
         ensure!(Command::new("mv").arg("--").args([&from, &to]).status()?.success(), "cannot move {}", from.display());
         // The first disk now frees these files, and each sync of the other members would wait for that.
         ensure!(Command::new("sync").status()?.success(), "cannot sync the disks");
         std::thread::sleep(DISCARD_TIME);
     }
-    note("started the follower again".to_owned());
-    let addresses = (server.addresses[leader], server.addresses[follower]);
-    server.restart_elsewhere(follower, &elsewhere)?;
-    let (mut catching_up, caught_up) = generator::run_during(&LoadSpec { seed: 3, ..half }, || {
-        calls::until_caught_up(addresses, CAUGHT_UP_ENTRIES, PATIENCE, || Ok(()))
+    eprintln!("starting the follower again");
+    trial.server.restart_elsewhere(follower, elsewhere)?;
+    let (meanwhile, took) = generator::run_during(&LoadSpec { seed: 3, ..half }, || {
+        calls::until_caught_up((addresses[leader], addresses[follower]), CAUGHT_UP_ENTRIES, PATIENCE, || Ok(()))
     })?;
-    catching_up.workload = "put at half the rate, catching up".to_owned();
-    server.stop()?;
 
-    let memory = |run: &RunResult| run.server.as_ref().map_or(0.0, |server| server.memory.anonymous_peak_bytes as f64);
-    let goals = goals::catch_up_goals(
-        (quiet.latency.p99_us, catching_up.latency.p99_us),
-        (memory(&quiet), memory(&catching_up)),
-    );
-    Ok(CatchUpResult {
-        server: kind,
-        highest,
-        quiet,
-        catching_up,
-        caught_up_secs: caught_up.as_secs_f64(),
-        missed_entries: options.behind,
-        marks: goals.clone(),
-        goals,
-    })
+    let mut outcome = Outcome::default()
+        .with_run("highest", &highest)
+        .with_figure("highest rate, puts a second", highest.per_second, Better::Higher, [])
+        .with("the follower catches up, s", took.as_secs_f64(), None);
+    let goals = (TimesAtMost(3.0, Own("p99 quiet, ms")), MoreAtMost(100.0, Own("the leader's memory quiet, MB")));
+    for (case, run, goals) in [("quiet", &quiet, None), ("meanwhile", &meanwhile, Some(goals))] {
+        let (p99_goal, memory_goal) = goals.unzip();
+        outcome = outcome
+            .with_run(case, run)
+            .with(format!("p50 {case}, ms"), run.latency.p50_us / 1e3, None)
+            .with(format!("p90 {case}, ms"), run.latency.p90_us / 1e3, None)
+            .with(format!("p99 {case}, ms"), run.latency.p99_us / 1e3, p99_goal)
+            .with(format!("the leader's memory {case}, MB"), run.server_memory_bytes() as f64 / 1e6, memory_goal);
+    }
+    Ok(outcome)
 }
 
 /// Finds the leader: the index in `addresses` of the member that reports itself as the leader.
@@ -191,13 +136,4 @@ fn leader(addresses: &[SocketAddr]) -> anyhow::Result<usize> {
         }
     }
     bail!("the cluster has no leader")
-}
-
-fn print(result: &CatchUpResult) {
-    let name = result.server.name();
-    println!("{}", report::table([&result.highest, &result.quiet, &result.catching_up].map(|run| (name, run))));
-    println!("{name}: {} entries behind, caught up after {:.1} s", result.missed_entries, result.caught_up_secs);
-    if result.server == ServerKind::Quorate {
-        println!("{}", goals::table(&result.goals, "quiet"));
-    }
 }

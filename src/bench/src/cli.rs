@@ -11,9 +11,10 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use quorate_tls::TlsSettings;
 
-use crate::catch_up;
-use crate::compare::{self, ServerKind, ServerSetup};
+use crate::catch_up::CatchUpOptions;
+use crate::compare::{CompareOptions, LoadOptions};
 use crate::costs::{self, CostsOptions};
+use crate::driver::{DriverOptions, ServerKind, ServerSetup};
 use crate::generator::grpc::Login;
 use crate::generator::values::Values;
 use crate::generator::workload::{KeyOrder, KeySpace, Workload};
@@ -45,9 +46,9 @@ pub enum Subcommand {
         reactors: usize,
     },
     /// Compares several servers.
-    Compare(compare::CompareOptions),
+    Compare(CompareOptions),
     /// Measures how much a follower's catch-up slows down the leader.
-    CatchUp(catch_up::CatchUpOptions),
+    CatchUp(CatchUpOptions),
     /// Measures what data of Kubernetes' size costs.
     Costs(CostsOptions),
     /// Measures quorate at growing sizes.
@@ -126,9 +127,9 @@ fn compare_command() -> Command {
     Command::new("compare")
         .about("Measure quorate, the reference servers and etcd in alternating rounds, and check the goals")
         .args(server_args("quorate,echo,floor,etcd"))
+        .mut_arg("rounds", |rounds| rounds.default_value("5").value_parser(value_parser!(u64)))
         .args(measure_args("5s", "100000", "256"))
         .arg(number("members", "N", "1", "Members of quorate and of etcd, all on this machine"))
-        .arg(number("rounds", "N", "5", "Number of rounds"))
         .arg(number(
             "memory-key-count",
             "N",
@@ -161,16 +162,13 @@ fn costs_command() -> Command {
         .about("Measure the disk space and CPU time that Kubernetes-sized data costs in quorate and etcd")
         .args(server_args("quorate,etcd"))
         .mut_arg("servers", |servers| servers.value_parser(["quorate", "etcd"]))
-        .arg(path("before", "Path of a second quorate to compare with"))
+        // So the OPTIONS of `make bench` can replace its defaults.
+        .args_override_self(true)
         .arg(path("kube-apiserver", "Path of kube-apiserver; without it the row `pods` is left out"))
-        .arg(names("rows", costs::row_names(), "Rows to measure [default: all]"))
+        .arg(names("rows", costs::row_names(), "Rows, or groups of rows, to measure [default: all but `compaction`]"))
         .arg(
             text("nodes", "COUNTS", costs::STEPS, "Numbers of nodes for the rows `nodes` and `nodes-tls`")
                 .value_delimiter(',')
-                .value_parser(value_parser!(u64).range(1..)),
-        )
-        .arg(
-            number("rounds", "N", "1", "Number of rounds; each figure is their median")
                 .value_parser(value_parser!(u64).range(1..)),
         )
         .arg(text("scale", "FACTOR", "1", "Multiplies the numbers of keys and the times; 0.05 for a smoke test"))
@@ -179,13 +177,12 @@ fn costs_command() -> Command {
 fn growth_command() -> Command {
     Command::new("growth")
         .about("Measure quorate at a hundredth, a tenth and all of a large size")
-        .args(setup_args())
+        .args(driver_args())
         .arg(names("parts", growth::PARTS, "What grows [default: each in turn]"))
         .arg(text("gigabytes", "GB", "15", "Size of all pods at the last step"))
         .arg(number("key-count", "N", "10000000", "Number of small keys at the last step"))
         .arg(number("watchers", "N", "10000", "Number of watchers at the last step"))
         .arg(text("duration", "TIME", "5s", "Length of each measurement of gets or events"))
-        .arg(flag("json", "Print JSON instead of tables"))
 }
 
 fn instructions_command() -> Command {
@@ -211,14 +208,25 @@ fn setup_args() -> Vec<Arg> {
     ]
 }
 
-/// Options that choose the servers, their directory and their ports.
-fn server_args(servers: &'static str) -> Vec<Arg> {
+/// Options of every command of the driver.
+fn driver_args() -> Vec<Arg> {
     let mut args = setup_args();
+    args.extend([
+        path("before", "Path of a second quorate to compare with"),
+        number("rounds", "N", "1", "Number of rounds; each figure is their median")
+            .value_parser(value_parser!(u64).range(1..)),
+        flag("json", "Print JSON instead of a table"),
+    ]);
+    args
+}
+
+/// Options of the commands that also measure other servers, and have goals.
+fn server_args(servers: &'static str) -> Vec<Arg> {
+    let mut args = driver_args();
     args.extend([
         path("etcd", "Path of etcd").default_value("/usr/bin/etcd"),
         names("servers", ["quorate", "echo", "floor", "etcd"], "Servers to measure").default_value(servers),
         flag("check", "Fail if a goal is missed"),
-        flag("json", "Print JSON instead of tables"),
     ]);
     args
 }
@@ -332,25 +340,18 @@ pub fn subcommand(matches: &ArgMatches) -> anyhow::Result<Subcommand> {
         }),
         "compare" => Ok(Subcommand::Compare(compare_options(matches)?)),
         "costs" => Ok(Subcommand::Costs(CostsOptions {
-            setup: ServerSetup { etcd: get::<PathBuf>(matches, "etcd")?.clone(), ..server_setup(matches)? },
-            servers: server_kinds(matches)?,
-            before: matches.get_one::<PathBuf>("before").cloned(),
+            driver: DriverOptions { scale: positive(matches, "scale")?, ..server_options(matches)? },
             kube_apiserver: matches.get_one::<PathBuf>("kube-apiserver").cloned(),
             rows: matches.get_many::<String>("rows").unwrap_or_default().cloned().collect(),
             nodes: Vec::from_iter(BTreeSet::from_iter(matches.get_many::<u64>("nodes").unwrap_or_default().copied())),
-            scale: positive(matches, "scale")?,
-            rounds: size(matches, "rounds")?,
-            check: matches.get_flag("check"),
-            json: matches.get_flag("json"),
         })),
         "growth" => Ok(Subcommand::Growth(GrowthOptions {
-            setup: server_setup(matches)?,
+            driver: driver_options(matches, vec![ServerKind::Quorate])?,
             parts: matches.get_many::<String>("parts").unwrap_or_default().cloned().collect(),
             pod_gigabytes: positive(matches, "gigabytes")?,
             key_count: *get::<u64>(matches, "key-count")?,
             watchers: *get::<u64>(matches, "watchers")?,
             measure: duration(matches, "duration")?,
-            json: matches.get_flag("json"),
         })),
         "instructions" => Ok(Subcommand::Instructions(InstructionsOptions {
             setup: server_setup(matches)?,
@@ -361,14 +362,12 @@ pub fn subcommand(matches: &ArgMatches) -> anyhow::Result<Subcommand> {
             with_flushes: matches.get_flag("with-flushes"),
         })),
         "catch-up" => {
-            let mut servers = measured_servers(matches)?;
-            servers.setup.members = 3;
-            ensure!(
-                servers.servers.iter().all(|server| server.stores()),
-                "--servers: only quorate and etcd store keys"
-            );
-            Ok(Subcommand::CatchUp(catch_up::CatchUpOptions {
-                servers,
+            let mut driver = server_options(matches)?;
+            driver.setup.members = 3;
+            ensure!(driver.servers.iter().all(|server| server.stores()), "--servers: only quorate and etcd store keys");
+            Ok(Subcommand::CatchUp(CatchUpOptions {
+                driver,
+                load: load_options(matches)?,
                 behind: *get::<u64>(matches, "behind")?,
                 follower_dir: matches.get_one::<PathBuf>("follower-dir").cloned(),
             }))
@@ -471,12 +470,13 @@ fn tls(matches: &ArgMatches, endpoints: &[&String]) -> anyhow::Result<Option<(Bo
     Ok(Some((Box::new(settings), hosts.collect())))
 }
 
-/// One member with the options of [`setup_args`]. A command that starts etcd has to add its path.
+/// One member with the options of [`setup_args`]. A command that starts etcd or a second quorate has to add the path.
 fn server_setup(matches: &ArgMatches) -> anyhow::Result<ServerSetup> {
     let beside = std::env::current_exe()?.with_file_name("quorate");
     let base_port = u16::try_from(*get::<u64>(matches, "base-port")?).ok().filter(|port| (1..=65_000).contains(port));
     Ok(ServerSetup {
         quorate: matches.get_one::<PathBuf>("quorate").cloned().unwrap_or(beside),
+        before: PathBuf::new(),
         etcd: PathBuf::new(),
         dir: get::<String>(matches, "dir")?.into(),
         base_port: base_port.context("--base-port must be between 1 and 65000")?,
@@ -489,54 +489,55 @@ fn server_setup(matches: &ArgMatches) -> anyhow::Result<ServerSetup> {
     })
 }
 
-fn server_kinds(matches: &ArgMatches) -> anyhow::Result<Vec<ServerKind>> {
-    matches.get_many::<String>("servers").context("no --servers")?.map(|name| ServerKind::named(name)).collect()
-}
-
-fn measured_servers(matches: &ArgMatches) -> anyhow::Result<compare::CompareOptions> {
-    let etcd = get::<PathBuf>(matches, "etcd")?;
-    Ok(compare::CompareOptions {
-        setup: ServerSetup { etcd: etcd.clone(), ..server_setup(matches)? },
-        etcd_v2: etcd.clone(),
-        servers: server_kinds(matches)?,
-        rounds: 1,
-        measure: duration(matches, "duration")?,
-        warm_up: duration(matches, "warmup")?,
-        clients: size(matches, "clients")?,
-        connections: size(matches, "connections")?,
-        key_count: *get::<u64>(matches, "key-count")?,
-        values: values(matches)?,
-        memory_key_count: 0,
-        memory_rounds: 0,
-        measures_v2: false,
-        check: matches.get_flag("check"),
+/// The options of [`driver_args`].
+fn driver_options(matches: &ArgMatches, mut servers: Vec<ServerKind>) -> anyhow::Result<DriverOptions> {
+    let before = matches.get_one::<PathBuf>("before");
+    servers.extend(before.map(|_| ServerKind::Before));
+    Ok(DriverOptions {
+        setup: ServerSetup { before: before.cloned().unwrap_or_default(), ..server_setup(matches)? },
+        servers,
+        rounds: size(matches, "rounds")?,
+        scale: 1.0,
+        check: false,
         json: matches.get_flag("json"),
     })
 }
 
-fn compare_options(matches: &ArgMatches) -> anyhow::Result<compare::CompareOptions> {
-    let mut options = compare::CompareOptions {
-        rounds: size(matches, "rounds")?,
+/// The options of [`server_args`].
+fn server_options(matches: &ArgMatches) -> anyhow::Result<DriverOptions> {
+    let names = matches.get_many::<String>("servers").context("no --servers")?;
+    let mut options = driver_options(matches, names.map(|name| ServerKind::named(name)).collect::<Result<_, _>>()?)?;
+    options.setup.etcd.clone_from(get(matches, "etcd")?);
+    Ok(DriverOptions { check: matches.get_flag("check"), ..options })
+}
+
+/// The options of [`measure_args`].
+fn load_options(matches: &ArgMatches) -> anyhow::Result<LoadOptions> {
+    Ok(LoadOptions {
+        extent: Extent::Time { warm_up: duration(matches, "warmup")?, measure: duration(matches, "duration")? },
+        clients: size(matches, "clients")?,
+        connections: size(matches, "connections")?,
+        key_count: *get::<u64>(matches, "key-count")?,
+        values: values(matches)?,
+    })
+}
+
+fn compare_options(matches: &ArgMatches) -> anyhow::Result<CompareOptions> {
+    let etcd_v2 = matches.get_one::<PathBuf>("etcd-v2").unwrap_or(get(matches, "etcd")?);
+    let mut options = CompareOptions {
+        driver: server_options(matches)?,
+        load: load_options(matches)?,
+        etcd_v2: (!matches.get_flag("without-v2")).then(|| etcd_v2.clone()),
         memory_key_count: *get::<u64>(matches, "memory-key-count")?,
         memory_rounds: size(matches, "memory-rounds")?,
-        measures_v2: !matches.get_flag("without-v2"),
-        ..measured_servers(matches)?
     };
-    options.setup.members = size(matches, "members")?;
-    if let Some(etcd) = matches.get_one::<PathBuf>("etcd-v2") {
-        options.etcd_v2.clone_from(etcd);
-    }
-    if options.setup.members > 1 {
-        // The reference servers cannot form a cluster, and memory and restart are measured on a single member.
-        options.servers.retain(|server| server.stores());
-        options.memory_rounds = 0;
-    }
+    options.driver.setup.members = size(matches, "members")?;
+    ensure!(options.driver.setup.members > 0, "--members must be at least 1");
     if matches.get_flag("quick") {
-        options.rounds = 1;
+        options.driver.rounds = 1;
         options.memory_rounds = options.memory_rounds.min(1);
-        options.measure = Duration::from_millis(500);
-        options.warm_up = Duration::from_millis(200);
-        options.key_count = options.key_count.min(20_000);
+        options.load.extent = Extent::Time { warm_up: Duration::from_millis(200), measure: Duration::from_millis(500) };
+        options.load.key_count = options.load.key_count.min(20_000);
         options.memory_key_count = options.memory_key_count.min(20_000);
     }
     Ok(options)

@@ -1,4 +1,4 @@
-//! `quorate-bench growth`: one member of quorate at a hundredth, a tenth and all of a large size.
+//! The rows of `quorate-bench growth`: one member of quorate at a hundredth, a tenth and all of a large size.
 //!
 //! Each step adds to the data of the step before. Then it measures:
 //!
@@ -16,22 +16,20 @@ use anyhow::{Context as _, ensure};
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberRemoveResponse, RangeRequest, RangeResponse,
 };
-use serde::Serialize;
 
-use crate::compare::server::MeasuredServer;
-use crate::compare::{ServerKind, ServerSetup, peer_url, run_accepted};
+use crate::driver::figure::{Better, Outcome};
+use crate::driver::server::MeasuredServer;
+use crate::driver::{self, DriverOptions, Row, ServerSetup, Trial, peer_url};
 use crate::generator::grpc::Rpc;
 use crate::generator::values::Values;
-use crate::generator::workload::{KeyOrder, Workload};
-use crate::generator::{Extent, LoadSpec};
+use crate::generator::workload::Workload;
+use crate::generator::{Extent, LoadSpec, run_accepted};
 use crate::process::UsageMeter;
-use crate::report::{self, GENERATOR_IS_THE_LIMIT, RunResult, rounded};
-use crate::{calls, disk, interrupt};
+use crate::report::{RunResult, rounded};
+use crate::{calls, interrupt};
 
 /// The names of the parts.
 pub const PARTS: [&str; 3] = ["pods", "keys", "watchers"];
-
-const KIND: ServerKind = ServerKind::Quorate;
 
 const POD_BYTES: usize = 16_000;
 const SMALL_BYTES: usize = 256;
@@ -45,15 +43,12 @@ const ROW_BYTES: f64 = 60.0;
 /// Bytes of a snapshot for a byte of rows. etcd's format rounds large rows up to pages, and does not fill the others.
 const SNAPSHOT_FACTOR: f64 = 1.3;
 
-/// Room that stays free, for the logs and for the reserve that a member keeps.
-const SPARE_BYTES: f64 = 2e9;
-
 const CATCH_UP_MAX: Duration = Duration::from_secs(7200);
 
 /// Options of `quorate-bench growth`.
 #[derive(Clone, Debug)]
 pub struct GrowthOptions {
-    pub setup: ServerSetup,
+    pub driver: DriverOptions,
     /// The names of the parts to measure; empty for all.
     pub parts: Vec<String>,
     /// The size of all pods at the last step.
@@ -64,7 +59,6 @@ pub struct GrowthOptions {
     pub watchers: u64,
     /// Length of each measurement of gets or events.
     pub measure: Duration,
-    pub json: bool,
 }
 
 /// What grows.
@@ -96,67 +90,58 @@ impl Part {
     }
 }
 
-/// The figures of one step. Those that were not measured are `None`.
-#[derive(Debug, Default, Serialize)]
-struct Step {
-    part: &'static str,
+/// Measures the parts and prints the table.
+pub fn run(options: &GrowthOptions) -> anyhow::Result<()> {
+    let row = |name| {
+        let part = Part::named(name, options);
+        // The quota counts `dbSize`, which does not shrink with compression.
+        let quota_bytes = options.driver.setup.quota_bytes + 4 * part.rows_bytes(part.steps[2].0) as u64;
+        let row = options.driver.row(name, "one member at tenfold steps", move |trial| {
+            let mut outcome = Outcome::default();
+            // The figures so far may have taken an hour, so an error does not discard them.
+            outcome.failure = grow(trial, &part, options.measure, &mut outcome).err().map(|error| format!("{error:#}"));
+            Ok(outcome)
+        });
+        Row { setup: ServerSetup { quota_bytes, ..row.setup }, ..row }
+    };
+    let is_wanted = |name: &&str| options.parts.is_empty() || options.parts.iter().any(|one| one == name);
+    let rows: Vec<_> = PARTS.into_iter().filter(is_wanted).map(row).collect();
+    driver::measure(&options.driver, &rows)?.publish("growth", &options.driver)
+}
+
+/// One step. It adds its figures to the outcome of the row, as soon as they are measured.
+struct Step<'a> {
     /// The size in words.
     size: String,
     key_count: u64,
     watchers: u64,
-    load: Option<RunResult>,
-    puts: Option<RunResult>,
-    gets: Option<RunResult>,
-    /// Latency is the time from a put until the last watcher has its event.
-    events: Option<RunResult>,
     /// The member's highest anonymous memory during the loads, the compaction, and right after the restart.
     memory_bytes: u64,
-    compaction_secs: Option<f64>,
-    files_bytes: Option<u64>,
-    restart_secs: Option<f64>,
-    catch_up: Option<CatchUp>,
-    notes: Vec<String>,
+    started: Instant,
+    outcome: &'a mut Outcome,
 }
 
-#[derive(Debug, Serialize)]
-struct CatchUp {
-    secs: f64,
-    leader_memory_bytes: u64,
-    learner_memory_bytes: u64,
-}
-
-/// Measures the parts and prints a table for each. After an error it prints what it has measured until then.
-pub fn run(options: &GrowthOptions) -> anyhow::Result<()> {
-    interrupt::note_signals()?;
-    let dir = &options.setup.dir;
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let (mut steps, mut result) = (Vec::new(), Ok(()));
-    for name in PARTS.into_iter().filter(|name| options.parts.is_empty() || options.parts.iter().any(|one| one == name))
-    {
-        let first = steps.len();
-        result = grow(&Part::named(name, options), options, &mut steps);
-        options.setup.remove_data(KIND)?;
-        if !options.json && steps.len() > first {
-            println!("{}\n", markdown(&steps[first..]));
-        }
-        if result.is_err() {
-            break;
-        }
+impl Step<'_> {
+    fn say(&self, doing: &str) {
+        eprintln!("{}, after {} s: {doing}", self.size, self.started.elapsed().as_secs());
     }
-    let json = report::save_json(&dir.join("growth.json"), &steps)?;
-    if options.json {
-        println!("{json}");
+
+    fn add(&mut self, name: &str, value: impl Into<Option<f64>>, better: Better) {
+        self.outcome.add_round(Outcome::default().with_figure(format!("{}: {name}", self.size), value, better, []));
     }
-    interrupt::check()?;
-    result
+
+    /// Runs a load, and adds its rate. `what` names its operations.
+    fn run(&mut self, what: &str, spec: &LoadSpec) -> anyhow::Result<RunResult> {
+        self.say(spec.workload.name());
+        let run = run_accepted(spec)?;
+        self.memory_bytes = self.memory_bytes.max(run.server_memory_bytes());
+        self.outcome.add_round(Outcome::default().with_run(&format!("{}: {}", self.size, run.workload), &run));
+        self.add(&format!("{what} a second"), run.per_second, Better::Higher);
+        Ok(run)
+    }
 }
 
-fn grow(part: &Part, options: &GrowthOptions, steps: &mut Vec<Step>) -> anyhow::Result<()> {
-    let last_bytes = part.rows_bytes(part.steps[2].0);
-    // The quota counts `dbSize`, which does not shrink with compression.
-    let setup =
-        &ServerSetup { quota_bytes: options.setup.quota_bytes + 4 * last_bytes as u64, ..options.setup.clone() };
-    let mut server = MeasuredServer::start_empty(KIND, setup)?;
+fn grow(trial: &mut Trial<'_>, part: &Part, measure: Duration, outcome: &mut Outcome) -> anyhow::Result<()> {
     // The bytes of files for a byte of rows are known once a step is measured.
     let (mut loaded, mut files_factor) = (0, 1.0);
     for (key_count, watchers) in part.steps {
@@ -165,17 +150,15 @@ fn grow(part: &Part, options: &GrowthOptions, steps: &mut Vec<Step>) -> anyhow::
             (_, 0) => format!("{} keys", whole(key_count)),
             _ => format!("{} watchers", whole(watchers)),
         };
-        let needed = part.rows_bytes(key_count - loaded + part.steps[0].0) * files_factor + SPARE_BYTES;
-        if let Some(lack) = lack_of_room(setup, needed)? {
+        if let Some(lack) = trial.lack_of_room(part.rows_bytes(key_count - loaded + part.steps[0].0) * files_factor)? {
             anyhow::bail!("{size}: {lack}; choose a smaller size or another --dir");
         }
-        steps.push(Step { part: part.name, size: size.clone(), key_count, watchers, ..Step::default() });
-        let step = steps.last_mut().expect("just pushed");
-        server = measure_step(server, setup, part, loaded, options, step).with_context(|| size.clone())?;
+        let mut step = Step { size, key_count, watchers, memory_bytes: 0, started: Instant::now(), outcome };
+        let files_bytes = measure_step(trial, part, loaded, measure, &mut step).context(step.size)?;
         loaded = key_count;
         // Small databases consist mostly of what every database has.
         if part.rows_bytes(key_count) > 1e8 {
-            files_factor = step.files_bytes.unwrap_or(0) as f64 / part.rows_bytes(key_count);
+            files_factor = files_bytes / part.rows_bytes(key_count);
         }
     }
     Ok(())
@@ -185,78 +168,58 @@ fn whole(count: u64) -> String {
     if count < 100 { count.to_string() } else { rounded(count as f64) }
 }
 
-/// Says what is missing if the disk has less than `needed_bytes` free.
-fn lack_of_room(setup: &ServerSetup, needed_bytes: f64) -> anyhow::Result<Option<String>> {
-    let free_bytes = disk::free_bytes(&setup.dir)? as f64;
-    let (needed, free) = (rounded(needed_bytes / 1e9), rounded(free_bytes / 1e9));
-    Ok((free_bytes < needed_bytes).then(|| format!("it needs about {needed} GB, and the disk has {free} GB free")))
-}
-
-/// Fills in `step` on a server that has `loaded` keys. Returns the restarted server.
+/// Measures `step` on a server that has `loaded` keys. Returns the bytes of its database files.
 fn measure_step(
-    server: MeasuredServer,
-    setup: &ServerSetup,
+    trial: &mut Trial<'_>,
     part: &Part,
     loaded: u64,
-    options: &GrowthOptions,
-    step: &mut Step,
-) -> anyhow::Result<MeasuredServer> {
-    let (size, started) = (step.size.clone(), Instant::now());
-    let note = |doing: &str| eprintln!("{size}, after {} s: {doing}", started.elapsed().as_secs());
-    let spec = LoadSpec { seed: step.watchers, ..server.load(step.key_count, &part.values, true) };
-    let timed = Extent::Time { warm_up: options.measure / 5, measure: options.measure };
+    measure: Duration,
+    step: &mut Step<'_>,
+) -> anyhow::Result<f64> {
+    let spec = LoadSpec { seed: step.watchers, ..trial.load(step.key_count, &part.values) };
+    let timed = Extent::Time { warm_up: measure / 5, measure };
     if step.key_count > loaded {
-        note("loading");
-        let workload = Workload::Load { batch: part.batch, order: KeyOrder::Random, from: loaded };
-        let extent = Extent::Operations((step.key_count - loaded).div_ceil(part.batch));
-        step.load = Some(run_accepted(&LoadSpec { workload, extent, clients: 20, ..spec.clone() })?);
+        step.run("keys loaded", &LoadSpec { clients: 20, ..spec.in_batches(part.batch, loaded) })?;
     }
     if step.watchers == 0 {
-        note("puts and gets");
         let extent = Extent::Operations(part.steps[0].0);
-        step.puts = Some(run_accepted(&LoadSpec { workload: Workload::Put, extent, ..spec.clone() })?);
-        step.gets = Some(run_accepted(&LoadSpec { workload: Workload::Get, extent: timed, ..spec.clone() })?);
+        let puts = step.run("puts", &LoadSpec { workload: Workload::Put, extent, ..spec.clone() })?;
+        step.add("p99 of a put, ms", puts.latency.p99_us / 1e3, Better::Lower);
+        let gets = step.run("gets", &LoadSpec { workload: Workload::Get, extent: timed, ..spec.clone() })?;
+        step.add("p99 of a get, ms", gets.latency.p99_us / 1e3, Better::Lower);
     } else {
-        note("events");
         let workload = Workload::Watch { watchers: step.watchers };
-        let events = run_accepted(&LoadSpec { workload, extent: timed, clients: 1, ..spec.clone() })?;
+        let events = step.run("events", &LoadSpec { workload, extent: timed, clients: 1, ..spec.clone() })?;
         ensure!(events.operations > 0, "no put reached all watchers in the time; choose a longer --duration");
-        step.events = Some(events);
-    }
-    for run in [&step.load, &step.puts, &step.gets, &step.events].into_iter().flatten() {
-        let memory_bytes = run.server.as_ref().map_or(0, |server| server.memory.anonymous_peak_bytes);
-        step.memory_bytes = step.memory_bytes.max(memory_bytes);
-        if run.is_generator_the_limit {
-            step.notes.push(format!("{}: {GENERATOR_IS_THE_LIMIT}", run.workload));
-        }
+        step.add("CPU time for an event, µs", events.server_cpu_us_per_op(), Better::Lower);
+        step.add("p99 from a put to its last event, ms", events.latency.p99_us / 1e3, Better::Lower);
     }
 
-    note("compacting");
-    let (took, memory_bytes) = compact(&server)?;
-    step.compaction_secs = Some(took.as_secs_f64());
-    step.memory_bytes = step.memory_bytes.max(memory_bytes);
+    step.say("compacting");
+    let (took, compacting_bytes) = compact(&trial.server)?;
+    step.add("compaction, s", took.as_secs_f64(), Better::Lower);
 
-    note("restarting");
-    server.stop()?;
-    let files_bytes = disk::database_bytes(&setup.member_dir(KIND, 0))?;
-    step.files_bytes = Some(files_bytes);
-    let last_key = spec.keys.name(step.key_count - 1);
-    let mut server = MeasuredServer::start(KIND, setup, Some(&last_key))?;
-    step.restart_secs = Some(server.ready_after.as_secs_f64());
-    step.memory_bytes = step.memory_bytes.max(peak_bytes(UsageMeter::start(&server.pids())?)?);
+    step.say("restarting");
+    trial.server.stop()?;
+    let (files_bytes, last_key) = (trial.files_bytes()?, spec.keys.name(step.key_count - 1));
+    step.add("database files, MB", files_bytes / 1e6, Better::Lower);
+    step.add("restart, s", trial.server.start_members(trial.setup, Some(&last_key))?.as_secs_f64(), Better::Lower);
+    let restarted_bytes = peak_bytes(UsageMeter::start(&trial.server.pids())?)?;
+    step.add(
+        "anonymous memory, MB",
+        step.memory_bytes.max(compacting_bytes).max(restarted_bytes) as f64 / 1e6,
+        Better::Lower,
+    );
 
     // The snapshot is a file on both members, and the learner builds its database from it.
-    let needed = 2.0 * SNAPSHOT_FACTOR * part.rows_bytes(step.key_count) + files_bytes as f64 + SPARE_BYTES;
-    if let Some(lack) = lack_of_room(setup, needed)? {
-        let skipped = format!("no new member: {lack}");
-        note(&skipped);
-        step.notes.push(skipped);
+    if let Some(lack) = trial.lack_of_room(2.0 * SNAPSHOT_FACTOR * part.rows_bytes(step.key_count) + files_bytes)? {
+        step.say(&format!("no new member: {lack}"));
+        step.outcome.notes.push(format!("{}: no new member: {lack}", step.size));
     } else {
-        note("adding a learner");
-        step.catch_up = Some(catch_up(&mut server, setup, &last_key)?);
+        step.say("adding a learner");
+        catch_up(trial, &last_key, step)?;
     }
-    note("done");
-    Ok(server)
+    Ok(files_bytes)
 }
 
 fn peak_bytes(meter: UsageMeter) -> anyhow::Result<u64> {
@@ -277,9 +240,10 @@ fn compact(server: &MeasuredServer) -> anyhow::Result<(Duration, u64)> {
 }
 
 /// Adds a learner, waits until it has every entry and serves `key`, and removes it.
-fn catch_up(server: &mut MeasuredServer, setup: &ServerSetup, key: &str) -> anyhow::Result<CatchUp> {
+fn catch_up(trial: &mut Trial<'_>, key: &str, step: &mut Step<'_>) -> anyhow::Result<()> {
+    let (kind, setup, server) = (trial.kind, trial.setup, &mut trial.server);
     let both = ServerSetup { members: 2, ..setup.clone() };
-    let (leader, learner) = (server.addresses[0], both.addresses(KIND)[1]);
+    let (leader, learner) = (server.addresses[0], both.addresses(kind)[1]);
     let request = MemberAddRequest { peer_ur_ls: vec![peer_url(learner)], is_learner: true };
     let added: MemberAddResponse = calls::call(leader, Rpc::MemberAdd, &request, calls::SHORT)?;
     let id = added.member.context("the answer lacks the new member")?.id;
@@ -291,47 +255,16 @@ fn catch_up(server: &mut MeasuredServer, setup: &ServerSetup, key: &str) -> anyh
         of_leader.sample()?;
         of_learner
             .sample()
-            .with_context(|| format!("the learner has ended; see quorate.log in {}", setup.dir.display()))
+            .with_context(|| format!("the learner has ended; see {}.log in {}", kind.name(), setup.dir.display()))
     })?;
     let get = RangeRequest { key: key.to_owned().into(), serializable: true, ..Default::default() };
     let found: RangeResponse = calls::call(learner, Rpc::Range, &get, CATCH_UP_MAX)?;
     ensure!(!found.kvs.is_empty(), "the learner has applied every entry, but lacks the key {key}");
-    let took = started.elapsed();
-    let (leader_memory_bytes, learner_memory_bytes) = (peak_bytes(of_leader)?, peak_bytes(of_learner)?);
+    step.add("a new member catches up, s", started.elapsed().as_secs_f64(), Better::Lower);
+    step.add("the leader's memory meanwhile, MB", peak_bytes(of_leader)? as f64 / 1e6, Better::Lower);
+    step.add("the new member's memory, MB", peak_bytes(of_learner)? as f64 / 1e6, Better::Lower);
     server.kill_added_member()?;
     calls::call::<MemberRemoveResponse>(leader, Rpc::MemberRemove, &MemberRemoveRequest { id }, calls::SHORT)?;
-    let dir = both.member_dir(KIND, 1);
-    fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
-    Ok(CatchUp { secs: took.as_secs_f64(), leader_memory_bytes, learner_memory_bytes })
-}
-
-/// The steps of one part as a table in Markdown, with a column for each.
-fn markdown(steps: &[Step]) -> String {
-    let mut rows = vec![[String::new()].into_iter().chain(steps.iter().map(|step| step.size.clone())).collect()];
-    let mut add = |name: &str, figure: &dyn Fn(&Step) -> Option<f64>| {
-        if steps.iter().any(|step| figure(step).is_some()) {
-            let cells = steps.iter().map(|step| figure(step).map_or_else(|| "–".to_owned(), rounded));
-            rows.push([name.to_owned()].into_iter().chain(cells).collect());
-        }
-    };
-    let megabytes = |bytes: u64| bytes as f64 / 1e6;
-    add("keys loaded a second", &|step| Some(step.load.as_ref().filter(|_| step.watchers == 0)?.per_second));
-    add("puts a second", &|step| Some(step.puts.as_ref()?.per_second));
-    add("p99 of a put, ms", &|step| Some(step.puts.as_ref()?.latency.p99_us / 1e3));
-    add("gets a second", &|step| Some(step.gets.as_ref()?.per_second));
-    add("p99 of a get, ms", &|step| Some(step.gets.as_ref()?.latency.p99_us / 1e3));
-    add("events a second", &|step| Some(step.events.as_ref()?.per_second));
-    add("processor for an event, µs", &|step| Some(step.events.as_ref()?.server.as_ref()?.cpu_us_per_op));
-    add("p99 from a put to its last event, ms", &|step| Some(step.events.as_ref()?.latency.p99_us / 1e3));
-    add("anonymous memory, MB", &|step| (step.memory_bytes > 0).then(|| megabytes(step.memory_bytes)));
-    add("database files, MB", &|step| step.files_bytes.map(megabytes));
-    add("compaction, s", &|step| step.compaction_secs);
-    add("restart, s", &|step| step.restart_secs);
-    add("a new member catches up, s", &|step| Some(step.catch_up.as_ref()?.secs));
-    add("… the leader's memory, MB", &|step| Some(megabytes(step.catch_up.as_ref()?.leader_memory_bytes)));
-    add("… the new member's memory, MB", &|step| Some(megabytes(step.catch_up.as_ref()?.learner_memory_bytes)));
-    if steps.iter().any(|step| !step.notes.is_empty()) {
-        rows.push(["notes".to_owned()].into_iter().chain(steps.iter().map(|step| step.notes.join("; "))).collect());
-    }
-    report::markdown(&rows)
+    let dir = both.member_dir(kind, 1);
+    fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))
 }

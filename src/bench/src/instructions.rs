@@ -17,8 +17,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::compare::server::MeasuredServer;
-use crate::compare::{ServerKind, ServerSetup};
+use crate::driver::server::MeasuredServer;
+use crate::driver::{ServerKind, ServerSetup};
 use crate::generator::grpc::Channel;
 use crate::generator::values::Values;
 use crate::generator::workload::{KeyOrder, KeySpace, LoadClient, Workload};
@@ -188,7 +188,7 @@ fn count_all(options: &InstructionsOptions) -> anyhow::Result<BTreeMap<String, u
     if !options.with_flushes {
         setup.flags.push("--backend-batch-interval=1h".to_owned());
     }
-    let server = MeasuredServer::start(kind, &setup, None)?;
+    let server = MeasuredServer::start(kind, &setup)?;
     let mut callgrind = Callgrind { dir, pid: server.pids()[0], dumps: 0 };
     let mut counts = calls::block_on(PATIENCE, async {
         let channel = Channel::connect(setup.endpoint(server.addresses[0])).await?;

@@ -9,6 +9,7 @@
 //! - `growth` measures quorate at tenfold steps of its data and of its watchers.
 //! - `instructions` counts the instructions of the main calls, and compares them with the expected counts.
 //!
+//! `compare`, `catch-up`, `costs` and `growth` are lists of rows, which the [`driver`] measures.
 //! [`generator`] makes the load, [`process`] reads the server's CPU time and memory, and [`report`] prints the result.
 
 mod calls;
@@ -17,6 +18,7 @@ mod cli;
 mod compare;
 mod costs;
 mod disk;
+mod driver;
 mod generator;
 mod growth;
 mod instructions;
@@ -61,7 +63,7 @@ fn perform(subcommand: Subcommand) -> anyhow::Result<()> {
             if json {
                 println!("{}", serde_json::to_string_pretty(&result)?);
             } else {
-                println!("{}", report::table([("", &result)]));
+                println!("{}", report::table(&result));
                 for (error, count) in &result.refused {
                     eprintln!("refused {count} times: {error}");
                 }

@@ -1,5 +1,4 @@
-//! Results of the load generator: a table for people, JSON for programs. `generator` fills them in, and `main`,
-//! `compare` and `catch-up` print them.
+//! Results of the load generator: a table for people, JSON for programs. `generator` fills them in.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -52,6 +51,18 @@ pub struct RunResult {
     pub server: Option<ServerUse>,
 }
 
+impl RunResult {
+    /// The server's CPU time per operation, if the server was watched and an operation has succeeded.
+    pub fn server_cpu_us_per_op(&self) -> Option<f64> {
+        self.server.as_ref().filter(|_| self.operations > 0).map(|server| server.cpu_us_per_op)
+    }
+
+    /// The server's highest anonymous memory, or 0 if the server was not watched.
+    pub fn server_memory_bytes(&self) -> u64 {
+        self.server.as_ref().map_or(0, |server| server.memory.anonymous_peak_bytes)
+    }
+}
+
 /// Latencies in microseconds.
 #[derive(Clone, Debug, Serialize)]
 pub struct LatencySummary {
@@ -92,9 +103,8 @@ pub struct ServerUse {
     pub memory: Memory,
 }
 
-/// Makes a table with one row for each run. Each run comes with the name of its server, which is empty if only one
-/// server was measured.
-pub fn table<'a>(runs: impl IntoIterator<Item = (&'a str, &'a RunResult)>) -> String {
+/// Makes the table of one run.
+pub fn table(run: &RunResult) -> String {
     let mut table = new_table();
     table.set_header([
         "workload",
@@ -109,25 +119,23 @@ pub fn table<'a>(runs: impl IntoIterator<Item = (&'a str, &'a RunResult)>) -> St
         "generator CPU µs/op",
         "anon peak MiB",
     ]);
-    for (server, run) in runs {
-        let name = if server.is_empty() { run.workload.clone() } else { format!("{server} {}", run.workload) };
-        let name = if run.is_generator_the_limit { format!("{name} ({GENERATOR_IS_THE_LIMIT})") } else { name };
-        let latency = &run.latency;
-        let server_use = |show: &dyn Fn(&ServerUse) -> String| run.server.as_ref().map(show).unwrap_or_default();
-        table.add_row([
-            name,
-            format!("{:.0}", run.per_second),
-            format!("{:.0}", latency.p50_us),
-            format!("{:.0}", latency.p90_us),
-            format!("{:.0}", latency.p99_us),
-            format!("{:.0}", latency.p999_us),
-            format!("{:.0}", latency.max_us),
-            run.refused.values().sum::<u64>().to_string(),
-            server_use(&|server| format!("{:.1}", server.cpu_us_per_op)),
-            format!("{:.1}", run.generator_cpu_us_per_op),
-            server_use(&|server| format!("{:.0}", mebibytes(server.memory.anonymous_peak_bytes))),
-        ]);
-    }
+    let name = run.workload.clone();
+    let name = if run.is_generator_the_limit { format!("{name} ({GENERATOR_IS_THE_LIMIT})") } else { name };
+    let latency = &run.latency;
+    let server_use = |show: &dyn Fn(&ServerUse) -> String| run.server.as_ref().map(show).unwrap_or_default();
+    table.add_row([
+        name,
+        format!("{:.0}", run.per_second),
+        format!("{:.0}", latency.p50_us),
+        format!("{:.0}", latency.p90_us),
+        format!("{:.0}", latency.p99_us),
+        format!("{:.0}", latency.p999_us),
+        format!("{:.0}", latency.max_us),
+        run.refused.values().sum::<u64>().to_string(),
+        server_use(&|server| format!("{:.1}", server.cpu_us_per_op)),
+        format!("{:.1}", run.generator_cpu_us_per_op),
+        server_use(&|server| format!("{:.0}", mebibytes(server.memory.anonymous_peak_bytes))),
+    ]);
     numbers_to_the_right(&mut table);
     table.to_string()
 }

@@ -108,7 +108,9 @@ fn servers_are_compared() {
     );
     // Four workloads (put, get, serializable-get, put-one-client) on two servers in two rounds.
     assert_eq!(compared["samples"].as_array().unwrap().len(), 16);
-    assert_eq!(compared["medians"]["runs"].as_array().unwrap().len(), 8);
+    let puts = &compared["lines"][0];
+    assert_eq!(puts["figure"], "put: calls a second");
+    assert!(["echo", "floor"].iter().all(|server| puts["values"][server].as_f64().unwrap() > 0.0), "{puts}");
     assert_eq!(compared["goals"], serde_json::json!([]), "without quorate there is nothing to judge");
     let left: Vec<_> = dir.path().read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(left.iter().all(|path| path.is_file()), "the servers' data is still there: {left:?}");

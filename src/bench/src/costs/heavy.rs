@@ -10,13 +10,13 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, RangeRequest};
 use quorate_proto::mvccpb::KeyValue;
 
-use super::trial::Goal::{self, AtMost, RatioAtMost};
-use super::trial::{Outcome, Trial};
-use crate::compare::{all_accepted, run_accepted};
+use crate::driver::Trial;
+use crate::driver::figure::Goal::{self, AtMost, RatioAtMost};
+use crate::driver::figure::Outcome;
 use crate::generator::grpc::{Channel, DialTarget, Rpc};
 use crate::generator::values::Values;
 use crate::generator::workload::{KeySpace, Workload};
-use crate::generator::{self, LoadSpec};
+use crate::generator::{self, LoadSpec, all_accepted, run_accepted};
 use crate::process::UsageMeter;
 use crate::{calls, interrupt};
 
@@ -83,7 +83,7 @@ pub fn list(trial: &Trial<'_>, values: &Values) -> anyhow::Result<Outcome> {
 pub fn waits(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let bytes = fill(trial, &Values::random(VALUE_BYTES))?;
     let keys = KeySpace { prefix: "light/".to_owned(), count: 10 };
-    let light = LoadSpec { keys, clients: 2, connections: 2, ..trial.server.load(10, &Values::random(32), false) };
+    let light = LoadSpec { keys, clients: 2, connections: 2, progress: false, ..trial.load(10, &Values::random(32)) };
     run_accepted(&light)?;
     let paced = |workload| LoadSpec { workload, rate_hz: Some(200.0), ..light.clone() };
     let mut outcome = Outcome::default();

@@ -11,14 +11,14 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchResponse};
 
-use super::trial::Goal::{RatioAtLeast, RatioAtMost};
-use super::trial::{Cost, Outcome, Trial};
-use crate::compare::run_accepted;
+use crate::driver::figure::Goal::{RatioAtLeast, RatioAtMost};
+use crate::driver::figure::{Better, Outcome};
+use crate::driver::{Cost, Trial};
 use crate::generator::grpc::{Answers, Channel, Rpc};
 use crate::generator::nodes::{CALLS_HZ_PER_NODE, WATCHED};
 use crate::generator::values::Values;
-use crate::generator::workload::{KeyOrder, KeySpace, Workload};
-use crate::generator::{self, Extent, LoadSpec};
+use crate::generator::workload::{KeySpace, Workload};
+use crate::generator::{self, LoadSpec, run_accepted};
 use crate::interrupt::InterruptError;
 use crate::process::{ThreadMeter, ThreadUse, UsageMeter};
 use crate::report::{RunResult, rounded};
@@ -84,11 +84,11 @@ pub fn p99_figure(nodes: u64) -> String {
     format!("p99 at {} nodes, ms", rounded(nodes as f64))
 }
 
-/// Measures one step after the other.
-pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
+/// Measures one step after the other. `counts` are their numbers of nodes, in rising order.
+pub fn carried(trial: &Trial<'_>, counts: &[u64]) -> anyhow::Result<Outcome> {
     let (mut steps, mut notes) = (Vec::new(), Vec::new());
     let (mut filled, mut highest, mut failed) = (0, None, 0);
-    for full in trial.nodes {
+    for full in counts {
         let nodes = trial.count(*full);
         let step = match fill(trial, filled, nodes).and_then(|()| measure(trial, nodes, *full)) {
             Ok(step) => step,
@@ -110,17 +110,18 @@ pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
             break;
         }
     }
-    let carried = highest.map_or(0, |place| trial.count(trial.nodes[place]));
-    notes.extend((highest == Some(trial.nodes.len() - 1)).then(|| "the last step is carried".to_owned()));
+    let carried = highest.map_or(0, |place| trial.count(counts[place]));
+    notes.extend((highest == Some(counts.len() - 1)).then(|| "the last step is carried".to_owned()));
     let mut outcome = Outcome { notes, ..Outcome::default() }.with("nodes carried", carried as f64, RatioAtLeast(5.0));
-    for (place, nodes) in trial.nodes.iter().enumerate() {
+    for (place, nodes) in counts.iter().enumerate() {
         let (step, at) = (steps.get(place), format!("at {} nodes", rounded(*nodes as f64)));
         outcome = outcome.with(p99_figure(*nodes), step.map(Step::p99_ms), None);
         if COSTED_STEPS.contains(nodes) {
-            outcome = with_sizes(with_costs(outcome, step, &at), step, &at);
+            outcome = with_sizes(with_costs(outcome, step, &at), step, &at, Better::Lower);
         }
     }
-    Ok(with_sizes(outcome, highest.map(|place| &steps[place]), "at the highest step carried"))
+    // A server that carries more needs more there, and is not worse for it.
+    Ok(with_sizes(outcome, highest.map(|place| &steps[place]), "at the highest step carried", Better::Neither))
 }
 
 fn with_costs(outcome: Outcome, step: Option<&Step>, at: &str) -> Outcome {
@@ -140,33 +141,21 @@ fn with_costs(outcome: Outcome, step: Option<&Step>, at: &str) -> Outcome {
         .with(format!("disk flushes per call {at}"), per_call(&|_, cost| cost.flushes_per(1.0)), None)
 }
 
-fn with_sizes(outcome: Outcome, step: Option<&Step>, at: &str) -> Outcome {
-    let member = step.map(|step| step.busiest);
+fn with_sizes(outcome: Outcome, step: Option<&Step>, at: &str, better: Better) -> Outcome {
+    let (member, name) = (step.map(|step| step.busiest), |what| format!("busiest member {at}: {what}"));
     outcome
-        .with(format!("busiest member {at}: cores"), member.map(|used| used.cores), None)
-        .with(
-            format!("busiest member {at}: anonymous memory, MB"),
-            member.map(|used| used.memory_bytes as f64 / 1e6),
-            None,
-        )
-        .with(
-            format!("busiest member {at}: database files, MB"),
-            member.map(|used| used.files_bytes as f64 / 1e6),
-            None,
-        )
+        .with_figure(name("cores"), member.map(|used| used.cores), better, [])
+        .with_figure(name("anonymous memory, MB"), member.map(|used| used.memory_bytes as f64 / 1e6), better, [])
+        .with_figure(name("database files, MB"), member.map(|used| used.files_bytes as f64 / 1e6), better, [])
 }
 
 /// Puts the objects of the nodes `from..nodes`.
 fn fill(trial: &Trial<'_>, from: u64, nodes: u64) -> anyhow::Result<()> {
     const BATCH: u64 = 20;
     for kind in WATCHED.iter().filter(|_| nodes > from) {
-        run_accepted(&LoadSpec {
-            workload: Workload::Load { batch: BATCH, order: KeyOrder::Random, from },
-            keys: KeySpace { prefix: kind.prefix.to_owned(), count: nodes },
-            extent: Extent::Operations((nodes - from).div_ceil(BATCH)),
-            clients: 6,
-            ..trial.load(nodes, &Values::pods(kind.bytes))
-        })?;
+        let keys = KeySpace { prefix: kind.prefix.to_owned(), count: nodes };
+        let load = LoadSpec { keys, clients: 6, ..trial.load(nodes, &Values::pods(kind.bytes)) };
+        run_accepted(&load.in_batches(BATCH, from))?;
     }
     trial.until_still()
 }

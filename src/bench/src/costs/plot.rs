@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use super::nodes::{P99_MS_MAX, p99_figure};
-use super::table::{Column, Line};
+use crate::driver::ServerKind;
+use crate::driver::table::Line;
 use crate::report::rounded;
 
 /// The least distance between two labels of the horizontal axis.
@@ -21,7 +22,7 @@ fn place(value: f64, ticks: &[f64], from: f64, to: f64) -> f64 {
 }
 
 /// The picture of the lines of one row. `steps` are its numbers of nodes, in rising order.
-pub fn svg(steps: &[u64], columns: &[Column], lines: &[Line]) -> String {
+pub fn svg(steps: &[u64], columns: &[ServerKind], lines: &[Line]) -> String {
     // A single step also needs an axis with two ends.
     let ends = [steps[0] as f64, (steps[steps.len() - 1] as f64).max(steps[0] as f64 + 1.0)];
     let (x, y) = (|nodes| place(nodes, &ends, LEFT, RIGHT), |ms| place(ms, &MS_TICKS, BOTTOM, TOP));
@@ -47,9 +48,9 @@ pub fn svg(steps: &[u64], columns: &[Column], lines: &[Line]) -> String {
     parts.push(format!(r#"<text x="{RIGHT}" y="{}" text-anchor="end">{P99_MS_MAX} ms</text>"#, y(P99_MS_MAX) - 5.0));
     for (column, number) in columns.iter().zip(0..) {
         let colour = match column {
-            Column::Quorate => "royalblue",
-            Column::Before => "gray",
-            Column::Etcd => "chocolate",
+            ServerKind::Quorate => "royalblue",
+            ServerKind::Etcd => "chocolate",
+            _ => "gray",
         };
         let mut points = String::new();
         for &nodes in steps {
@@ -61,22 +62,22 @@ pub fn svg(steps: &[u64], columns: &[Column], lines: &[Line]) -> String {
             }
         }
         parts.push(format!(r#"<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="2"/>"#));
-        parts.push(format!(r#"<text x="{}" y="22" fill="{colour}">{}</text>"#, 380 + 80 * number, column.name()));
+        parts.push(format!(r#"<text x="{}" y="22" fill="{colour}">{}</text>"#, 380 + 80 * number, column.title()));
     }
     parts.join("\n") + "\n</svg>\n"
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::table;
-    use super::super::trial::Outcome;
     use super::*;
+    use crate::driver::figure::Outcome;
+    use crate::driver::table;
 
     #[test]
     fn a_curve_has_the_steps_that_were_measured() {
         let outcome = Outcome::default().with(p99_figure(2500), 1.0, None).with(p99_figure(5000), None, None);
         let outcome = outcome.with(p99_figure(100_000), 1e9, None);
-        let lines = table::lines("nodes", "", &[(Column::Etcd, outcome)].into());
-        assert!(svg(&[2500, 5000, 100_000], &[Column::Etcd], &lines).contains(r#"points="70,320 600,40 ""#));
+        let lines = table::lines("nodes", "", &[(ServerKind::Etcd, outcome)].into());
+        assert!(svg(&[2500, 5000, 100_000], &[ServerKind::Etcd], &lines).contains(r#"points="70,320 600,40 ""#));
     }
 }

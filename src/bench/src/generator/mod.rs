@@ -1,5 +1,5 @@
 //! The load generator: many clients on a few connections and a few threads. `main` calls it for a single workload, and
-//! `compare` and `catch-up` for each of their measurements.
+//! the rows of the driver for each of their measurements.
 //!
 //! 1. [`run`] starts `threads` reactors. A reactor is a thread with an event loop. It has its share of the connections,
 //!    and one task for each client. A call runs in its client's task.
@@ -33,7 +33,7 @@ use hdrhistogram::Histogram;
 use self::grpc::{CallError, Channel, DialTarget, Login};
 use self::pace::{FineTimer, Pace};
 use self::values::Values;
-use self::workload::{KeySpace, LoadClient, Workload};
+use self::workload::{KeyOrder, KeySpace, LoadClient, Workload};
 use crate::interrupt;
 use crate::process::{self, UsageMeter};
 use crate::progress::RunProgress;
@@ -80,6 +80,14 @@ pub struct LoadSpec {
     pub server_pids: Vec<u32>,
     /// Whether to show a progress bar, if stderr is a terminal.
     pub progress: bool,
+}
+
+impl LoadSpec {
+    /// A load that puts the keys from number `from` on, each once, with `batch` puts in a request.
+    pub fn in_batches(&self, batch: u64, from: u64) -> Self {
+        let extent = Extent::Operations((self.keys.count - from).div_ceil(batch));
+        Self { workload: Workload::Load { batch, order: KeyOrder::Random, from }, extent, ..self.clone() }
+    }
 }
 
 /// The length of a run.
@@ -247,6 +255,19 @@ pub fn run(spec: &LoadSpec) -> anyhow::Result<RunResult> {
             memory,
         }),
     })
+}
+
+/// Fails if the server refused a request.
+pub fn all_accepted(load: &RunResult) -> anyhow::Result<()> {
+    ensure!(load.refused.is_empty(), "the server refused requests: {:?}", load.refused);
+    Ok(())
+}
+
+/// Performs a run, and fails if the server refuses a request.
+pub fn run_accepted(spec: &LoadSpec) -> anyhow::Result<RunResult> {
+    let run = run(spec)?;
+    all_accepted(&run)?;
+    Ok(run)
 }
 
 /// Runs the load `spec` for as long as `work` takes, and returns the results of both.

@@ -1,18 +1,17 @@
-//! Options of the commands that start servers, and the directories and addresses that follow from them.
+//! How a server is started, and the directories and addresses that follow from that.
 
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
+use rcgen::{CertificateParams, KeyPair};
 
 use super::server_kind::ServerKind;
 use crate::generator::grpc::DialTarget;
-use crate::generator::values::Values;
-use crate::tls::SecureClient;
+use crate::tls::{self, SecureClient};
 
 /// The certificate and key of a server, and the TLS client that connects to it.
 #[derive(Clone, Debug)]
@@ -26,6 +25,7 @@ pub struct TlsSetup {
 #[derive(Clone, Debug)]
 pub struct ServerSetup {
     pub quorate: PathBuf,
+    pub before: PathBuf,
     pub etcd: PathBuf,
     /// The directory for data and logs of all servers.
     pub dir: PathBuf,
@@ -43,30 +43,6 @@ pub struct ServerSetup {
     pub flags: Vec<String>,
 }
 
-/// The servers to measure, and the load.
-#[derive(Clone, Debug)]
-pub struct CompareOptions {
-    pub setup: ServerSetup,
-    /// The etcd with which the v2 API is measured.
-    pub etcd_v2: PathBuf,
-    pub servers: Vec<ServerKind>,
-    pub rounds: usize,
-    pub measure: Duration,
-    pub warm_up: Duration,
-    pub clients: usize,
-    pub connections: usize,
-    pub key_count: u64,
-    pub values: Values,
-    /// Number of keys in a memory round; 0 for no memory rounds.
-    pub memory_key_count: u64,
-    pub memory_rounds: usize,
-    /// Whether to measure the v2 API, too.
-    pub measures_v2: bool,
-    /// Whether a missed goal is an error.
-    pub check: bool,
-    pub json: bool,
-}
-
 /// The name of member number `member`.
 pub fn member_name(member: usize) -> String {
     format!("bench{member}")
@@ -78,6 +54,19 @@ pub fn peer_url(client: SocketAddr) -> String {
 }
 
 impl ServerSetup {
+    /// Runs `measure` with members that use TLS, for clients and between each other. They get a new certificate for P-256.
+    pub fn with_tls<T: Send>(&self, measure: impl FnOnce(&Self) -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+        let key = KeyPair::generate()?;
+        let certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()])?.self_signed(&key)?;
+        let (cert_file, key_file) = (self.dir.join("server.crt"), self.dir.join("server.key"));
+        fs::write(&cert_file, certificate.pem()).with_context(|| format!("cannot write {}", cert_file.display()))?;
+        fs::write(&key_file, key.serialize_pem()).with_context(|| format!("cannot write {}", key_file.display()))?;
+        tls::with_trusting_client(|mut clients| {
+            clients.hosts = vec![clients.hosts[0].clone(); self.members];
+            measure(&Self { security: Some(TlsSetup { cert_file, key_file, clients }), ..self.clone() })
+        })
+    }
+
     /// The client addresses of the members of `server`. Each member's peer port is its client port plus 1.
     pub fn addresses(&self, server: ServerKind) -> Vec<SocketAddr> {
         let members = if server.stores() { self.members } else { 1 };
@@ -100,8 +89,7 @@ impl ServerSetup {
         self.data_dir(server).join(member_name(member))
     }
 
-    /// Removes the data directory of `server`, which can hold gigabytes. Callers skip this after a failed measurement,
-    /// so that the files stay for inspection.
+    /// Removes the data directory of `server`, which can hold gigabytes.
     pub fn remove_data(&self, server: ServerKind) -> anyhow::Result<()> {
         let data_dir = self.data_dir(server);
         match fs::remove_dir_all(&data_dir) {

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,29 +15,45 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::options::{ServerSetup, member_name, peer_url};
 use super::server_kind::ServerKind;
+use super::setup::{ServerSetup, member_name, peer_url};
 use crate::generator::grpc::{CallError, Channel, DialTarget, Rpc};
 use crate::generator::v2::V2Client;
-use crate::generator::values::Values;
-use crate::generator::workload::{KeyOrder, KeySpace, Workload};
-use crate::generator::{Extent, LoadSpec};
 use crate::interrupt;
 
 /// Longest time that a server may take to start or to stop.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 impl ServerKind {
+    fn program(self, setup: &ServerSetup) -> anyhow::Result<PathBuf> {
+        Ok(match self {
+            Self::Quorate => setup.quorate.clone(),
+            Self::Before => setup.before.clone(),
+            Self::Etcd => setup.etcd.clone(),
+            Self::Echo | Self::Floor => std::env::current_exe()?,
+        })
+    }
+
+    /// Asks the program for its version. Quorate prints its own after that of the etcd which it follows.
+    pub fn version(self, setup: &ServerSetup) -> anyhow::Result<String> {
+        let (label, wanted) = match self {
+            Self::Quorate | Self::Before => ("Quorate Version: ", "quorate"),
+            Self::Etcd => ("etcd Version: ", "etcd"),
+            Self::Echo | Self::Floor => return Ok(env!("CARGO_PKG_VERSION").to_owned()),
+        };
+        let program = self.program(setup)?;
+        let output = Command::new(&program).arg("--version").output();
+        let output = output.with_context(|| format!("cannot run {}", program.display()))?;
+        let said = String::from_utf8_lossy(&output.stdout);
+        let version = said.lines().find_map(|line| line.strip_prefix(label));
+        Ok(version.with_context(|| format!("{} is not {wanted}", program.display()))?.to_owned())
+    }
+
     /// The command that starts member number `member`.
     fn command(self, setup: &ServerSetup, member: usize) -> anyhow::Result<Command> {
         let addresses = setup.addresses(self);
         let client = addresses[member];
-        let program = match self {
-            Self::Quorate => setup.quorate.clone(),
-            Self::Etcd => setup.etcd.clone(),
-            Self::Echo | Self::Floor => std::env::current_exe()?,
-        };
-        let mut words = setup.wrapper.iter().map(PathBuf::from).chain([program]);
+        let mut words = setup.wrapper.iter().map(PathBuf::from).chain([self.program(setup)?]);
         let mut command = Command::new(words.next().expect("the program is among the words"));
         command.args(words);
         if !self.stores() {
@@ -75,12 +91,14 @@ impl ServerKind {
     }
 
     /// Starts member number `member`.
-    fn spawn(self, setup: &ServerSetup, member: usize, log: &File) -> anyhow::Result<Child> {
+    fn spawn(self, setup: &ServerSetup, member: usize, output: &Path) -> anyhow::Result<Child> {
         // Otherwise the load would go to whichever server has the port.
         let address = setup.addresses(self)[member];
         TcpListener::bind(address).with_context(|| format!("cannot use {address}; choose another --base-port"))?;
         let mut command = self.command(setup, member)?;
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?);
+        // All members append, or one that starts later would be overwritten by the others.
+        let log = File::options().append(true).open(output)?;
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         command
             .spawn()
             .with_context(|| format!("cannot start {} ({})", self.name(), command.get_program().to_string_lossy()))
@@ -97,61 +115,37 @@ pub struct MeasuredServer {
     /// Whether the keys are those of the v2 API.
     has_v2: bool,
     output: PathBuf,
-    /// Time from the start of the processes to the first answers.
-    pub ready_after: Duration,
 }
 
 impl MeasuredServer {
-    /// Empties the data directory of `kind`, and starts the server.
-    pub fn start_empty(kind: ServerKind, setup: &ServerSetup) -> anyhow::Result<MeasuredServer> {
-        setup.remove_data(kind)?;
-        Self::start(kind, setup, None)
-    }
-
-    /// Starts `kind` on its existing data directory. If `key` is given, every member must have it.
-    pub fn start(kind: ServerKind, setup: &ServerSetup, key: Option<&str>) -> anyhow::Result<MeasuredServer> {
+    /// Starts `kind` on its data directory.
+    pub fn start(kind: ServerKind, setup: &ServerSetup) -> anyhow::Result<MeasuredServer> {
         fs::create_dir_all(&setup.dir).with_context(|| format!("cannot create {}", setup.dir.display()))?;
         let output = setup.dir.join(format!("{}.log", kind.name()));
-        // All members append, or one that starts later would be overwritten by the others.
-        let log = File::create(&output).and_then(|_| File::options().append(true).open(&output));
-        let log = log.with_context(|| format!("cannot write {}", output.display()))?;
+        File::create(&output).with_context(|| format!("cannot write {}", output.display()))?;
         let addresses = setup.addresses(kind);
-        let started = Instant::now();
         let endpoints = addresses.iter().map(|address| setup.endpoint(*address)).collect();
-        let (children, ready_after) = (Vec::new(), Duration::ZERO);
-        let has_v2 = setup.has_v2;
-        let mut server = MeasuredServer { kind, children, addresses, endpoints, has_v2, output, ready_after };
-        for member in 0..server.addresses.len() {
-            server.children.push(kind.spawn(setup, member, &log)?);
-        }
-        server.wait_until_ready(started, key)?;
-        server.ready_after = started.elapsed();
+        let mut server =
+            MeasuredServer { kind, children: Vec::new(), addresses, endpoints, has_v2: setup.has_v2, output };
+        server.start_members(setup, None)?;
         Ok(server)
+    }
+
+    /// Starts the members of a stopped server, and returns the time until their first answers. If `key` is given, every member
+    /// must have it.
+    pub fn start_members(&mut self, setup: &ServerSetup, key: Option<&str>) -> anyhow::Result<Duration> {
+        assert!(self.children.is_empty());
+        let started = Instant::now();
+        for member in 0..self.addresses.len() {
+            self.children.push(self.kind.spawn(setup, member, &self.output)?);
+        }
+        self.wait_until_ready(started, key)?;
+        Ok(started.elapsed())
     }
 
     /// The process ids of the members, in order.
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
-    }
-
-    /// A load that puts `count` keys, each once and in random order, with 100 clients on 10 connections.
-    pub fn load(&self, count: u64, values: &Values, progress: bool) -> LoadSpec {
-        LoadSpec {
-            endpoints: self.addresses.clone(),
-            tls: None,
-            login: None,
-            workload: Workload::Load { batch: 1, order: KeyOrder::Random, from: 0 },
-            keys: KeySpace { prefix: "bench/".to_owned(), count },
-            values: values.clone(),
-            clients: 100,
-            connections: 10,
-            threads: 1,
-            rate_hz: None,
-            extent: Extent::Operations(count),
-            seed: 1,
-            server_pids: self.pids(),
-            progress,
-        }
     }
 
     /// Kills a member with SIGKILL, and waits until its process has ended.
@@ -164,19 +158,17 @@ impl MeasuredServer {
     /// Starts a killed member at the lowest priority, as if it had a machine of its own. Returns without waiting for
     /// it.
     pub fn restart_elsewhere(&mut self, member: usize, setup: &ServerSetup) -> anyhow::Result<()> {
-        let log = File::options().append(true).open(&self.output)?;
         let nicely = ServerSetup { wrapper: ["nice", "-n", "19"].map(String::from).into(), ..setup.clone() };
-        self.children[member] = self.kind.spawn(&nicely, member, &log)?;
+        self.children[member] = self.kind.spawn(&nicely, member, &self.output)?;
         Ok(())
     }
 
     /// Starts the last member of `setup`, which the cluster has just added. Returns without waiting for it.
     pub fn start_added_member(&mut self, setup: &ServerSetup) -> anyhow::Result<()> {
         assert_eq!(setup.members, self.children.len() + 1);
-        let log = File::options().append(true).open(&self.output)?;
         let mut joining = setup.clone();
         joining.flags.push("--initial-cluster-state=existing".to_owned());
-        self.children.push(self.kind.spawn(&joining, self.children.len(), &log)?);
+        self.children.push(self.kind.spawn(&joining, self.children.len(), &self.output)?);
         Ok(())
     }
 
@@ -231,7 +223,7 @@ impl MeasuredServer {
     }
 
     /// Sends SIGTERM to all members, and waits until they have ended.
-    pub fn stop(mut self) -> anyhow::Result<()> {
+    pub fn stop(&mut self) -> anyhow::Result<()> {
         for child in &self.children {
             kill_process(Pid::from_child(child), Signal::TERM)
                 .with_context(|| format!("cannot stop {}", self.kind.name()))?;
@@ -246,6 +238,7 @@ impl MeasuredServer {
                 thread::sleep(Duration::from_millis(5));
             }
         }
+        self.children.clear();
         Ok(())
     }
 }

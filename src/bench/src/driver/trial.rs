@@ -1,101 +1,23 @@
-//! One server while one row is measured, and the figures that come of it.
+//! One server while one row is measured, and what rows do with it.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
-
-use crate::compare::server::MeasuredServer;
-use crate::compare::{ServerKind, ServerSetup, run_accepted};
+use super::server::MeasuredServer;
+use super::{DriverOptions, ServerKind, ServerSetup};
 use crate::disk::{self, DeviceCounts};
 use crate::generator::values::Values;
-use crate::generator::workload::{KeySpace, Workload};
-use crate::generator::{Extent, LoadSpec};
+use crate::generator::workload::{KeyOrder, KeySpace, Workload};
+use crate::generator::{Extent, LoadSpec, run_accepted};
 use crate::interrupt;
 use crate::process::{self, UsageMeter};
-use crate::report::RunResult;
+use crate::report::rounded;
 
 /// What a server does in this time after a load is a cost of that load. A quiet member writes its database every 5 s.
 const AFTERMATH: Duration = Duration::from_secs(6);
 
-/// Figures that differ by less than this factor count as equal.
-const NOISE: f64 = 1.1;
-
-/// What a figure should be.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Goal {
-    /// At most this many times etcd's figure.
-    RatioAtMost(f64),
-    /// At least this many times etcd's figure.
-    RatioAtLeast(f64),
-    /// At most this, in the figure's unit.
-    AtMost(f64),
-}
-
-/// One figure of one server.
-#[derive(Clone, Debug)]
-pub struct Figure {
-    /// What was measured, with the unit.
-    pub name: String,
-    /// The value of each round in which it could be measured, in rising order.
-    pub values: Vec<f64>,
-    pub goal: Option<Goal>,
-}
-
-impl Figure {
-    pub fn median(&self) -> Option<f64> {
-        let middle = |count: usize| self.values.get(count / 2);
-        Some(f64::midpoint(*middle(self.values.len().checked_sub(1)?)?, *middle(self.values.len())?))
-    }
-
-    /// True if each round is worse than each round of `before`, and the median by more than [`NOISE`].
-    pub fn is_worse_than(&self, before: &Self) -> bool {
-        let (low, high) =
-            if matches!(self.goal, Some(Goal::RatioAtLeast(_))) { (self, before) } else { (before, self) };
-        let has_rounds = low.values.len() > 1 && high.values.len() > 1;
-        has_rounds && low.values.last() < high.values.first() && low.median().map(|low| low * NOISE) < high.median()
-    }
-}
-
-/// What one server showed in one row.
-#[derive(Clone, Debug, Default)]
-pub struct Outcome {
-    pub figures: Vec<Figure>,
-    /// The load whose rate the figures depend on.
-    pub run: Option<RunResult>,
-    /// What a reader of the figures has to know.
-    pub notes: Vec<String>,
-}
-
-impl Outcome {
-    /// An outcome without figures of the load `run`.
-    pub fn of(run: &RunResult) -> Self {
-        Self { run: Some(run.clone()), ..Self::default() }
-    }
-
-    /// Adds a figure.
-    pub fn with(
-        mut self,
-        name: impl Into<String>,
-        value: impl Into<Option<f64>>,
-        goal: impl Into<Option<Goal>>,
-    ) -> Self {
-        self.figures.push(Figure { name: name.into(), values: value.into().into_iter().collect(), goal: goal.into() });
-        self
-    }
-
-    /// Adds the values and the notes of another round.
-    pub fn add_round(&mut self, round: Self) {
-        for (figure, more) in self.figures.iter_mut().zip(round.figures) {
-            figure.values.extend(more.values);
-            figure.values.sort_by(f64::total_cmp);
-        }
-        let new_notes: Vec<_> = round.notes.into_iter().filter(|note| !self.notes.contains(note)).collect();
-        self.notes.extend(new_notes);
-    }
-}
+/// Room that stays free, for the logs and for the reserve that a member keeps.
+const SPARE_BYTES: f64 = 2e9;
 
 /// What a piece of work and its aftermath have cost.
 pub struct Cost {
@@ -121,12 +43,8 @@ impl Cost {
 pub struct Trial<'a> {
     pub kind: ServerKind,
     pub setup: &'a ServerSetup,
-    pub server: &'a MeasuredServer,
-    pub kube_apiserver: Option<&'a Path>,
-    /// The steps of the rows about nodes, in rising order.
-    pub nodes: &'a [u64],
-    /// Multiplies numbers of keys and times.
-    pub scale: f64,
+    pub server: MeasuredServer,
+    pub options: &'a DriverOptions,
     /// The rate for a load that otherwise runs as fast as it can.
     pub rate_hz: Option<f64>,
 }
@@ -139,18 +57,32 @@ impl Trial<'_> {
 
     /// Scales a number of keys.
     pub fn count(&self, full: u64) -> u64 {
-        ((full as f64 * self.scale) as u64).max(2)
+        ((full as f64 * self.options.scale) as u64).max(2)
     }
 
     /// Scales a time.
     pub fn secs(&self, full: f64) -> Duration {
-        Duration::from_secs_f64((full * self.scale).max(0.2))
+        Duration::from_secs_f64((full * self.options.scale).max(0.2))
     }
 
-    /// A load that puts `count` keys, each once.
+    /// A load that puts `count` keys, each once and in random order, with 100 clients on 10 connections.
     pub fn load(&self, count: u64, values: &Values) -> LoadSpec {
-        let tls = self.setup.security.as_ref().map(|security| security.clients.clone());
-        LoadSpec { tls, ..self.server.load(count, values, true) }
+        LoadSpec {
+            endpoints: self.server.addresses.clone(),
+            tls: self.setup.security.as_ref().map(|security| security.clients.clone()),
+            login: None,
+            workload: Workload::Load { batch: 1, order: KeyOrder::Random, from: 0 },
+            keys: KeySpace { prefix: "bench/".to_owned(), count },
+            values: values.clone(),
+            clients: 100,
+            connections: 10,
+            threads: 1,
+            rate_hz: None,
+            extent: Extent::Operations(count),
+            seed: 1,
+            server_pids: self.server.pids(),
+            progress: !self.options.json,
+        }
     }
 
     /// Makes a few puts, and waits until the server has done what it does after a start, such as preparing its log.
@@ -184,6 +116,13 @@ impl Trial<'_> {
         let (cpu, _) = meter.finish()?;
         let device = DeviceCounts::after_sync(&self.setup.dir)?.zip(before).map(|(after, before)| after.since(before));
         Ok((result, Cost { cpu, device }))
+    }
+
+    /// Says what is missing if the disk has no room for `more_bytes`.
+    pub fn lack_of_room(&self, more_bytes: f64) -> anyhow::Result<Option<String>> {
+        let (needed, free) = ((more_bytes + SPARE_BYTES) / 1e9, disk::free_bytes(&self.setup.dir)? as f64 / 1e9);
+        Ok((free < needed)
+            .then(|| format!("it needs about {} GB, and the disk has {} GB free", rounded(needed), rounded(free))))
     }
 
     /// The bytes of the first member's database files.

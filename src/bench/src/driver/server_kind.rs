@@ -1,4 +1,4 @@
-//! The kinds of servers that `compare` and `catch-up` can measure.
+//! The kinds of servers that the driver can measure. Each is a column of its table.
 
 use anyhow::anyhow;
 use serde::Serialize;
@@ -9,6 +9,8 @@ use serde::Serialize;
 pub enum ServerKind {
     /// The server of this project.
     Quorate,
+    /// The second quorate, as `--before` names it.
+    Before,
     /// The reference server that answers at once.
     Echo,
     /// The reference server that answers a write once it is on disk.
@@ -30,14 +32,25 @@ impl ServerKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Quorate => "quorate",
+            Self::Before => "before",
             Self::Echo => "echo",
             Self::Floor => "floor",
             Self::Etcd => "etcd",
         }
     }
 
+    /// The heading of the server's column.
+    pub fn title(self) -> &'static str {
+        if self == Self::Quorate { "Quorate" } else { self.name() }
+    }
+
+    /// True for both programs of this project.
+    pub fn is_quorate(self) -> bool {
+        matches!(self, Self::Quorate | Self::Before)
+    }
+
     /// True if the server stores keys; the reference servers do not.
     pub fn stores(self) -> bool {
-        matches!(self, Self::Quorate | Self::Etcd)
+        self.is_quorate() || self == Self::Etcd
     }
 }

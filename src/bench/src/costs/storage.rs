@@ -1,4 +1,4 @@
-//! The rows of `costs`: for each its load, its figures and their goals.
+//! The rows about storage: the size of the files, and the bytes that are written.
 
 use std::time::{Duration, Instant};
 
@@ -8,23 +8,15 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::kubernetes::ApiServer;
-use super::trial::Goal::{AtMost, RatioAtLeast, RatioAtMost};
-use super::trial::{Outcome, Trial};
-use super::{heavy, nodes};
-use crate::compare::{ServerKind, all_accepted, run_accepted};
+use super::{CostsOptions, LARGE_KEYS, RANDOM_BYTES};
+use crate::driver::figure::Goal::{AtMost, RatioAtLeast, RatioAtMost};
+use crate::driver::figure::{Better, Outcome};
+use crate::driver::{ServerKind, Trial};
 use crate::generator::grpc::Rpc;
 use crate::generator::values::Values;
 use crate::generator::workload::{DELETES_IN_A_TXN, KeySpace, Workload};
-use crate::generator::{self, Extent, LoadSpec};
-use crate::report::RunResult;
+use crate::generator::{self, Extent, LoadSpec, all_accepted, run_accepted};
 use crate::{calls, interrupt, tls};
-
-const POD_BYTES: usize = 16_000;
-const RANDOM_BYTES: usize = 17_000;
-const SMALL_BYTES: usize = 256;
-
-/// With this many large values, a cache of 64 MiB holds a fifth of them.
-const LARGE_KEYS: u64 = 20_000;
 
 /// The goal for the files after half of the data is gone, in bytes for a living byte.
 const LIVING_BYTE_MAX: f64 = 1.3;
@@ -32,116 +24,8 @@ const LIVING_BYTE_MAX: f64 = 1.3;
 /// How often the size of the files is read.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The name of the row that needs a kube-apiserver.
-pub const PODS: &str = "pods";
-
-/// The rows that are also drawn. The second one uses TLS, for clients and between members.
-pub const NODES: &str = "nodes";
-pub const NODES_TLS: &str = "nodes-tls";
-
-/// So many small keys do not fit the caches of a freshly loaded member.
-const MANY_KEYS: u64 = 100_000;
-
-/// One load, measured on each server.
-pub struct Row {
-    /// The name for `--rows`.
-    pub name: &'static str,
-    pub title: &'static str,
-    pub members: usize,
-    pub measure: fn(&Trial<'_>) -> anyhow::Result<Outcome>,
-}
-
-/// All rows, in the order of the table.
-pub const ROWS: [Row; 21] = [
-    Row { name: NODES, title: "three members under Kubernetes nodes", members: 3, measure: nodes::carried },
-    Row { name: NODES_TLS, title: "the same with TLS", members: 3, measure: nodes::carried },
-    Row { name: PODS, title: "2,500 pods from kube-apiserver, each changed twice", members: 1, measure: pods },
-    Row { name: "random", title: "20,000 random values of 17 kB", members: 1, measure: random },
-    Row {
-        name: "compactions",
-        title: "2,500 puts of 8 kB a second, with compactions",
-        members: 1,
-        measure: compactions,
-    },
-    Row { name: "quiet", title: "three members, 20 puts of 2 kB a second", members: 3, measure: quiet },
-    Row { name: "deleted", title: "half of the data deleted and compacted", members: 1, measure: deleted },
-    Row { name: "put", title: "put, 256 B", members: 1, measure: |trial| small(trial, Workload::Put, 0.32) },
-    Row { name: "get", title: "get, 256 B", members: 1, measure: |trial| small(trial, Workload::Get, 0.32) },
-    Row {
-        name: "cas",
-        title: "compare-and-put, 256 B",
-        members: 1,
-        measure: |trial| small(trial, Workload::CompareAndPut, 0.32),
-    },
-    Row { name: "lease", title: "lease grant", members: 1, measure: |trial| small(trial, Workload::LeaseGrant, 0.35) },
-    Row {
-        name: "watch",
-        title: "watch event, 256 B",
-        members: 1,
-        measure: |trial| small(trial, Workload::Watch { watchers: 100 }, 0.3),
-    },
-    Row {
-        name: "get-three",
-        title: "linearizable get, 256 B, three members",
-        members: 3,
-        measure: |trial| small(trial, Workload::Get, 0.35),
-    },
-    Row {
-        name: "get-many",
-        title: "get of 100,000 keys",
-        members: 1,
-        measure: |trial| small_of(trial, MANY_KEYS, Workload::Get, 0.25),
-    },
-    Row {
-        name: "cas-many",
-        title: "compare-and-put of 100,000 keys",
-        members: 1,
-        measure: |trial| small_of(trial, MANY_KEYS, Workload::CompareAndPut, 0.3),
-    },
-    Row {
-        name: "get-many-three",
-        title: "get of 100,000 keys, three members",
-        members: 3,
-        measure: |trial| small_of(trial, MANY_KEYS, Workload::Get, 0.4),
-    },
-    Row {
-        name: "cold-pod",
-        title: "get of a pod of 16 kB that is not in the cache",
-        members: 1,
-        measure: |trial| cold_get(trial, &Values::pods(POD_BYTES)),
-    },
-    Row {
-        name: "cold-random",
-        title: "get of 17 random kB that are not in the cache",
-        members: 1,
-        measure: |trial| cold_get(trial, &Values::random(RANDOM_BYTES)),
-    },
-    Row {
-        name: "list-pods",
-        title: "list of 20,000 pods of 16 kB",
-        members: 1,
-        measure: |trial| heavy::list(trial, &Values::pods(heavy::VALUE_BYTES)),
-    },
-    Row {
-        name: "list-random",
-        title: "list of 20,000 random values of 16 kB",
-        members: 1,
-        measure: |trial| heavy::list(trial, &Values::random(heavy::VALUE_BYTES)),
-    },
-    Row {
-        name: "waits",
-        title: "worst wait of small calls beside a call on 320 MB",
-        members: 1,
-        measure: heavy::waits,
-    },
-];
-
-fn cpu_us_per_op(run: &RunResult) -> Option<f64> {
-    run.server.as_ref().filter(|_| run.operations > 0).map(|server| server.cpu_us_per_op)
-}
-
-fn pods(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
-    let program = trial.kube_apiserver.context("this row needs --kube-apiserver")?;
+pub fn pods(trial: &Trial<'_>, options: &CostsOptions) -> anyhow::Result<Outcome> {
+    let program = options.kube_apiserver.as_deref().context("this row needs --kube-apiserver")?;
     let cost = tls::with_trusting_client(|client| {
         let (dir, output) = (trial.setup.data_dir(trial.kind), trial.setup.dir.join("kube-apiserver.log"));
         let api = ApiServer::start(program, trial.address(), &dir, output, client)?;
@@ -158,10 +42,10 @@ fn pods(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
         .with("database files, MB", files_bytes / 1e6, RatioAtMost(0.25))
         .with("written, MB", cost.written_per(1e6), RatioAtMost(0.55))
         .with("processor, s", cost.cpu.as_secs_f64(), RatioAtMost(0.45))
-        .with("a pod, kB", pod_bytes / 1e3, None))
+        .with_figure("a pod, kB", pod_bytes / 1e3, Better::Neither, []))
 }
 
-fn random(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
+pub fn random(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let count = trial.count(LARGE_KEYS);
     let load = LoadSpec { rate_hz: trial.rate_hz, ..trial.load(count, &Values::random(RANDOM_BYTES)) };
     trial.warm_up()?;
@@ -175,7 +59,7 @@ fn random(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
 }
 
 /// Puts pods at a fixed rate. As kube-apiserver does, each compaction goes up to the revision at the one before.
-fn compactions(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
+pub fn compactions(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     const RATE_HZ: f64 = 2500.0;
     let (count, interval) = (trial.count(30_000), trial.secs(2.0));
     let fill = trial.load(trial.count(2500), &Values::pods(8000));
@@ -208,7 +92,7 @@ fn compactions(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     ))
 }
 
-fn quiet(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
+pub fn quiet(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let count = trial.count(300);
     let puts = LoadSpec {
         workload: Workload::Put,
@@ -226,7 +110,7 @@ fn quiet(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
         .with("processor for a put, ms", cost.cpu.as_secs_f64() * 1e3 / count, RatioAtMost(0.45)))
 }
 
-fn deleted(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
+pub fn deleted(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let count = trial.count(LARGE_KEYS);
     let fill = trial.load(count, &Values::random(RANDOM_BYTES));
     run_accepted(&fill)?;
@@ -278,31 +162,4 @@ fn watch_files(trial: &Trial<'_>, living_bytes: f64) -> anyhow::Result<(f64, Opt
         }
         interrupt::sleep(LOOK_INTERVAL)?;
     }
-}
-
-/// The processor time for a call with small values, from 100 clients. Watchers get their events from 10 clients.
-fn small(trial: &Trial<'_>, workload: Workload, ratio_max: f64) -> anyhow::Result<Outcome> {
-    small_of(trial, 10_000, workload, ratio_max)
-}
-
-fn small_of(trial: &Trial<'_>, keys: u64, workload: Workload, ratio_max: f64) -> anyhow::Result<Outcome> {
-    let fill = trial.load(trial.count(keys).max(100), &Values::random(SMALL_BYTES));
-    run_accepted(&fill)?;
-    let (clients, rate_hz) = match workload {
-        Workload::Watch { watchers } => (10, trial.rate_hz.map(|events_hz| events_hz / watchers as f64)),
-        _ => (fill.clients, trial.rate_hz),
-    };
-    let extent = Extent::Time { warm_up: trial.secs(0.5), measure: trial.secs(2.5) };
-    let run = run_accepted(&LoadSpec { workload, clients, rate_hz, extent, ..fill })?;
-    Ok(Outcome::of(&run).with("processor, µs", cpu_us_per_op(&run), RatioAtMost(ratio_max)))
-}
-
-/// Gets of random keys at a fixed rate. The server's own cache has few of them; the kernel's has all.
-fn cold_get(trial: &Trial<'_>, values: &Values) -> anyhow::Result<Outcome> {
-    let fill = trial.load(trial.count(LARGE_KEYS), values);
-    run_accepted(&fill)?;
-    trial.until_still()?;
-    let extent = Extent::Time { warm_up: trial.secs(1.0), measure: trial.secs(3.0) };
-    let run = run_accepted(&LoadSpec { workload: Workload::Get, rate_hz: Some(2000.0), extent, ..fill })?;
-    Ok(Outcome::of(&run).with("p50, µs", run.latency.p50_us, None).with("processor, µs", cpu_us_per_op(&run), None))
 }
