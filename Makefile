@@ -41,7 +41,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
 CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
+.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-compare bench-members bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -209,7 +209,7 @@ interop-full-%: server sim-binary server-with-bugs
 	python3 interop/interop.py --full $(call programs,release) --part $*
 
 # The path of a program that interop installs or builds.
-interop-path = $$(cd interop && python3 -c 'from harness import install; print(install.$(1)())' | tail -1)
+interop-path = $$(cd interop && python3 -c 'from harness import install; print(install.$(1)($(2)))' | tail -1)
 # Published figures are from the build of the packages. PROFILE=release is quicker to build.
 PROFILE := dist
 BENCH := $(TARGET)/$(PROFILE)/quorate-bench
@@ -227,15 +227,35 @@ instructions: debug-server ## check that the main calls take as many instruction
 	@command -v valgrind >/dev/null || { apt-get update && apt-get install -y valgrind; }
 	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/bench/instructions.json $(OPTIONS)
 
+# The previous release, built with the same profile. BEFORE=path replaces it.
+BEFORE_PROGRAM = $(or $(BEFORE),$(call interop-path,measured_release,"$(PROFILE)"))
+# Each part has a folder of its own, which keeps its JSON and its plots.
+BESIDE = --before "$(BEFORE_PROGRAM)" --rounds 3 --dir $(TARGET)/bench/$(@:bench-%=%)
 # With its defaults, `compare` alone takes longer than a part of `make nightly` may.
-COMPARE = $(BENCH) compare --etcd "$(call interop-path,etcd37)" --rounds 3 --duration 2s --warmup 500ms --memory-rounds 1 --memory-key-count 300000
+COMPARE = $(BENCH) compare $(BESIDE) --etcd "$(call interop-path,etcd37)" --duration 2s --warmup 500ms --memory-rounds 1 --memory-key-count 300000
+# The parts after `bench-cluster`, which has the rows `nodes` and `nodes-tls`.
+BENCH_PARTS := $(addprefix bench-,storage calls heavy compaction compare members catch-up)
 
-bench: measured ## compare with etcd 3.7: Kubernetes nodes, disk and processor, throughput, and a member that catches up
+# If OPTIONS name the rows, one part measures them all.
+bench: ## compare with etcd 3.7 and the previous release, for hours; a part is bench-nodes or bench-calls (BEFORE=path, OPTIONS of `quorate-bench costs`)
+	@$(MAKE) --no-print-directory -j1 --keep-going bench-cluster $(if $(findstring --rows,$(OPTIONS)),,$(BENCH_PARTS))
+
+measured-before: measured
+	"$(BEFORE_PROGRAM)" --version
+
+# A row of `quorate-bench costs`, or a group of rows.
+bench-%: measured-before
+	$(BENCH) costs $(BESIDE) --etcd "$(call interop-path,etcd37)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver" --rows $* $(OPTIONS)
+
+bench-compare: measured-before
 	@command -v etcd >/dev/null || { apt-get update && apt-get install -y etcd-server; }
-	$(BENCH) costs --etcd "$(call interop-path,etcd37)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver" $(OPTIONS)
 	$(COMPARE) --etcd-v2 "$$(command -v etcd)"
+
+bench-members: measured-before
 	$(COMPARE) --members 3 --servers quorate,etcd --without-v2
-	$(BENCH) catch-up
+
+bench-catch-up: measured-before
+	$(BENCH) catch-up $(BESIDE)
 
 profiled: ## build the simulator with profile-guided optimisation: it runs a third faster
 	scripts/profiled.sh $(TARGET) $(WORKSPACE)
@@ -249,10 +269,10 @@ profiled-scenarios profiled-bugs: profiled
 	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
 
 # The builds are parts of their own, so that they do not count for the first test.
-PARTS = check features unit sim-binary server release measured profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) bench fuzz \
-    soak-plain soak-membership same-trace profiled-scenarios profiled-bugs
+PARTS = check features unit sim-binary server release measured measured-before profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) \
+    bench-nodes bench-nodes-tls $(BENCH_PARTS) fuzz soak-plain soak-membership same-trace profiled-scenarios profiled-bugs
 
-nightly: ## everything that takes too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz bench")
+nightly: ## everything that takes too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz bench-calls")
 	@scripts/nightly.sh $(TARGET)/nightly $(PARTS)
 
 # OPTIONS are those of `quorate-mutants`, such as OPTIONS="--sample 7 --only store/src/auth".

@@ -25,6 +25,8 @@ MIXED = GROUPS / "clusters" / "mixed"
 POLICY = Path("/usr/sbin/policy-rc.d")
 # The commit from which packages are upgraded, and its version.
 PREVIOUS_RELEASE, PREVIOUS_VERSION = "26496a5156c09ce5a3d425af466561590d41b9ed", "0.2.0"
+# The commit of 0.3.0, with which `make bench` compares.
+MEASURED_RELEASE = "88630715480152bce37eb4f60c33cc2edfe8a503"
 
 
 def cache_dir():
@@ -271,6 +273,19 @@ def previous_quorate(commit: str = PREVIOUS_RELEASE) -> Path:
         quickly = [f"--config=profile.release.{setting}" for setting in ("opt-level=0", "lto=false", "debug=false", "codegen-units=16")]
         command = [cargo(), "install", "--locked", *source, *quickly, "--root", str(root)]
         run(command, "installing the previous release", env={**os.environ, "CARGO_TARGET_DIR": str(cache_dir() / "cargo")})
+    return program
+
+
+def measured_release(profile: str) -> Path:
+    """Builds `MEASURED_RELEASE` with the cargo profile `profile`, and returns its path."""
+    # Cargo runs among the release's files, so that the build has the flags of their `.cargo/config.toml`.
+    sources = previous_sources(MEASURED_RELEASE)
+    target = sources.parent / "target"
+    program = target / profile / "quorate"
+    if not program.exists():
+        print(f"-- building quorate {MEASURED_RELEASE[:7]} with the profile {profile}", file=sys.stderr, flush=True)
+        command = [cargo(), "build", "--profile", profile, "--locked", "--bin", "quorate"]
+        run(command, "building the previous release", cwd=sources, env={**os.environ, "CARGO_TARGET_DIR": str(target)})
     return program
 
 
