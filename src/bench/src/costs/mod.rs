@@ -56,7 +56,7 @@ type Entry = (&'static str, &'static str, usize, fn(&Trial<'_>, &CostsOptions) -
 const GROUPS: [(&str, &[Entry]); 5] = [
     ("cluster", &[
         (NODES, "three members under Kubernetes nodes", 3, |trial, options| nodes::carried(trial, &options.nodes)),
-        (NODES_TLS, "the same with TLS", 3, |trial, options| nodes::carried(trial, &options.nodes)),
+        (NODES_TLS, "three members with TLS under Kubernetes nodes", 3, |trial, options| nodes::carried(trial, &options.nodes)),
     ]),
     ("storage", &[
         (PODS, "2,500 pods from kube-apiserver, each changed twice", 1, storage::pods),
