@@ -16,16 +16,19 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use serde_json::json;
 
 use crate::calls;
 use crate::compare::LoadOptions;
 use crate::driver::figure::Goal::{MoreAtMost, TimesAtMost};
 use crate::driver::figure::Other::Own;
 use crate::driver::figure::{Better, Outcome};
+use crate::driver::table::Verdict;
 use crate::driver::{self, DriverOptions, ServerSetup, Trial};
 use crate::generator::values::Values;
 use crate::generator::workload::{KeySpace, Workload};
 use crate::generator::{self, Extent, LoadSpec, run_accepted};
+use crate::report::RunResult;
 
 /// Puts in one request while the members are filled.
 const FILL_BATCH: u64 = 100;
@@ -67,7 +70,10 @@ pub fn run(options: &CatchUpOptions) -> anyhow::Result<()> {
             elsewhere.remove_data(trial.kind)?;
             outcome
         });
-    driver::measure(&options.driver, &[row])?.publish("catch-up", &options.driver)
+    driver::measure(&options.driver, &[row])?.publish("catch-up", &options.driver, |report| {
+        // Each server has an object of its own, with no array around them.
+        Ok(report.records.iter().map(|record| format!("{record:#}")).collect::<Vec<_>>().join("\n"))
+    })
 }
 
 /// `elsewhere` says how the follower is started again.
@@ -81,16 +87,16 @@ fn measure(trial: &mut Trial<'_>, options: &CatchUpOptions, elsewhere: &ServerSe
         server_pids: vec![trial.server.pids()[leader]],
         ..load.fill(trial, load.key_count)
     };
-    eprintln!("putting {} keys with values of {} bytes", load.key_count, load.values.bytes());
+    options.driver.say(&format!("putting {} keys with values of {} bytes", load.key_count, load.values.bytes()));
     run_accepted(&puts.in_batches(FILL_BATCH, 0))?;
-    eprintln!("measuring the highest rate, then the latency at half of it");
+    options.driver.say("measuring the highest rate, then the latency at half of it");
     let highest = generator::run(&puts)?;
     let half = LoadSpec { rate_hz: Some(highest.per_second / 2.0), seed: 2, ..puts.clone() };
     let quiet = generator::run(&half)?;
 
     let follower = (leader + 1) % addresses.len();
     trial.server.kill_member(follower)?;
-    eprintln!("killed a follower; putting {} entries without it", options.behind);
+    options.driver.say(&format!("killed a follower; putting {} entries without it", options.behind));
     let keys = KeySpace { prefix: "missed/".to_owned(), count: MISSED_KEYS };
     let (values, extent) = (Values::random(MISSED_VALUE_BYTES), Extent::Operations(options.behind));
     run_accepted(&LoadSpec { keys, values, extent, ..puts })?;
@@ -104,7 +110,7 @@ fn measure(trial: &mut Trial<'_>, options: &CatchUpOptions, elsewhere: &ServerSe
         ensure!(Command::new("sync").status()?.success(), "cannot sync the disks");
         std::thread::sleep(DISCARD_TIME);
     }
-    eprintln!("starting the follower again");
+    options.driver.say("starting the follower again");
     trial.server.restart_elsewhere(follower, elsewhere)?;
     let (meanwhile, took) = generator::run_during(&LoadSpec { seed: 3, ..half }, || {
         calls::until_caught_up((addresses[leader], addresses[follower]), CAUGHT_UP_ENTRIES, PATIENCE, || Ok(()))
@@ -114,7 +120,8 @@ fn measure(trial: &mut Trial<'_>, options: &CatchUpOptions, elsewhere: &ServerSe
         .with_run("highest", &highest)
         .with_figure("highest rate, puts a second", highest.per_second, Better::Higher, [])
         .with("the follower catches up, s", took.as_secs_f64(), None);
-    let goals = (TimesAtMost(3.0, Own("p99 quiet, ms")), MoreAtMost(100.0, Own("the leader's memory quiet, MB")));
+    let (quiet_p99, quiet_memory) = (Own("p99 quiet, ms"), Own("the leader's memory quiet, MB"));
+    let goals = (TimesAtMost(3.0, quiet_p99), MoreAtMost(100.0, quiet_memory));
     for (case, run, goals) in [("quiet", &quiet, None), ("meanwhile", &meanwhile, Some(goals))] {
         let (p99_goal, memory_goal) = goals.unzip();
         outcome = outcome
@@ -124,6 +131,26 @@ fn measure(trial: &mut Trial<'_>, options: &CatchUpOptions, elsewhere: &ServerSe
             .with(format!("p99 {case}, ms"), run.latency.p99_us / 1e3, p99_goal)
             .with(format!("the leader's memory {case}, MB"), run.server_memory_bytes() as f64 / 1e6, memory_goal);
     }
+
+    let p99 = |name, goal| Verdict::new(name, goal, meanwhile.latency.p99_us, Some(quiet.latency.p99_us));
+    let [bytes, quiet_bytes] = [&meanwhile, &quiet].map(|run| run.server_memory_bytes() as f64);
+    let verdicts = [
+        // Programs read this former goal by its name. The table and `--check` judge only the other two.
+        p99("p99 of the leader's puts ≤ 2 × quiet", TimesAtMost(2.0, quiet_p99)),
+        Verdict::new("the leader's memory ≤ quiet + 100 MB", MoreAtMost(100e6, quiet_memory), bytes, Some(quiet_bytes)),
+        p99("p99 of the leader's puts ≤ 3 × quiet", goals.0),
+    ];
+    let named = |name: &str, run| RunResult { workload: name.to_owned(), ..run };
+    outcome.records.push(json!({
+        "highest": named("put, highest rate", highest),
+        "quiet": named("put at half the rate, quiet", quiet),
+        "catching_up": named("put at half the rate, catching up", meanwhile),
+        "caught_up_secs": took.as_secs_f64(),
+        "missed_entries": options.behind,
+        "goals": verdicts,
+        // A copy of `goals` for programs that read it by its old name.
+        "marks": verdicts,
+    }));
     Ok(outcome)
 }
 

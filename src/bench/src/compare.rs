@@ -12,12 +12,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use quorate_proto::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::driver::ServerKind::{Echo, Floor};
 use crate::driver::figure::Goal::{self, MoreAtMost, RatioAtLeast, RatioAtMost, TimesAtLeast, TimesAtMost};
 use crate::driver::figure::Other::{Own, Server};
-use crate::driver::figure::{Better, Outcome};
-use crate::driver::{self, DriverOptions, Row, ServerSetup, Trial};
+use crate::driver::figure::{Better, Outcome, median};
+use crate::driver::table::{self, Verdict};
+use crate::driver::{self, DriverOptions, Report, Row, ServerSetup, Trial};
 use crate::generator::grpc::{Channel, DialTarget, Login, Rpc};
 use crate::generator::values::Values;
 use crate::generator::workload::Workload;
@@ -38,33 +41,43 @@ const SCAN_LIMIT: i64 = 100;
 /// How long the memory of a restarted server is measured after its first answer.
 const AFTER_RESTART: Duration = Duration::from_millis(500);
 
-/// The goals for a single member, by the name of their figure.
-const GOALS: &[(&str, Goal)] = &[
-    ("put: calls a second", TimesAtLeast(0.75, Server(Floor))),
-    ("put: calls a second", RatioAtLeast(1.3)),
-    ("put: CPU time, µs", MoreAtMost(13.0, Server(Floor))),
-    ("get: calls a second", TimesAtLeast(0.75, Server(Echo))),
-    ("get: calls a second", RatioAtLeast(2.5)),
-    ("cas: calls a second", RatioAtLeast(4.0)),
-    ("scan: calls a second", RatioAtLeast(20.0)),
-    ("put-one-client: p50, µs", MoreAtMost(50.0, Server(Floor))),
-    ("put-one-client: p50, µs", RatioAtMost(0.85)),
+const MEMORY: &str = "anonymous memory, MiB";
+const RESTART: &str = "restart, ms";
+const MEMORY_GOAL: Goal = RatioAtMost(0.6);
+const V2_MEMORY_GOAL: Goal = RatioAtMost(0.4);
+const RESTART_GOAL: Goal = RatioAtMost(0.6);
+
+/// The goals for a single member: the name in JSON, the figure, and its bound.
+#[rustfmt::skip]
+const GOALS: &[(&str, &str, Goal)] = &[
+    ("puts/s ≥ 0.75 × floor", "put: calls a second", TimesAtLeast(0.75, Server(Floor))),
+    ("puts/s ≥ 1.3 × etcd", "put: calls a second", RatioAtLeast(1.3)),
+    ("server CPU per put ≤ floor + 13 µs", "put: CPU time, µs", MoreAtMost(13.0, Server(Floor))),
+    ("linearizable gets/s ≥ 0.75 × echo", "get: calls a second", TimesAtLeast(0.75, Server(Echo))),
+    ("linearizable gets/s ≥ 2.5 × etcd", "get: calls a second", RatioAtLeast(2.5)),
+    ("compare-and-puts/s ≥ 4 × etcd", "cas: calls a second", RatioAtLeast(4.0)),
+    ("limited scans/s ≥ 20 × etcd", "scan: calls a second", RatioAtLeast(20.0)),
+    ("one client's put p50 ≤ floor + 50 µs", "put-one-client: p50, µs", MoreAtMost(50.0, Server(Floor))),
+    ("one client's put p50 ≤ 0.85 × etcd", "put-one-client: p50, µs", RatioAtMost(0.85)),
     // Fairness: if clients are served in turn, the slowest wait hardly longer than the average.
-    ("put-crowd: p99, µs", TimesAtMost(3.0, Own("put-crowd: mean, µs"))),
-    ("get-crowd: p99, µs", TimesAtMost(3.0, Own("get-crowd: mean, µs"))),
-    ("put-secure: calls a second", TimesAtLeast(0.6, Own("put: calls a second"))),
-    ("put-secure: calls a second", RatioAtLeast(2.0)),
-    ("put-secure: CPU time, µs", RatioAtMost(0.5)),
-    ("connect-secure: CPU time, µs", RatioAtMost(0.5)),
-    ("v2-put: calls a second", RatioAtLeast(2.0)),
-    ("v2-get: calls a second", RatioAtLeast(3.0)),
+    ("1,000 clients: p99 of puts ≤ 3 × their mean", "put-crowd: p99, µs", TimesAtMost(3.0, Own("put-crowd: mean, µs"))),
+    ("1,000 clients: p99 of gets ≤ 3 × their mean", "get-crowd: p99, µs", TimesAtMost(3.0, Own("get-crowd: mean, µs"))),
+    ("TLS and users: puts/s ≥ 0.6 × plain", "put-secure: calls a second", TimesAtLeast(0.6, Own("put: calls a second"))),
+    ("TLS and users: puts/s ≥ 2 × etcd", "put-secure: calls a second", RatioAtLeast(2.0)),
+    ("TLS and users: server CPU per put ≤ 0.5 × etcd", "put-secure: CPU time, µs", RatioAtMost(0.5)),
+    ("server CPU per new TLS connection ≤ 0.5 × etcd", "connect-secure: CPU time, µs", RatioAtMost(0.5)),
+    ("peak memory ≤ 0.6 × etcd", MEMORY, MEMORY_GOAL),
+    ("restart ≤ 0.6 × etcd", RESTART, RESTART_GOAL),
+    ("v2 puts/s ≥ 2 × etcd", "v2-put: calls a second", RatioAtLeast(2.0)),
+    ("v2 gets/s ≥ 3 × etcd", "v2-get: calls a second", RatioAtLeast(3.0)),
+    ("peak memory with v2 keys ≤ 0.4 × etcd", MEMORY, V2_MEMORY_GOAL),
 ];
 
-/// The goals for a cluster. Its CPU time is that of all members.
-const CLUSTER_GOALS: &[(&str, Goal)] = &[
-    ("put: calls a second", RatioAtLeast(2.2)),
-    ("put: CPU time, µs", RatioAtMost(0.45)),
-    ("get: calls a second", RatioAtLeast(2.5)),
+/// The goals for a cluster, in the form of [`GOALS`].
+const CLUSTER_GOALS: &[(&str, &str, Goal)] = &[
+    ("puts/s ≥ 2.2 × etcd", "put: calls a second", RatioAtLeast(2.2)),
+    ("CPU of all members per put ≤ 0.45 × etcd", "put: CPU time, µs", RatioAtMost(0.45)),
+    ("linearizable gets/s ≥ 2.5 × etcd", "get: calls a second", RatioAtLeast(2.5)),
 ];
 
 /// The load of `compare` and `catch-up`.
@@ -113,7 +126,11 @@ pub fn run(options: &CompareOptions) -> anyhow::Result<()> {
             rows.extend(v2_setup.map(|setup| Row { setup, rounds: rounds.min(1), ..row("memory-v2", "many v2 keys") }));
         }
     }
-    driver::measure(driver, &rows)?.publish("compare", driver)
+    driver::measure(driver, &rows)?.publish("compare", driver, |report| to_json(report, goals(&driver.setup)))
+}
+
+fn goals(setup: &ServerSetup) -> &'static [(&'static str, &'static str, Goal)] {
+    if setup.members > 1 { CLUSTER_GOALS } else { GOALS }
 }
 
 impl LoadOptions {
@@ -178,7 +195,6 @@ fn fill_and_run(
 ) -> anyhow::Result<Outcome> {
     let fill = LoadSpec { login, ..load.fill(trial, load.key_count) };
     run_accepted(&fill)?;
-    let goals = if trial.setup.members > 1 { CLUSTER_GOALS } else { GOALS };
     let mut outcome = Outcome::default();
     for &(name, workload, crowd) in plans {
         let (clients, connections) = crowd.unwrap_or((load.clients, load.connections));
@@ -193,7 +209,7 @@ fn fill_and_run(
             ("CPU time, µs", run.server_cpu_us_per_op(), Better::Lower),
         ] {
             let figure = format!("{name}: {figure}");
-            let goals = goals.iter().filter(|(of, _)| *of == figure).map(|(_, goal)| *goal);
+            let goals = goals(trial.setup).iter().filter(|(_, of, _)| *of == figure).map(|(.., goal)| *goal);
             outcome = outcome.with_figure(&figure, value, better, goals);
         }
     }
@@ -214,10 +230,87 @@ fn memory(trial: &mut Trial<'_>, options: &CompareOptions) -> anyhow::Result<Out
     }
     let peak = meter.finish()?.1.max(load.server.as_ref().context("the load had a server to watch")?.memory);
     let (memory_goal, restart_goal) =
-        if trial.setup.has_v2 { (RatioAtMost(0.4), None) } else { (RatioAtMost(0.6), Some(RatioAtMost(0.6))) };
-    Ok(Outcome::of(&load)
-        .with("anonymous memory, MiB", mebibytes(peak.anonymous_peak_bytes), memory_goal)
+        if trial.setup.has_v2 { (V2_MEMORY_GOAL, None) } else { (MEMORY_GOAL, Some(RESTART_GOAL)) };
+    let record = json!({
+        "has_v2_keys": trial.setup.has_v2,
+        "key_count": options.memory_key_count,
+        "anonymous_peak_bytes": peak.anonymous_peak_bytes,
+        "resident_peak_bytes": peak.resident_peak_bytes,
+        "load_per_second": load.per_second,
+        "restart_secs": restart.as_secs_f64(),
+    });
+    // The load is left out of the runs, because `samples` has only the workloads.
+    Ok(Outcome { records: vec![record], runs: Vec::new(), ..Outcome::of(&load) }
+        .with(MEMORY, mebibytes(peak.anonymous_peak_bytes), memory_goal)
         .with("resident memory, MiB", mebibytes(peak.resident_peak_bytes), None)
         .with_figure("keys loaded a second", load.per_second, Better::Higher, [])
-        .with("restart, ms", restart.as_secs_f64() * 1e3, restart_goal))
+        .with(RESTART, restart.as_secs_f64() * 1e3, restart_goal))
+}
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct Comparison<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    /// A copy of `goals` for programs that read it by its old name.
+    marks: &'a [Verdict],
+    medians: Value,
+    memory_samples: &'a [Value],
+}
+
+fn to_json(report: &mut Report, goals: &[(&str, &str, Goal)]) -> serde_json::Result<String> {
+    let named = |&(name, figure, goal): &(&str, &str, Goal)| {
+        let line = report.lines.iter().find(|line| line.figure == figure && line.goal == Some(goal))?;
+        let Verdict { quorate, other, .. } = table::verdict(line, &report.lines)?;
+        // JSON has bytes and seconds.
+        let unit = match figure {
+            MEMORY => f64::from(1 << 20),
+            RESTART => 1e-3,
+            _ => 1.0,
+        };
+        Some(Verdict::new(name, goal, quorate * unit, other.map(|other| other * unit)))
+    };
+    report.goals = goals.iter().filter_map(named).collect();
+    let runs = report.samples.iter().map(|sample| {
+        let run = &sample.run;
+        json!({
+            "server": sample.server,
+            "workload": run.workload,
+            "per_second": run.per_second,
+            "mean_us": run.latency.mean_us,
+            "p50_us": run.latency.p50_us,
+            "p99_us": run.latency.p99_us,
+            "p999_us": run.latency.p999_us,
+            "server_cpu_us_per_op": run.server.as_ref().map(|server| server.cpu_us_per_op),
+            "generator_cpu_us_per_op": run.generator_cpu_us_per_op,
+            "refused": run.refused.values().sum::<u64>(),
+        })
+    });
+    let (runs, memory) = (medians(&Vec::from_iter(runs), "workload"), medians(&report.records, "has_v2_keys"));
+    let medians = json!({ "runs": runs, "memory": memory });
+    serde_json::to_string_pretty(&Comparison { report, marks: &report.goals, medians, memory_samples: &report.records })
+}
+
+/// Merges the samples that have the same server and the same value of `key`. Each number becomes the median of its rounds, but
+/// `refused` becomes their sum.
+fn medians(samples: &[Value], key: &str) -> Vec<Value> {
+    let mut merged = Vec::new();
+    for first in samples {
+        let is_same = |other: &Value| other["server"] == first["server"] && other[key] == first[key];
+        if merged.iter().any(is_same) {
+            continue;
+        }
+        let rounds = || samples.iter().filter(|other| is_same(other));
+        let mut item = json!({ "rounds": rounds().count() });
+        for (name, value) in first.as_object().into_iter().flatten() {
+            item[name] = match name.as_str() {
+                "round" | "key_count" => continue,
+                "refused" => json!(rounds().filter_map(|round| round[name].as_u64()).sum::<u64>()),
+                _ if value.is_number() => json!(median(rounds().filter_map(|round| round[name].as_f64()).collect())),
+                _ => value.clone(),
+            };
+        }
+        merged.push(item);
+    }
+    merged
 }

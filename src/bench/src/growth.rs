@@ -16,6 +16,8 @@ use anyhow::{Context as _, ensure};
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberRemoveResponse, RangeRequest, RangeResponse,
 };
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::driver::figure::{Better, Outcome};
 use crate::driver::server::MeasuredServer;
@@ -25,7 +27,7 @@ use crate::generator::values::Values;
 use crate::generator::workload::Workload;
 use crate::generator::{Extent, LoadSpec, run_accepted};
 use crate::process::UsageMeter;
-use crate::report::{RunResult, rounded};
+use crate::report::{GENERATOR_IS_THE_LIMIT, RunResult, rounded};
 use crate::{calls, interrupt};
 
 /// The names of the parts.
@@ -44,6 +46,10 @@ const ROW_BYTES: f64 = 60.0;
 const SNAPSHOT_FACTOR: f64 = 1.3;
 
 const CATCH_UP_MAX: Duration = Duration::from_secs(7200);
+
+/// The keys of a step in JSON that are `null` unless the step has measured them.
+const MEASURED: [&str; 8] =
+    ["load", "puts", "gets", "events", "compaction_secs", "files_bytes", "restart_secs", "catch_up"];
 
 /// Options of `quorate-bench growth`.
 #[derive(Clone, Debug)]
@@ -106,18 +112,27 @@ pub fn run(options: &GrowthOptions) -> anyhow::Result<()> {
     };
     let is_wanted = |name: &&str| options.parts.is_empty() || options.parts.iter().any(|one| one == name);
     let rows: Vec<_> = PARTS.into_iter().filter(is_wanted).map(row).collect();
-    driver::measure(&options.driver, &rows)?.publish("growth", &options.driver)
+    driver::measure(&options.driver, &rows)?
+        .publish("growth", &options.driver, |report| serde_json::to_string_pretty(&report.records))
 }
 
-/// One step. It adds its figures to the outcome of the row, as soon as they are measured.
+/// One step. It adds its figures to the outcome of the row, as soon as they are measured. The JSON is an array of steps.
+#[derive(Serialize)]
 struct Step<'a> {
+    part: &'static str,
     /// The size in words.
     size: String,
     key_count: u64,
     watchers: u64,
     /// The member's highest anonymous memory during the loads, the compaction, and right after the restart.
     memory_bytes: u64,
+    /// An object with the keys of [`MEASURED`].
+    #[serde(flatten)]
+    measured: Value,
+    notes: Vec<String>,
+    #[serde(skip)]
     started: Instant,
+    #[serde(skip)]
     outcome: &'a mut Outcome,
 }
 
@@ -130,11 +145,13 @@ impl Step<'_> {
         self.outcome.add_round(Outcome::default().with_figure(format!("{}: {name}", self.size), value, better, []));
     }
 
-    /// Runs a load, and adds its rate. `what` names its operations.
-    fn run(&mut self, what: &str, spec: &LoadSpec) -> anyhow::Result<RunResult> {
+    /// Runs a load, and adds its rate. `key` names the load in JSON, and `what` names its operations.
+    fn run(&mut self, key: &str, what: &str, spec: &LoadSpec) -> anyhow::Result<RunResult> {
         self.say(spec.workload.name());
         let run = run_accepted(spec)?;
         self.memory_bytes = self.memory_bytes.max(run.server_memory_bytes());
+        self.measured[key] = json!(run);
+        self.notes.extend(run.is_generator_the_limit.then(|| format!("{}: {GENERATOR_IS_THE_LIMIT}", run.workload)));
         self.outcome.add_round(Outcome::default().with_run(&format!("{}: {}", self.size, run.workload), &run));
         self.add(&format!("{what} a second"), run.per_second, Better::Higher);
         Ok(run)
@@ -153,8 +170,14 @@ fn grow(trial: &mut Trial<'_>, part: &Part, measure: Duration, outcome: &mut Out
         if let Some(lack) = trial.lack_of_room(part.rows_bytes(key_count - loaded + part.steps[0].0) * files_factor)? {
             anyhow::bail!("{size}: {lack}; choose a smaller size or another --dir");
         }
-        let mut step = Step { size, key_count, watchers, memory_bytes: 0, started: Instant::now(), outcome };
-        let files_bytes = measure_step(trial, part, loaded, measure, &mut step).context(step.size)?;
+        let (measured, notes, started) =
+            (MEASURED.map(|key| (key, Value::Null)).into_iter().collect(), Vec::new(), Instant::now());
+        let mut step =
+            Step { part: part.name, size, key_count, watchers, memory_bytes: 0, measured, notes, started, outcome };
+        let result = measure_step(trial, part, loaded, measure, &mut step);
+        let record = json!(step);
+        step.outcome.records.push(record);
+        let files_bytes = result.context(step.size)?;
         loaded = key_count;
         // Small databases consist mostly of what every database has.
         if part.rows_bytes(key_count) > 1e8 {
@@ -179,17 +202,17 @@ fn measure_step(
     let spec = LoadSpec { seed: step.watchers, ..trial.load(step.key_count, &part.values) };
     let timed = Extent::Time { warm_up: measure / 5, measure };
     if step.key_count > loaded {
-        step.run("keys loaded", &LoadSpec { clients: 20, ..spec.in_batches(part.batch, loaded) })?;
+        step.run("load", "keys loaded", &LoadSpec { clients: 20, ..spec.in_batches(part.batch, loaded) })?;
     }
     if step.watchers == 0 {
         let extent = Extent::Operations(part.steps[0].0);
-        let puts = step.run("puts", &LoadSpec { workload: Workload::Put, extent, ..spec.clone() })?;
+        let puts = step.run("puts", "puts", &LoadSpec { workload: Workload::Put, extent, ..spec.clone() })?;
         step.add("p99 of a put, ms", puts.latency.p99_us / 1e3, Better::Lower);
-        let gets = step.run("gets", &LoadSpec { workload: Workload::Get, extent: timed, ..spec.clone() })?;
+        let gets = step.run("gets", "gets", &LoadSpec { workload: Workload::Get, extent: timed, ..spec.clone() })?;
         step.add("p99 of a get, ms", gets.latency.p99_us / 1e3, Better::Lower);
     } else {
         let workload = Workload::Watch { watchers: step.watchers };
-        let events = step.run("events", &LoadSpec { workload, extent: timed, clients: 1, ..spec.clone() })?;
+        let events = step.run("events", "events", &LoadSpec { workload, extent: timed, clients: 1, ..spec.clone() })?;
         ensure!(events.operations > 0, "no put reached all watchers in the time; choose a longer --duration");
         step.add("CPU time for an event, µs", events.server_cpu_us_per_op(), Better::Lower);
         step.add("p99 from a put to its last event, ms", events.latency.p99_us / 1e3, Better::Lower);
@@ -198,23 +221,26 @@ fn measure_step(
     step.say("compacting");
     let (took, compacting_bytes) = compact(&trial.server)?;
     step.add("compaction, s", took.as_secs_f64(), Better::Lower);
+    step.measured["compaction_secs"] = json!(took.as_secs_f64());
+    step.memory_bytes = step.memory_bytes.max(compacting_bytes);
 
     step.say("restarting");
     trial.server.stop()?;
     let (files_bytes, last_key) = (trial.files_bytes()?, spec.keys.name(step.key_count - 1));
     step.add("database files, MB", files_bytes / 1e6, Better::Lower);
-    step.add("restart, s", trial.server.start_members(trial.setup, Some(&last_key))?.as_secs_f64(), Better::Lower);
-    let restarted_bytes = peak_bytes(UsageMeter::start(&trial.server.pids())?)?;
-    step.add(
-        "anonymous memory, MB",
-        step.memory_bytes.max(compacting_bytes).max(restarted_bytes) as f64 / 1e6,
-        Better::Lower,
-    );
+    step.measured["files_bytes"] = json!(files_bytes as u64);
+    let restart_secs = trial.server.start_members(trial.setup, Some(&last_key))?.as_secs_f64();
+    step.add("restart, s", restart_secs, Better::Lower);
+    step.measured["restart_secs"] = json!(restart_secs);
+    step.memory_bytes = step.memory_bytes.max(peak_bytes(UsageMeter::start(&trial.server.pids())?)?);
+    step.add("anonymous memory, MB", step.memory_bytes as f64 / 1e6, Better::Lower);
 
     // The snapshot is a file on both members, and the learner builds its database from it.
     if let Some(lack) = trial.lack_of_room(2.0 * SNAPSHOT_FACTOR * part.rows_bytes(step.key_count) + files_bytes)? {
-        step.say(&format!("no new member: {lack}"));
-        step.outcome.notes.push(format!("{}: no new member: {lack}", step.size));
+        let skipped = format!("no new member: {lack}");
+        step.say(&skipped);
+        step.outcome.notes.push(format!("{}: {skipped}", step.size));
+        step.notes.push(skipped);
     } else {
         step.say("adding a learner");
         catch_up(trial, &last_key, step)?;
@@ -260,9 +286,13 @@ fn catch_up(trial: &mut Trial<'_>, key: &str, step: &mut Step<'_>) -> anyhow::Re
     let get = RangeRequest { key: key.to_owned().into(), serializable: true, ..Default::default() };
     let found: RangeResponse = calls::call(learner, Rpc::Range, &get, CATCH_UP_MAX)?;
     ensure!(!found.kvs.is_empty(), "the learner has applied every entry, but lacks the key {key}");
-    step.add("a new member catches up, s", started.elapsed().as_secs_f64(), Better::Lower);
-    step.add("the leader's memory meanwhile, MB", peak_bytes(of_leader)? as f64 / 1e6, Better::Lower);
-    step.add("the new member's memory, MB", peak_bytes(of_learner)? as f64 / 1e6, Better::Lower);
+    let (secs, leader_bytes, learner_bytes) =
+        (started.elapsed().as_secs_f64(), peak_bytes(of_leader)?, peak_bytes(of_learner)?);
+    step.add("a new member catches up, s", secs, Better::Lower);
+    step.add("the leader's memory meanwhile, MB", leader_bytes as f64 / 1e6, Better::Lower);
+    step.add("the new member's memory, MB", learner_bytes as f64 / 1e6, Better::Lower);
+    step.measured["catch_up"] =
+        json!({ "secs": secs, "leader_memory_bytes": leader_bytes, "learner_memory_bytes": learner_bytes });
     server.kill_added_member()?;
     calls::call::<MemberRemoveResponse>(leader, Rpc::MemberRemove, &MemberRemoveRequest { id }, calls::SHORT)?;
     let dir = both.member_dir(kind, 1);

@@ -1,4 +1,4 @@
-//! Runs `quorate-bench` as a user would, against its own reference servers.
+//! Runs `quorate-bench` as a user would, against its own reference servers and against quorate.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::Ipv4Addr;
@@ -46,6 +46,13 @@ impl Drop for ReferenceProcess {
 fn json(output: Output) -> Value {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_keys(object: &Value, keys: &str) {
+    for key in keys.split(' ') {
+        assert!(object.get(key).is_some(), "no key {key} in {object}");
+    }
 }
 
 #[test]
@@ -108,10 +115,63 @@ fn servers_are_compared() {
     );
     // Four workloads (put, get, serializable-get, put-one-client) on two servers in two rounds.
     assert_eq!(compared["samples"].as_array().unwrap().len(), 16);
+    assert_eq!(compared["medians"]["runs"].as_array().unwrap().len(), 8);
+    assert_keys(&compared, "cores goals marks medians samples memory_samples");
+    assert_keys(&compared["samples"][0], "server round workload per_second latency refused");
+    let median = &compared["medians"]["runs"][0];
+    assert_keys(
+        median,
+        "server workload per_second mean_us p50_us p99_us p999_us server_cpu_us_per_op generator_cpu_us_per_op",
+    );
+    assert_eq!((median["rounds"].as_u64(), median["refused"].as_u64()), (Some(2), Some(0)));
     let puts = &compared["lines"][0];
     assert_eq!(puts["figure"], "put: calls a second");
     assert!(["echo", "floor"].iter().all(|server| puts["values"][server].as_f64().unwrap() > 0.0), "{puts}");
     assert_eq!(compared["goals"], serde_json::json!([]), "without quorate there is nothing to judge");
     let left: Vec<_> = dir.path().read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(left.iter().all(|path| path.is_file()), "the servers' data is still there: {left:?}");
+}
+
+#[test]
+fn the_json_keeps_its_released_keys() {
+    // Cargo builds quorate for the tests of the workspace, but not for those of this crate alone.
+    if !Path::new(program().get_program()).with_file_name("quorate").exists() {
+        eprintln!("skipped: quorate is not built");
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    // These ports are above those of `servers_are_compared`, and below those that the system takes.
+    let port = (30_010 + std::process::id() % 2_000).to_string();
+    let run = |line: &str| {
+        let args = line.split(' ').chain(["--json", "--base-port", &port, "--dir"]);
+        json(program().args(args).arg(dir.path()).output().unwrap())
+    };
+    let saved = |name| serde_json::from_slice::<Value>(&std::fs::read(dir.path().join(name)).unwrap()).unwrap();
+
+    let compared = run("compare --servers quorate --rounds 0 --memory-rounds 1 --memory-key-count 10 --without-v2");
+    let memory = "server has_v2_keys anonymous_peak_bytes resident_peak_bytes load_per_second restart_secs";
+    assert_keys(&compared["memory_samples"][0], &format!("{memory} round key_count"));
+    assert_keys(&compared["medians"]["memory"][0], &format!("{memory} rounds"));
+    assert_eq!(compared["samples"], serde_json::json!([]), "the load of a memory round is not a sample");
+
+    let steps = run("growth --parts keys --key-count 10 --duration 20ms");
+    assert_eq!(steps, saved("growth.json"));
+    assert_eq!(steps.as_array().unwrap().len(), 3);
+    assert_keys(&steps[2], "part size key_count watchers load puts gets events notes");
+    assert_keys(&steps[2], "memory_bytes compaction_secs files_bytes restart_secs catch_up");
+    assert_keys(&steps[2]["catch_up"], "secs leader_memory_bytes learner_memory_bytes");
+
+    let caught_up = run("catch-up --key-count 10 --behind 10 --clients 2 --duration 200ms --warmup 0s");
+    assert_keys(&caught_up, "server highest quiet catching_up caught_up_secs missed_entries goals marks");
+    assert_keys(&caught_up["goals"][0], "name quorate other limit measured passed");
+    assert_eq!(caught_up["goals"][0]["name"], "p99 of the leader's puts ≤ 2 × quiet");
+    assert_eq!(caught_up["goals"][1]["limit"], 100e6);
+
+    let costs = run("costs --servers quorate --rows get --scale 0.01");
+    assert_eq!(costs, saved("costs.json"));
+    assert_keys(&costs, "cores scale versions lines notes failures");
+    assert_keys(
+        &costs["lines"][0],
+        "row title figure values ratio_to_etcd ratio_to_before goal falls_short is_worse notes",
+    );
 }

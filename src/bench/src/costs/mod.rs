@@ -125,7 +125,7 @@ pub fn run(options: &CostsOptions) -> anyhow::Result<()> {
         }
     }
     report.notes.extend(notes);
-    report.publish("costs", &options.driver)
+    report.publish("costs", &options.driver, |report| serde_json::to_string_pretty(report))
 }
 
 fn row<'a>(&(name, title, members, measure): &Entry, options: &'a CostsOptions) -> Row<'a> {

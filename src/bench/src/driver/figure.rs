@@ -1,6 +1,7 @@
 //! What a row returns for one server: figures with their goals, and the values of all rounds.
 
 use serde::Serialize;
+use serde_json::Value;
 
 use super::ServerKind;
 use crate::report::{GENERATOR_IS_THE_LIMIT, RunResult, rounded};
@@ -91,8 +92,7 @@ pub struct Figure {
 
 impl Figure {
     pub fn median(&self) -> Option<f64> {
-        let middle = |count: usize| self.values.get(count / 2);
-        Some(f64::midpoint(*middle(self.values.len().checked_sub(1)?)?, *middle(self.values.len())?))
+        median(self.values.clone())
     }
 
     /// True if each round is worse than each round of `before`, and the median by more than [`NOISE`].
@@ -107,12 +107,20 @@ impl Figure {
     }
 }
 
+/// The middle value, or the mean of the middle two. `None` without values.
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    Some(f64::midpoint(values[values.len().checked_sub(1)? / 2], values[values.len() / 2]))
+}
+
 /// What one server showed in one row.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     pub figures: Vec<Figure>,
     /// The loads that the figures come from.
     pub runs: Vec<RunResult>,
+    /// Objects for the command's own JSON. The driver adds the keys `server` and `round` to each.
+    pub records: Vec<Value>,
     /// What a reader of the figures has to know.
     pub notes: Vec<String>,
     /// The error that ended a long row early. Its figures are shown all the same.

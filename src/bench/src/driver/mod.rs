@@ -19,6 +19,7 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
+use serde_json::json;
 
 use self::figure::{Better, Outcome};
 pub use self::report::Report;
@@ -68,6 +69,13 @@ pub struct Row<'a> {
 }
 
 impl DriverOptions {
+    /// Prints progress, but not with `--json`: a program may read both output streams as one.
+    pub fn say(&self, progress: &str) {
+        if !self.json {
+            eprintln!("{progress}");
+        }
+    }
+
     /// A row for the servers that store keys, with the setup and the rounds of these options.
     pub fn row<'a>(
         &self,
@@ -107,7 +115,7 @@ pub fn measure(options: &DriverOptions, rows: &[Row<'_>]) -> anyhow::Result<Repo
 
 fn measure_row(row: &Row<'_>, options: &DriverOptions, report: &mut Report) -> anyhow::Result<()> {
     let first_sample = report.samples.len();
-    let (mut lines, mut result) = measure_rounds(row, options, None, &mut report.samples);
+    let (mut lines, mut result) = measure_rounds(row, options, None, report);
     let unpaced =
         || report.samples[first_sample..].iter().map(|sample| &sample.run).filter(|run| run.rate_hz.is_none());
     if result.is_ok() && row.may_be_paced && unpaced().any(|run| run.is_generator_the_limit) {
@@ -116,7 +124,7 @@ fn measure_row(row: &Row<'_>, options: &DriverOptions, report: &mut Report) -> a
         let is_cost = |line: &Line| line.better != Better::Higher;
         lines.iter_mut().filter(|line| is_cost(line)).for_each(|line| line.goal = None);
         let paced;
-        (paced, result) = measure_rounds(row, options, Some(rate_hz), &mut report.samples);
+        (paced, result) = measure_rounds(row, options, Some(rate_hz), report);
         let rename = |line: Line| Line { figure: format!("{}, at {} a second", line.figure, rounded(rate_hz)), ..line };
         lines.extend(paced.into_iter().filter(is_cost).map(rename));
     }
@@ -129,7 +137,7 @@ fn measure_rounds(
     row: &Row<'_>,
     options: &DriverOptions,
     rate_hz: Option<f64>,
-    samples: &mut Vec<Sample>,
+    report: &mut Report,
 ) -> (Vec<Line>, anyhow::Result<()>) {
     let servers: Vec<_> = options.servers.iter().copied().filter(|kind| (row.is_for)(*kind)).collect();
     let mut turns = (0..row.rounds)
@@ -140,14 +148,18 @@ fn measure_rounds(
         let measure = |setup: &ServerSetup| measure_server(row, server, setup, rate_hz, options);
         let outcome = if row.has_tls { row.setup.with_tls(measure) } else { measure(&row.setup) };
         let mut outcome = outcome.context(server.name())?;
-        samples.extend(outcome.runs.drain(..).map(|run| Sample { row: row.name, server, round, run }));
+        report.samples.extend(outcome.runs.drain(..).map(|run| Sample { row: row.name, server, round, run }));
+        for mut record in outcome.records.drain(..) {
+            (record["server"], record["round"]) = (json!(server), json!(round));
+            report.records.push(record);
+        }
         let failure = outcome.failure.take();
         outcomes.entry(server).or_default().add_round(outcome);
         if let Some(failure) = failure {
             bail!("{}: {failure}", server.name());
         }
         let (name, secs) = (server.name(), started.elapsed().as_secs());
-        eprintln!("{}, round {} of {}: {name} measured in {secs} s", row.name, round + 1, row.rounds);
+        options.say(&format!("{}, round {} of {}: {name} measured in {secs} s", row.name, round + 1, row.rounds));
         Ok(())
     });
     (table::lines(row.name, row.title, &outcomes), result)

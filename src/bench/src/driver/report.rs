@@ -1,16 +1,17 @@
 //! The result of a command: printed as a table, and saved as JSON.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::Instant;
+use std::{fs, thread};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
+use serde_json::Value;
 
 use super::table::{self, Line, Verdict};
 use super::{DriverOptions, ServerKind};
 use crate::interrupt;
-use crate::report::{RunResult, save_json};
+use crate::report::RunResult;
 
 /// One load on one server in one round.
 #[derive(Serialize)]
@@ -22,7 +23,7 @@ pub struct Sample {
     pub run: RunResult,
 }
 
-/// All that a command has measured. This is also the format of its JSON.
+/// All that a command has measured. This is also the JSON of `costs`.
 #[derive(Serialize)]
 pub struct Report {
     #[serde(skip)]
@@ -32,10 +33,11 @@ pub struct Report {
     /// The version of each server.
     versions: BTreeMap<ServerKind, String>,
     pub lines: Vec<Line>,
-    goals: Vec<Verdict>,
-    /// A copy of `goals` for programs that read it by its old name.
-    marks: Vec<Verdict>,
-    pub(super) samples: Vec<Sample>,
+    pub goals: Vec<Verdict>,
+    pub samples: Vec<Sample>,
+    /// The records of all outcomes, in the order of their measurement.
+    #[serde(skip)]
+    pub records: Vec<Value>,
     pub notes: Vec<String>,
     /// The rows that could not be measured, with the reasons.
     pub(super) failures: Vec<String>,
@@ -50,8 +52,8 @@ impl Report {
             versions,
             lines: Vec::new(),
             goals: Vec::new(),
-            marks: Vec::new(),
             samples: Vec::new(),
+            records: Vec::new(),
             notes: Vec::from_iter((scale != 1.0).then(|| format!("Numbers of keys and times are scaled by {scale}."))),
             failures: Vec::new(),
         }
@@ -64,14 +66,21 @@ impl Report {
 
     /// Judges the goals, prints the report, and saves it as `<command>.json`. Fails if a row has failed, or with `--check` if a
     /// goal is missed.
-    pub fn publish(mut self, command: &str, options: &DriverOptions) -> anyhow::Result<()> {
+    ///
+    /// `to_json` writes the command's own form. Programs read it, so each released key keeps its name, type and unit.
+    pub fn publish(
+        mut self,
+        command: &str,
+        options: &DriverOptions,
+        to_json: impl FnOnce(&mut Self) -> serde_json::Result<String>,
+    ) -> anyhow::Result<()> {
         self.goals = table::judge(&mut self.lines);
-        self.marks.clone_from(&self.goals);
         if self.versions.contains_key(&ServerKind::Before) {
             self.notes.push(self.worse_than_before(options.rounds));
         }
-        let json = save_json(&options.setup.dir.join(format!("{command}.json")), &self)?;
-        let missed = self.goals.iter().filter(|goal| !goal.passed).count();
+        let (missed, judged) = (self.goals.iter().filter(|goal| !goal.passed).count(), self.goals.len());
+        let (json, path) = (to_json(&mut self)?, options.setup.dir.join(format!("{command}.json")));
+        fs::write(&path, format!("{json}\n")).with_context(|| format!("cannot write {}", path.display()))?;
         if options.json {
             println!("{json}");
         } else {
@@ -79,8 +88,8 @@ impl Report {
                 self.versions.iter().map(|(kind, version)| format!("{} {version}", kind.title())).collect();
             println!("{}\n", table::markdown(&self.servers(), &self.lines));
             println!("{}; {} cores; {} s.", versions.join(", "), self.cores, self.started.elapsed().as_secs());
-            if !self.goals.is_empty() {
-                println!("Figures that fall short: {missed} of {}.", self.goals.len());
+            if judged > 0 {
+                println!("Figures that fall short: {missed} of {judged}.");
             }
             self.notes.iter().for_each(|note| println!("{note}"));
         }

@@ -33,15 +33,29 @@ pub struct Line {
 /// One goal, and how Quorate did.
 #[derive(Clone, Debug, Serialize)]
 pub struct Verdict {
-    name: String,
-    quorate: f64,
+    pub name: String,
+    pub quorate: f64,
     /// The figure that the goal compares with.
-    other: Option<f64>,
+    pub other: Option<f64>,
     /// The bound for `measured`.
     limit: f64,
     /// Quorate's figure, its ratio to the other figure, or their difference.
     measured: f64,
     pub passed: bool,
+}
+
+impl Verdict {
+    /// Judges `quorate`. `other` is the figure that `goal` compares with, if it has one.
+    pub fn new(name: &str, goal: Goal, quorate: f64, other: Option<f64>) -> Self {
+        let limit = goal.limit().0;
+        let (measured, bound) = match (goal, other) {
+            (_, None) => (quorate, limit),
+            (Goal::MoreAtMost(..), Some(other)) => (quorate - other, other + limit),
+            (_, Some(other)) => (quorate / other, other * limit),
+        };
+        let passed = if goal.is_lower_bound() { quorate >= bound } else { quorate <= bound };
+        Self { name: name.to_owned(), quorate, other, limit, measured, passed }
+    }
 }
 
 /// Makes the lines of one row, without verdicts. The notes go to the first line.
@@ -82,35 +96,24 @@ pub fn lines(row: &'static str, title: &'static str, outcomes: &BTreeMap<ServerK
 
 /// Judges each goal whose figures were measured, and notes the verdict in its line.
 pub fn judge(lines: &mut [Line]) -> Vec<Verdict> {
-    let verdicts: Vec<_> = lines.iter().map(|line| verdict(line, lines)).collect();
+    let is_comparable =
+        |verdict: &Verdict| verdict.other.is_none_or(|other| other.is_finite() && verdict.measured.is_finite());
+    let verdicts: Vec<_> = lines.iter().map(|line| verdict(line, lines).filter(is_comparable)).collect();
     for (line, verdict) in lines.iter_mut().zip(&verdicts) {
         (line.measured, line.falls_short) = verdict.as_ref().map(|verdict| (verdict.measured, !verdict.passed)).unzip();
     }
     verdicts.into_iter().flatten().collect()
 }
 
-fn verdict(line: &Line, all: &[Line]) -> Option<Verdict> {
+/// Judges the goal of `line`. `None` without a goal, or if a figure is missing that it needs.
+pub fn verdict(line: &Line, all: &[Line]) -> Option<Verdict> {
     let (goal, quorate) = (line.goal?, *line.values.get(&Quorate)?);
-    let (limit, other) = goal.limit();
-    let other = match other {
+    let other = match goal.limit().1 {
         None => None,
         Some(Other::Server(kind)) => Some(*line.values.get(&kind)?),
         Some(Other::Own(figure)) => Some(*all.iter().find(|line| line.figure == figure)?.values.get(&Quorate)?),
     };
-    let measured = match (goal, other) {
-        (_, None) => quorate,
-        (Goal::MoreAtMost(..), Some(other)) => quorate - other,
-        (_, Some(other)) => Some(quorate / other).filter(|ratio| ratio.is_finite() && other.is_finite())?,
-    };
-    let passed = if goal.is_lower_bound() { measured >= limit } else { measured <= limit };
-    Some(Verdict {
-        name: format!("{}: {} {}", line.row, line.figure, goal.text()),
-        quorate,
-        other,
-        limit,
-        measured,
-        passed,
-    })
+    Some(Verdict::new(&format!("{}: {} {}", line.row, line.figure, goal.text()), goal, quorate, other))
 }
 
 /// The table in Markdown.
