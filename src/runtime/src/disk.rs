@@ -151,6 +151,12 @@ pub trait File: Send + Sync {
     /// Fills `buffer` from `offset`. Returns `UnexpectedEof` if the file ends earlier.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
+    /// Fills `buffer` from `offset` if the kernel has these bytes in its cache. A reactor may call this. Returns
+    /// `WouldBlock` if it has not, and `Unsupported` if the file system cannot tell.
+    fn read_cached_at(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Writes all of `data` at `offset`. Extends the file if necessary.
     fn write_all_at(&self, data: &[u8], offset: u64) -> io::Result<()>;
 

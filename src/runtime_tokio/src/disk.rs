@@ -10,13 +10,14 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode, PinnedDir, parent_dir};
 use rustix::fs::{
-    AtFlags, CWD, FallocateFlags, RenameFlags, StatxAttributes, StatxFlags, fallocate, renameat_with, statx,
+    AtFlags, CWD, FallocateFlags, OFlags, RenameFlags, StatxAttributes, StatxFlags, fallocate, fcntl_setfl,
+    renameat_with, statx,
 };
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::TokioRuntime;
 
@@ -36,7 +37,7 @@ impl Disk for TokioRuntime {
         if mode != OpenMode::ReadOnly {
             self.pins.check(path)?;
         }
-        Ok(Box::new(RealFile { file: options.open(path)? }))
+        Ok(Box::new(RealFile { file: options.open(path)?, keeps_access_time: OnceLock::new() }))
     }
 
     fn read_pipe(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -167,6 +168,8 @@ impl FileLock for RealLock {}
 
 struct RealFile {
     file: fs::File,
+    /// Whether reads leave the time of the last access alone. Its update could wait for the file system's journal.
+    keeps_access_time: OnceLock<bool>,
 }
 
 impl File for RealFile {
@@ -180,6 +183,19 @@ impl File for RealFile {
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.file.read_exact_at(buffer, offset)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if !self.keeps_access_time.get_or_init(|| fcntl_setfl(&self.file, OFlags::NOATIME).is_ok()) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let len = buffer.len();
+        match preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) {
+            Ok(read) if read == len => Ok(()),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => Err(io::ErrorKind::Unsupported.into()),
+            // An ordinary read reports any other error.
+            _ => Err(io::ErrorKind::WouldBlock.into()),
+        }
     }
 
     fn write_all_at(&self, data: &[u8], offset: u64) -> io::Result<()> {

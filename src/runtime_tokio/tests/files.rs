@@ -158,6 +158,19 @@ fn a_file_is_shared_while_it_has_a_name_or_another_reader() {
 }
 
 #[test]
+fn a_cached_read_gives_the_bytes_of_the_file_or_none() {
+    with_dir(|rt, dir| {
+        let (file, mut read) = (rt.open(&dir.join("file"), OpenMode::CreateNew).unwrap(), [0; 3]);
+        file.write_all_at(b"abcdef", 0).unwrap();
+        match file.read_cached_at(&mut read, 2) {
+            Ok(()) => assert_eq!(&read, b"cde"),
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::Unsupported, "the bytes were just written"),
+        }
+        assert!(file.read_cached_at(&mut read, 4).is_err(), "the file ends too early");
+    });
+}
+
+#[test]
 fn nothing_is_changed_in_a_directory_that_has_replaced_a_pinned_one() {
     let root = tempfile::tempdir().unwrap();
     let [dir, file, other] = ["wal", "wal/0.wal", "wal/1.wal"].map(|name| root.path().join(name));

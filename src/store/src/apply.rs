@@ -373,7 +373,7 @@ fn compact(state: &mut StoreState, at: Revision) -> Result<CompactionResponse, E
     if at.0 > state.revision {
         return Err(Error::FutureRev);
     }
-    Arc::make_mut(&mut state.compaction_hashes).compacted(state.compacted, at.0);
+    Arc::make_mut(&mut state.compaction_hashes).compacted(state.compacted, at.0, state.row_bytes);
     state.compacted = at.0;
     Ok(CompactionResponse { header: header(state.revision) })
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_runtime::disk::{Disk, FAILED_SYNC_ADVICE, File, OpenMode};
 use redb::{Builder, Database, StorageBackend};
 
+use crate::cached_read::{self, CachedReads};
 use crate::error::{FileName, StoreError, guarded};
 use crate::trim::PageSet;
 
@@ -113,6 +114,7 @@ impl Drop for OpenDatabase {
 /// The file of an open database. Only redb writes data into it.
 pub(crate) struct DatabaseFile {
     file: Box<dyn File>,
+    pub(crate) cached: CachedReads,
     /// The offsets and lengths of the last reads.
     recent_reads: Mutex<VecDeque<(u64, usize)>>,
     /// The pages that were written during a trim. `None` at other times.
@@ -125,7 +127,12 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl DatabaseFile {
     pub(crate) fn new(file: Box<dyn File>) -> Arc<Self> {
-        Arc::new(Self { file, recent_reads: Mutex::default(), written: Mutex::default() })
+        Arc::new(Self {
+            file,
+            cached: CachedReads::default(),
+            recent_reads: Mutex::default(),
+            written: Mutex::default(),
+        })
     }
 
     pub(crate) fn len_bytes(&self) -> io::Result<u64> {
@@ -160,7 +167,7 @@ impl DatabaseFile {
     pub(crate) fn find(&self, value: &[u8]) -> Option<u64> {
         let start = &value[..value.len().min(64)];
         let reads = locked(&self.recent_reads).clone();
-        reads.into_iter().rev().filter(|_| !start.is_empty()).find_map(|(offset, len)| {
+        reads.into_iter().rev().filter(|_| !start.is_empty() && !cached_read::is_attempt()).find_map(|(offset, len)| {
             let mut page = vec![0; len];
             self.file.read_exact_at(&mut page, offset).ok()?;
             Some(offset + page.windows(start.len()).position(|bytes| bytes == start)? as u64)
@@ -192,7 +199,7 @@ impl StorageBackend for Backend {
         }
         reads.push_back((offset, out.len()));
         drop(reads);
-        self.file.read_exact_at(out, offset)
+        self.file.cached.read(&*self.file.file, out, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -204,8 +211,8 @@ impl StorageBackend for Backend {
             return Ok(());
         }
         self.file
-            .file
-            .sync_data()
+            .cached
+            .sync(&*self.file.file)
             .map_err(|error| io::Error::new(error.kind(), format!("cannot sync: {error}. {FAILED_SYNC_ADVICE}")))
     }
 

@@ -11,13 +11,23 @@
 //! If an etcd has not finished a compaction when the next one comes, it stores no hash for the next one; here each
 //! compaction gets its hash. Neither program stores a hash for a compaction that a restart has interrupted. The hashes
 //! and the recorded compactions are in the memory of this member only, as in etcd.
+//!
+//! A hash reads all rows. So a large database computes none until somebody has wanted one, and answers meanwhile like an
+//! etcd that has just restarted.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use quorate_runtime::{mark, tunable};
 
 use crate::hash_kv::CompactionHash;
 
 /// The number of hashes that are kept.
 const KEPT: usize = 10;
+
+/// Up to so many bytes of rows, each compaction leaves its hash, even if nobody has wanted one.
+const UNASKED_BYTES_MAX: u64 = 64 << 20;
 
 /// A compaction whose hash is not computed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,11 +45,22 @@ pub(crate) struct CompactionHashes {
     left: Vec<CompactionHash>,
     /// The compactions whose hash is due, ordered by revision.
     due: VecDeque<DueHash>,
+    /// Shared by all copies.
+    are_wanted: Arc<AtomicBool>,
 }
 
 impl CompactionHashes {
-    /// Records a compaction at revision `at`. The one before it was at `before`.
-    pub(crate) fn compacted(&mut self, before: i64, at: i64) {
+    /// From now on each compaction leaves its hash.
+    pub(crate) fn want(&self) {
+        self.are_wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Records a compaction at revision `at`, of a store with `row_bytes`. The one before it was at `before`.
+    pub(crate) fn compacted(&mut self, before: i64, at: i64, row_bytes: u64) {
+        if row_bytes > tunable!("hashed-unasked-bytes", UNASKED_BYTES_MAX) && !self.are_wanted.load(Ordering::Relaxed) {
+            mark!("compaction_leaves_no_hash");
+            return;
+        }
         if self.due.len() == KEPT {
             self.due.pop_front();
         }
@@ -73,6 +94,6 @@ impl CompactionHashes {
     /// computed hashes stay valid, because they cover data that all members share. The rows for the due hashes are
     /// gone.
     pub(crate) fn without_due(&self) -> Self {
-        Self { left: self.left.clone(), due: VecDeque::new() }
+        Self { due: VecDeque::new(), ..self.clone() }
     }
 }

@@ -26,6 +26,7 @@
 //! | `view` `publish` | the state as readers see it, and how the writer hands it to them |
 //! | `pending` `rows` | rows in memory, and the look-up of a row there or in the database |
 //! | `row_cache` `row_scan` | a cache for rows, and all rows in order |
+//! | `cached_read` | how a reactor reads pages that the kernel has cached |
 //! | `watch` | which watcher wants which keys, and what it has not been sent yet |
 //! | `hash_kv` | etcd's hash over rows, by which members detect that their data differ |
 //! | `compaction_hashes` | the hashes that compactions leave |
@@ -49,6 +50,7 @@ mod alarm;
 mod apply;
 mod auth;
 mod backend;
+mod cached_read;
 mod carry_over;
 mod compaction_hashes;
 mod defragment;

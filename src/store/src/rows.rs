@@ -10,10 +10,11 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Weak;
 
 use bytes::Bytes;
-use quorate_runtime::work;
+use quorate_runtime::{mark, work};
 use redb::{ReadOnlyTable, ReadableDatabase, TableDefinition};
 
 use crate::backend::{DatabaseFile, OpenDatabase};
+use crate::cached_read::CachedBudget;
 use crate::error::{FileName, StoreError, guarded};
 use crate::format::{self, KEY_TABLE, RowKey, StateRecord, StoredRow};
 use crate::mvcc::revision::RowRevision;
@@ -34,7 +35,7 @@ pub(crate) struct DurableRows {
     pieces: Option<PieceTables>,
     cache: Arc<RowCache>,
     file: FileName,
-    /// To find the offset of damage.
+    /// To find the offset of damage, and for cached reads.
     bytes: Weak<DatabaseFile>,
     /// Keeps the database open, even after another database has replaced it.
     _reads: std::sync::Arc<()>,
@@ -88,6 +89,18 @@ impl DurableRows {
         self.cached(revision, || {
             guarded(&self.file, format_args!("reading table key, row {revision}"), || self.read(revision))
         })
+    }
+
+    /// As [`DurableRows::get`], if the kernel has the row's pages and the row fits into `budget`.
+    fn get_cached(&self, revision: RowRevision, budget: &CachedBudget) -> Option<Bytes> {
+        let of_plain = |encoded: &[u8]| budget.take(encoded.len()).then(|| encoded.to_vec());
+        let of_packed =
+            |row: &PackedRow<'_>| budget.take(row.encoded_len).then(|| self.unpack(revision, row)).transpose();
+        let read = || guarded(&self.file, "reading table key", || self.look_up(revision, of_plain, of_packed));
+        let encoded = Bytes::from(self.bytes.upgrade()?.cached.attempt(read)?);
+        mark!("row_read_from_the_kernels_cache");
+        self.cache.put(revision, &encoded);
+        Some(encoded)
     }
 
     /// The encoded value of a row from the cache, or else from `read`.
@@ -251,6 +264,17 @@ impl Rows {
         self.find_pending(revision).map_or_else(|| self.durable.get(revision), Ok)
     }
 
+    /// As [`Rows::get`], for one of many rows.
+    pub(crate) fn get_listed(&self, revision: RowRevision) -> Result<Bytes, StoreError> {
+        if let Some(encoded) = self.in_memory(revision) {
+            return Ok(encoded);
+        }
+        let read = || self.durable.read(revision);
+        let encoded = guarded(&self.durable.file, format_args!("reading table key, row {revision}"), read)?.into();
+        self.durable.cache.offer(revision, &encoded);
+        Ok(encoded)
+    }
+
     /// The length of the result of [`Rows::get`].
     pub(crate) fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
         self.find_pending(revision).map_or_else(|| self.durable.len_of(revision), |encoded| Ok(encoded.len()))
@@ -268,6 +292,11 @@ impl Rows {
     /// The result of [`Rows::get`], if that needs no read of the database.
     pub(crate) fn in_memory(&self, revision: RowRevision) -> Option<Bytes> {
         self.find_pending(revision).or_else(|| self.durable.cache.get(revision))
+    }
+
+    /// The result of [`Rows::get`], if that needs no wait for the disk.
+    pub(crate) fn at_once(&self, revision: RowRevision, budget: &CachedBudget) -> Option<Bytes> {
+        self.in_memory(revision).or_else(|| (!budget.is_empty()).then(|| self.durable.get_cached(revision, budget))?)
     }
 
     /// True if all rows from the revision `from` on are pending.

@@ -159,7 +159,7 @@ impl View {
     /// Answers as [`View::range_within`] does, but also returns `None` if the range needs the disk or has many keys. So
     /// a reactor may call it.
     pub fn range_at_once(&self, request: &RangeRequest, room_bytes: usize) -> Result<Option<RangeResponse>, ReadError> {
-        self.keys().within(ReadLimits::at_once(room_bytes), |keys| range::range(keys, request))
+        self.keys().within(ReadLimits::for_client(room_bytes), |keys| range::range(keys, request))
     }
 
     /// Answers a read-only transaction, which needs no log entry; see [`is_read_only`](crate::is_read_only).
@@ -178,7 +178,7 @@ impl View {
     /// Answers as [`View::read_txn_within`] does, but also returns `None` if the transaction needs the disk or has many
     /// keys. So a reactor may call it.
     pub fn read_txn_at_once(&self, request: &TxnRequest, room_bytes: usize) -> Result<Option<TxnResponse>, ReadError> {
-        self.keys().within(ReadLimits::at_once(room_bytes), |keys| txn::read(keys, request))
+        self.keys().within(ReadLimits::for_client(room_bytes), |keys| txn::read(keys, request))
     }
 
     /// Answers a range request, except for the rows in the returned list. Blocks on the disk.
@@ -377,11 +377,20 @@ impl View {
     ///
     /// Reads all these rows, so call it on a thread that may block.
     pub fn hash_kv(&self, revision: Revision) -> Result<HashKv, ReadError> {
+        if (1..=self.compacted).contains(&revision.0) {
+            self.want_compaction_hashes();
+        }
         let CompactionHash { hash, hash_revision, compact_revision } = match self.compaction_hash(revision) {
             Some(stored) => *stored,
             None => self.hash_now(revision.0)?,
         };
         Ok(HashKv { hash, hash_revision, compact_revision, current_revision: self.revision() })
+    }
+
+    /// From now on each compaction leaves its hash, also in a large database.
+    #[doc(hidden)]
+    pub fn want_compaction_hashes(&self) {
+        self.compaction_hashes.want();
     }
 
     /// Fails if the database lacks rows, which no checksum of a row can show. Reads all of them.

@@ -5,12 +5,16 @@ use std::path::{Component, Path};
 use std::sync::{Arc, MutexGuard};
 
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
+use quorate_runtime::work;
 
 use super::file::{CachedFile, FileChange};
 use super::names::{CachedDirectory, InodeId, NameChange};
 use super::{DiskCall, DiskState, Inode, ROOT, SimDisk, is_of_log, not_found};
 use crate::world::net::Descriptor;
 use crate::world::tools::Layout;
+
+/// The odds that the kernel has a page in its cache. They are low, so that workers often have to read.
+const CACHED_PERCENT: u64 = 60;
 
 /// The disk as one process sees it. Its calls fail once the process is dead.
 #[derive(Clone)]
@@ -293,6 +297,18 @@ impl File for OpenFile {
         Ok(())
     }
 
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let mut state = self.owner.enter()?;
+        let is_cached = state.dice.percent(CACHED_PERCENT);
+        let image = state.file(self.node)?.cache();
+        if !is_cached || offset + buffer.len() as u64 > image.len_bytes() {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        work::on_bytes(buffer.len());
+        image.read(buffer, offset);
+        Ok(())
+    }
+
     fn write_all_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
         let words = [self.node, offset, data.len() as u64];
         self.change(DiskCall::Write, words, FileChange::Write { offset, data: data.to_vec() })
@@ -308,6 +324,10 @@ impl File for OpenFile {
 
     fn occupied_bytes(&self) -> io::Result<u64> {
         Ok(self.owner.enter()?.file(self.node)?.cache().occupied_bytes())
+    }
+
+    fn is_shared(&self) -> bool {
+        self.owner.enter().map_or(true, |state| state.handles.get(&self.node) != Some(&1))
     }
 
     fn reserve(&self, len_bytes: u64) -> io::Result<()> {

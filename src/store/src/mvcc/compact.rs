@@ -29,6 +29,14 @@ use crate::sync::Arc;
 /// The number of keys that one slice may look at, for each row that it may delete. Most keys have no row to delete.
 const KEYS_PER_ROW: usize = 10;
 
+/// The most rows that one transaction deletes. Each may rewrite a page, and the log's syncs wait for all of them.
+const COMMIT_ROWS: usize = 256;
+
+/// The rows of a transaction, if a batch has `batch_rows`.
+pub(crate) fn commit_rows(batch_rows: usize) -> usize {
+    batch_rows.clamp(1, tunable!("compaction-commit-rows", COMMIT_ROWS))
+}
+
 /// The number of rows that are sorted together. They take 4 MiB, and ten milliseconds.
 const ROUND_ROWS: usize = if cfg!(test) { 5 } else { 256 << 10 };
 
@@ -91,7 +99,7 @@ impl RunningCompaction {
                 self.to_delete = std::mem::take(&mut self.found).into();
             }
         }
-        let to_delete: Vec<_> = self.to_delete.drain(..batch_rows.min(self.to_delete.len())).collect();
+        let to_delete: Vec<_> = self.to_delete.drain(..commit_rows(batch_rows).min(self.to_delete.len())).collect();
         let finishes = (self.walked && self.to_delete.is_empty()).then_some(self.at);
         (!to_delete.is_empty() || finishes.is_some()).then_some(RowDeletion { to_delete, finishes })
     }

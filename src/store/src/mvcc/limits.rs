@@ -4,6 +4,8 @@ use std::cell::Cell;
 
 use quorate_runtime::{bug, tunable};
 
+use crate::cached_read::CachedBudget;
+
 /// The number of rows that one slice of an entry may write before other tasks run.
 pub(crate) const SLICE_ROWS: usize = if cfg!(test) { 3 } else { 1000 };
 
@@ -15,6 +17,7 @@ pub(crate) struct ReadLimits {
     room_bytes: Cell<usize>,
     keys: Cell<usize>,
     may_wait: bool,
+    pub(super) cached: CachedBudget,
     is_exceeded: Cell<bool>,
 }
 
@@ -25,14 +28,20 @@ impl ReadLimits {
             room_bytes: Cell::new(room_bytes),
             keys: Cell::new(usize::MAX),
             may_wait: true,
+            cached: CachedBudget::empty(),
             is_exceeded: false.into(),
         }
     }
 
-    /// For a reactor: few keys, and no row from the file.
+    /// For the apply loop: few keys, and no row from the file.
     pub(crate) fn at_once(room_bytes: usize) -> Self {
         let (keys, may_wait) = (tunable!("at-once-keys", AT_ONCE_KEYS).into(), bug!("reactor-reads-the-file"));
         Self { keys, may_wait, ..Self::of_room(room_bytes) }
+    }
+
+    /// For a client's reactor: also a few rows that the kernel has cached.
+    pub(crate) fn for_client(room_bytes: usize) -> Self {
+        Self { cached: CachedBudget::full(), ..Self::at_once(room_bytes) }
     }
 
     pub(super) fn may_wait(&self) -> bool {

@@ -83,7 +83,9 @@ impl<'a> KeySnapshot<'a> {
     /// The encoded `KeyValue` of a row. `None` if the limits are exceeded.
     fn row(&self, revision: RowRevision) -> Result<Option<Bytes>, StoreError> {
         match self.limits {
-            Some(limits) if !limits.may_wait() => Ok(self.rows.in_memory(revision).or_else(|| limits.exceed())),
+            Some(limits) if !limits.may_wait() => {
+                Ok(self.rows.at_once(revision, &limits.cached).or_else(|| limits.exceed()))
+            }
             _ => self.rows.get(revision).map(Some),
         }
     }

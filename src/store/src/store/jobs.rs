@@ -17,7 +17,7 @@ use crate::job::{
     CommittedJob, CommittedJobKind, Flush, Job, JobOutcome, JobResult, JobWork, ReplacementDatabase, flush_bytes_max,
 };
 use crate::membership::Membership;
-use crate::mvcc::compact::RunningCompaction;
+use crate::mvcc::compact::{RunningCompaction, commit_rows};
 use crate::state::RowTotals;
 use crate::sync::Arc;
 use crate::upkeep::Upkeep;
@@ -37,6 +37,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const LARGE_FLUSH_BYTES: u64 = 4 << 20;
 /// In a large file it starts later: each commit also writes redb's allocator, which has a part in 8,000 of the file.
 const LARGE_FLUSH_FILE_PART: u64 = 512;
+
+/// After a walk through the index, a compaction pauses for this part of its interval.
+const WALK_PAUSE_PART: u32 = 5;
 
 /// The pause of a compaction that has found no room.
 const ROOM_PAUSE: Duration = Duration::from_millis(250);
@@ -346,10 +349,10 @@ impl Store {
         match compaction.next_slice(&mut self.published.lock().index, batch_rows) {
             Some(slice) => Some(JobWork::Compact { slice, before: self.durable }),
             None => {
-                // The walk reached its limit of keys before the round was complete. It still counts as a slice, so a pause
-                // follows.
+                // The walk reached its limit of keys before the round was complete. It has not used the disk, so the pause
+                // is short.
                 mark!("compaction_found_nothing_yet");
-                self.jobs.compact_at = now + self.options.compaction_interval;
+                self.jobs.compact_at = now + self.options.compaction_interval / WALK_PAUSE_PART;
                 None
             }
         }
@@ -453,7 +456,10 @@ impl Store {
             }
             CommittedJobKind::Compacted { finished: through } => {
                 assert_eq!(out, JobKind::Compact, "the outcome belongs to the job that was taken");
-                self.jobs.compact_at = now + self.options.compaction_interval;
+                // The interval is that of a whole batch.
+                let batch_rows = self.options.compaction_batch_rows.max(1);
+                let share = commit_rows(batch_rows) as f64 / batch_rows as f64;
+                self.jobs.compact_at = now + self.options.compaction_interval.mul_f64(share);
                 let mut state = self.published.lock();
                 state.row_bytes -= self.durable.row_bytes - record.row_bytes;
                 state.read_from(durable);

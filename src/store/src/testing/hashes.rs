@@ -394,3 +394,18 @@ hash 0 = 3345683031 at 17 of 17
 fn compactions_in_quick_succession_leave_the_hashes_of_etcd() {
     run_script(QUICK_SCRIPT, |_| {});
 }
+
+#[test]
+fn a_large_store_hashes_its_compactions_only_after_one_was_asked_for() {
+    let mut bench = written(40);
+    let put = PutRequest { key: "large".into(), value: vec![7; 65 << 20].into(), ..PutRequest::default() };
+    bench.apply(entry(|request| request.put = Some(put))).result.expect("within the quota");
+    compacted_at(&mut bench, 10);
+    bench.run_jobs().expect("a healthy disk");
+    let view = bench.store.reader().view();
+    assert!(view.compaction_hashes().is_empty());
+    assert_eq!(view.hash_kv(Revision(10)).unwrap().compact_revision, Revision(10), "as after a restart");
+    compacted_at(&mut bench, 20);
+    bench.run_jobs().expect("a healthy disk");
+    assert_eq!(bench.store.reader().view().hash_kv(Revision(20)).unwrap().compact_revision, Revision(10));
+}

@@ -21,6 +21,7 @@ use super::event::{Event, HeldBytes};
 use super::interests::Interests;
 use super::limits::WatchLimits;
 use super::stream::WatchAnswer;
+use crate::cached_read::CachedBudget;
 use crate::error::StoreError;
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::revision::RowRevision;
@@ -197,7 +198,8 @@ fn previous_of(
     let before = i64::from(!bug!("previous-value-is-the-new-one"));
     let keys =
         asking.map(|wanted| (KeyValueRef::parse(&wanted.encoded).unwrap_or_default().key, wanted.revision - before));
-    let found = |row: Option<RowRevision>| match row.and_then(|row| recent.rows.in_memory(row)) {
+    let budget = CachedBudget::full();
+    let found = |row: Option<RowRevision>| match row.and_then(|row| recent.rows.at_once(row, &budget)) {
         Some(kv) => (row, Previous { kv, unread: None }),
         None => (row, Previous { kv: Bytes::new(), unread: row }),
     };

@@ -164,6 +164,7 @@ impl CorruptionMonitor {
 
     async fn compare_compactions(&self, interval: Duration) {
         tracing::info!(local_member_id = %self.own, interval = ?interval, "enabled compact hash checking");
+        self.reader.view().want_compaction_hashes();
         let mut checked = Revision(0);
         loop {
             self.rt.sleep(interval).await;
