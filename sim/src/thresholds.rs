@@ -92,6 +92,7 @@ pub const ALL: &[Threshold] = &[
     of_member("log-chunks-kept", 1, 4),
     of_member("log-copy-bytes", 512, 1 << 20),
     of_member("log-fill-bytes", 64 << 10, 1 << 20),
+    of_member("log-free-bytes", 16 << 10, 256 << 10),
     of_member("log-large-entry-bytes", 1, 4 << 10),
     of_member("log-read-bytes", 100, 2 << 20),
     of_member("log-window-bytes", 512, 256 << 10),

@@ -65,6 +65,7 @@ pub const MARKS: &[&str] = &[
     "log_chunk_makes_room",
     "log_erased",
     "log_filled_in_steps",
+    "log_freed_in_steps",
     "log_read_in_windows",
     "log_shortened_for_room",
     "member_steps_aside",

@@ -4,7 +4,8 @@
 //! only, neither a file length nor a block map, and a sector that a crash has lost reads as zeros. With large
 //! entries the zeros would cost more than the block map, so their space is only reserved.
 //!
-//! The [`Preallocator`] makes the next segment on its own worker once the current one is half full. Until then the file
+//! The [`Preallocator`] makes the next segment on its own worker, piece by piece while the log fills the third quarter of
+//! the current one. All at once, the zeros would hold up the log's syncs. Until the segment begins, the file
 //! has a name that recovery ignores (`0.tmp` or `1.tmp`). When [`Wal`](super::Wal) begins the segment, it takes the
 //! file, writes the header, and only then renames the file to the segment's name.
 //!
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_runtime::disk::{File, OpenMode};
+use quorate_runtime::disk::{File, OpenMode, parent_dir};
 use quorate_runtime::spawn::Worker;
 use quorate_runtime::{Rt, mark, tunable};
 use quorate_types::LogIndex;
@@ -30,8 +31,10 @@ const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 /// Zeros are written in pieces of this size.
 const FILL_CHUNK_BYTES: usize = 1 << 20;
 
-/// After so many pieces the file is synced, so that a large write-back does not delay the small syncs of the log.
-const FILL_SYNC_CHUNKS: usize = 4;
+/// An old segment is freed in steps of this size. Each step holds up the log's syncs if the volume has `discard`.
+const FREE_STEP_BYTES: u64 = 2 << 20;
+/// It is freed at once unless the disk has room for so many segments.
+const FREE_SEGMENTS_MIN: u64 = 16;
 
 /// A segment that is shortened for lack of space takes this part of the free space, but at least these bytes.
 const SHORT_SEGMENT_PART: u64 = 8;
@@ -108,29 +111,29 @@ pub(super) struct PreparedFile {
     pub(super) len_bytes: u64,
 }
 
-/// Writes zeros over `from..to`. With `sync`, it syncs on the way and at the end.
+/// Writes zeros over `from..to`. With `sync`, it syncs after each piece, so that no large write-back delays the log.
 pub(super) fn fill_zeros(file: &dyn File, from: u64, to: u64, sync: bool) -> io::Result<()> {
     fill_zeros_unless(file, from, to, sync, &AtomicBool::new(false))
 }
 
+fn fill_chunk_bytes() -> u64 {
+    tunable!("log-fill-bytes", FILL_CHUNK_BYTES) as u64
+}
+
 fn fill_zeros_unless(file: &dyn File, from: u64, to: u64, sync: bool, abandoned: &AtomicBool) -> io::Result<()> {
     let mut at = from;
-    let mut unsynced_chunks = 0;
     while at < to {
         if abandoned.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let chunk_bytes = tunable!("log-fill-bytes", FILL_CHUNK_BYTES);
-        let chunk = &ZEROS[..chunk_bytes.min((to - at) as usize)];
+        let chunk = &ZEROS[..fill_chunk_bytes().min(to - at) as usize];
         file.write_all_at(chunk, at)?;
+        if sync && at > 0 {
+            mark!("log_filled_in_steps");
+        }
         at += chunk.len() as u64;
-        unsynced_chunks += 1;
-        if sync && (unsynced_chunks == FILL_SYNC_CHUNKS || at == to) {
-            if at < to {
-                mark!("log_filled_in_steps");
-            }
+        if sync {
             file.sync_data()?;
-            unsynced_chunks = 0;
         }
     }
     Ok(())
@@ -148,9 +151,11 @@ pub(super) struct Preallocator {
     segment_bytes: u64,
     sync: bool,
     worker: Arc<dyn Worker>,
+    /// Another worker, so that no fill waits for it. Started when it is needed.
+    freeing: Option<Arc<dyn Worker>>,
     shared: Arc<PreallocatorState>,
-    /// The index in [`PREPARED_NAMES`] of the file that the worker makes, or has made.
-    ordered: Option<usize>,
+    /// The file that the worker makes, or has made, and up to where it was asked to fill it.
+    ordered: Option<(Arc<Mutex<Filling>>, u64)>,
     /// False if the next file is only reserved, where the file system can do that.
     pub(super) writes_zeros: bool,
 }
@@ -163,11 +168,89 @@ struct PreallocatorState {
     abandoned: AtomicBool,
 }
 
+/// A file on its way to become a [`PreparedFile`].
+struct Filling {
+    rt: Rt,
+    path: PathBuf,
+    writes_zeros: bool,
+    sync: bool,
+    progress: FillProgress,
+}
+
+enum FillProgress {
+    /// The file will have at most so many bytes.
+    Planned(u64),
+    /// The file has zeros up to this offset.
+    Begun(PreparedFile, u64),
+    /// It is complete, or has failed.
+    Over,
+}
+
+impl Filling {
+    /// Fills the file up to `target_bytes`. Returns it if this call has completed it.
+    fn go_on(&mut self, target_bytes: u64, abandoned: &AtomicBool) -> io::Result<Option<PreparedFile>> {
+        let (prepared, from) = match std::mem::replace(&mut self.progress, FillProgress::Over) {
+            FillProgress::Planned(_) if abandoned.load(Ordering::Relaxed) => {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            FillProgress::Planned(len_bytes) => {
+                // Always a new file: the old name may lead to a file that a crash left half filled, or to a segment whose
+                // rename was only half durable.
+                remove_if_there(&self.rt, &self.path)?;
+                let file = self.rt.open(&self.path, OpenMode::CreateNew)?;
+                let prepared = PreparedFile { path: self.path.clone(), file, len_bytes };
+                // The sync of the segment's header makes the length durable.
+                if !self.writes_zeros && prepared.file.reserve(len_bytes).is_ok() {
+                    mark!("wal_segment_only_reserved");
+                    return Ok(Some(prepared));
+                }
+                (prepared, 0)
+            }
+            FillProgress::Begun(prepared, from) => (prepared, from),
+            FillProgress::Over => return Ok(None),
+        };
+        let to = target_bytes.min(prepared.len_bytes);
+        if let Err(error) = fill_zeros_unless(&*prepared.file, from, to, self.sync, abandoned) {
+            // If the disk is full, other files need this space. An error of the removal is ignored: the error of the write
+            // is the one to report.
+            let _ = self.rt.remove_file(&self.path);
+            return Err(error);
+        }
+        if to < prepared.len_bytes {
+            self.progress = FillProgress::Begun(prepared, to);
+            return Ok(None);
+        }
+        Ok(Some(prepared))
+    }
+
+    /// Shortens the file if the disk has too little room for its rest.
+    fn fit(&mut self) {
+        let dir = parent_dir(&self.path);
+        match &mut self.progress {
+            FillProgress::Planned(len_bytes) => *len_bytes = affordable_bytes(&self.rt, &dir, *len_bytes),
+            FillProgress::Begun(PreparedFile { len_bytes, .. }, filled) => {
+                *len_bytes = *filled + affordable_bytes(&self.rt, &dir, *len_bytes - *filled);
+            }
+            FillProgress::Over => {}
+        }
+    }
+}
+
 impl Preallocator {
     /// Starts the worker. It makes no file until `order` is called. With `sync`, the zeros are synced.
     pub(super) fn new(rt: Rt, dir: PathBuf, segment_bytes: u64, sync: bool) -> Self {
         let worker = rt.worker("wal-prealloc");
-        Self { rt, dir, segment_bytes, sync, worker, shared: Arc::default(), ordered: None, writes_zeros: true }
+        Self {
+            rt,
+            dir,
+            segment_bytes,
+            sync,
+            worker,
+            freeing: None,
+            shared: Arc::default(),
+            ordered: None,
+            writes_zeros: true,
+        }
     }
 
     /// Removes the files that an earlier process had prepared, because they may be half filled.
@@ -179,32 +262,71 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Asks the worker to make the next file, unless that was asked already.
+    /// Asks the worker to make the whole next file.
     pub(super) fn order(&mut self) {
-        if self.ordered.is_some() {
-            return;
-        }
-        // The first name is free: a file that `prepare_now` has made gets its final name before the next order.
-        let which = 0;
-        self.ordered = Some(which);
-        let rt = self.rt.clone();
-        let (dir, path) = (self.dir.clone(), self.dir.join(PREPARED_NAMES[which]));
-        let (segment_bytes, writes_zeros, sync) = (self.segment_bytes, self.writes_zeros, self.sync);
+        self.order_share(1.0);
+    }
+
+    /// Asks the worker to fill this share of the next file, unless that was asked already.
+    pub(super) fn order_share(&mut self, share: f64) {
+        let target_bytes =
+            ((self.segment_bytes as f64 * share.min(1.0)) as u64).max(1).next_multiple_of(fill_chunk_bytes());
+        let filling = match &self.ordered {
+            Some((_, asked_bytes)) if *asked_bytes >= target_bytes => return,
+            Some((filling, _)) => Arc::clone(filling),
+            // The first name is free: a file that `prepare_now` has made gets its final name before the next order.
+            None => Arc::new(Mutex::new(self.filling(0, self.segment_bytes))),
+        };
+        self.ordered = Some((Arc::clone(&filling), target_bytes));
         let shared = self.shared.clone();
         self.worker.submit(Box::new(move || {
-            let len_bytes = affordable_bytes(&rt, &dir, segment_bytes);
-            let prepared = match prepare(&rt, path, len_bytes, writes_zeros, sync, &shared.abandoned) {
-                Ok(prepared) => Some(prepared),
-                Err(error) => {
-                    // Not fatal: the log will make the file itself when it begins the segment, and will report an error
-                    // then.
-                    tracing::warn!(%error, "failed to prepare the next WAL segment ahead of time");
-                    None
-                }
-            };
+            let mut filling = filling.lock().unwrap_or_else(PoisonError::into_inner);
+            filling.fit();
+            let finished = filling.go_on(target_bytes, &shared.abandoned).transpose().map(|result| {
+                // Not fatal: the log will make the file itself when it begins the segment, and will report an error then.
+                result
+                    .inspect_err(|error| tracing::warn!(%error, "failed to prepare the next WAL segment ahead of time"))
+                    .ok()
+            });
             Box::new(move || {
-                *shared.finished.lock().unwrap_or_else(PoisonError::into_inner) = Some(prepared);
+                if finished.is_some() {
+                    *shared.finished.lock().unwrap_or_else(PoisonError::into_inner) = finished;
+                }
             })
+        }));
+    }
+
+    fn filling(&self, name: usize, len_bytes: u64) -> Filling {
+        let (rt, path) = (self.rt.clone(), self.dir.join(PREPARED_NAMES[name]));
+        Filling {
+            rt,
+            path,
+            writes_zeros: self.writes_zeros,
+            sync: self.sync,
+            progress: FillProgress::Planned(len_bytes),
+        }
+    }
+
+    /// Frees an old segment in steps, on a worker. Its removal must be durable. Closing it frees the rest at once, which is
+    /// right if the disk is short of space or the log is dropped.
+    pub(super) fn free(&mut self, file: Box<dyn File>) {
+        let has_room =
+            self.rt.free_space_bytes(&self.dir).is_ok_and(|free| free / FREE_SEGMENTS_MIN > self.segment_bytes);
+        if !has_room || !self.sync || file.is_shared() {
+            return;
+        }
+        let shared = self.shared.clone();
+        self.freeing.get_or_insert_with(|| self.rt.worker("wal-free")).submit(Box::new(move || {
+            let (len_bytes, step_bytes) = (file.len_bytes().unwrap_or(0), tunable!("log-free-bytes", FREE_STEP_BYTES));
+            for step in (1..len_bytes.div_ceil(step_bytes)).rev() {
+                // Without a sync after each step, the file system would free all steps at once.
+                let shrink = || file.set_len(step * step_bytes).and_then(|()| file.sync_data());
+                if shared.abandoned.load(Ordering::Relaxed) || shrink().is_err() {
+                    break;
+                }
+                mark!("log_freed_in_steps");
+            }
+            Box::new(|| {})
         }));
     }
 
@@ -233,10 +355,11 @@ impl Preallocator {
     /// Makes a file full of zeros on the calling thread.
     pub(super) fn prepare_now(&self, len_bytes: u64) -> Result<PreparedFile, WalError> {
         // The worker may still be writing its file, so this one takes the other name.
-        let which = self.ordered.map_or(0, |ordered| 1 - ordered);
-        let path = self.dir.join(PREPARED_NAMES[which]);
-        prepare(&self.rt, path.clone(), len_bytes, self.writes_zeros, self.sync, &AtomicBool::new(false))
-            .map_err(WalError::io("fill with zeros", &path))
+        let mut filling = self.filling(usize::from(self.ordered.is_some()), len_bytes);
+        let prepared = filling
+            .go_on(len_bytes, &AtomicBool::new(false))
+            .map_err(WalError::io("fill with zeros", &filling.path))?;
+        Ok(prepared.expect("it was filled to its end"))
     }
 }
 
@@ -256,35 +379,6 @@ fn affordable_bytes(rt: &Rt, dir: &Path, segment_bytes: u64) -> u64 {
         }
         _ => segment_bytes,
     }
-}
-
-fn prepare(
-    rt: &Rt,
-    path: PathBuf,
-    len_bytes: u64,
-    writes_zeros: bool,
-    sync: bool,
-    abandoned: &AtomicBool,
-) -> io::Result<PreparedFile> {
-    if abandoned.load(Ordering::Relaxed) {
-        return Err(io::ErrorKind::Interrupted.into());
-    }
-    // Always a new file: the old name may lead to a file that a crash left half filled, or to a segment whose rename
-    // was only half durable.
-    remove_if_there(rt, &path)?;
-    let file = rt.open(&path, OpenMode::CreateNew)?;
-    // The sync of the segment's header makes the length durable.
-    if !writes_zeros && file.reserve(len_bytes).is_ok() {
-        mark!("wal_segment_only_reserved");
-        return Ok(PreparedFile { path, file, len_bytes });
-    }
-    if let Err(error) = fill_zeros_unless(&*file, 0, len_bytes, sync, abandoned) {
-        // If the disk is full, other files need this space. An error of the removal is ignored: the error of the write
-        // is the one to report.
-        let _ = rt.remove_file(&path);
-        return Err(error);
-    }
-    Ok(PreparedFile { path, file, len_bytes })
 }
 
 fn remove_if_there(rt: &Rt, path: &Path) -> io::Result<()> {

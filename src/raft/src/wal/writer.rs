@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_proto::{raftpb, walpb};
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::disk::{File, FileLock, parent_dir};
+use quorate_runtime::disk::{File, FileLock, OpenMode, parent_dir};
 use quorate_runtime::{Rt, bug, mark, tunable};
 use quorate_types::LogIndex;
 
@@ -280,8 +280,11 @@ impl Wal {
                 let segment = wal.segments.remove(0);
                 // Each removal is durable before the next one begins, so that a crash leaves no gap between the
                 // segments.
-                wal.remove_durably(&segment.name.path(&wal.dir))?;
-                let broken = segment.name.broken_path(&wal.dir);
+                let (path, broken) = (segment.name.path(&wal.dir), segment.name.broken_path(&wal.dir));
+                let file = wal.rt.open(&path, OpenMode::ReadWrite);
+                wal.remove_durably(&path)?;
+                drop(segment);
+                file.into_iter().for_each(|file| wal.preallocator.free(file));
                 if wal.rt.exists(&broken).map_err(WalError::io("look for", &broken))? {
                     wal.remove_durably(&broken)?;
                 }
@@ -315,7 +318,7 @@ impl Wal {
         if self.tail_is_used && end_bytes > self.tail_bytes_max {
             self.cut()?;
         } else if end_bytes > self.tail_bytes_max / 2 {
-            self.preallocator.order();
+            self.preallocator.order_share(4.0 * end_bytes as f64 / self.tail_bytes_max as f64 - 2.0);
         }
         Ok(())
     }
