@@ -59,10 +59,11 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 use crate::drain;
-use crate::log::{EntryId, EntryRange, LogStorage};
+use crate::log::{EntryId, LogStorage};
 use crate::transport;
 use crate::wire;
 
+mod entries;
 mod failover;
 mod silence;
 mod types;
@@ -102,6 +103,8 @@ pub struct Node {
     /// The newest term in which a leader has sent an append or a heartbeat to this member, and the highest commit index
     /// that this leader has announced.
     told: (Term, LogIndex),
+    /// The term and the index of this member's last answer to an append.
+    confirmed: (u64, u64),
     /// The indexes of all configuration changes in the log that are not known to be committed.
     changes: BTreeSet<u64>,
     /// The index of the last configuration change that the caller was given to apply; 0 if there was none.
@@ -198,6 +201,7 @@ impl Node {
             election_timeout_ticks: config.election_ticks,
             leaving_at: None,
             told: (Term(0), LogIndex(0)),
+            confirmed: (0, 0),
             changes,
             change_given_at: 0,
             takeover_request: None,
@@ -352,13 +356,32 @@ impl Node {
             // Pairs compare by term first, and then by index.
             self.told = self.told.max((term, commit));
         }
+        let is_append = message.get_msg_type() == MessageType::MsgAppend;
+        let (is_empty, from) = (message.entries.is_empty(), MemberId(message.from));
+        let (sent, committed) = (self.raw.raft.msgs.len(), self.raw.raft.raft_log.committed);
         // An error means that the message is not for this member, or cannot be handled now.
         let _ = self.raw.step(message);
+        if is_append {
+            self.drop_repeated_answer(sent, from, is_empty && self.raw.raft.raft_log.committed > committed);
+        }
         if brings_configuration {
             self.read_configuration();
         }
         self.keep_election_timeout();
         Ok(())
+    }
+
+    /// Drops the answer at the place `at`, if its append `only_commits` entries that this member has confirmed already. If
+    /// that confirmation was lost, the leader asks again after a heartbeat, and that append commits nothing new.
+    fn drop_repeated_answer(&mut self, at: usize, leader: MemberId, only_commits: bool) {
+        let [answer] = &self.raw.raft.msgs[at..] else { return };
+        let confirmed = (answer.term, if answer.reject { 0 } else { answer.index });
+        // A leader that leaves waits to hear its own commit index.
+        let may_leave = !self.changes.is_empty() || self.awaits_change() || !self.voters().contains(&leader);
+        let is_needed = answer.reject || !only_commits || may_leave;
+        if std::mem::replace(&mut self.confirmed, confirmed) == confirmed && !is_needed {
+            self.raw.raft.msgs.pop();
+        }
     }
 
     /// If `message` proves that this member's log has gone back: the last index that it has now.
@@ -614,61 +637,6 @@ impl Node {
         self.takeover_request = Some(TakeoverRequest { successor, term, ticks_left: ticks_left - 1 });
     }
 
-    /// Removes entries up to `durable` from memory until the rest takes at most `budget_bytes`. The removed entries
-    /// stay in the log's files.
-    pub fn shrink_to(&mut self, budget_bytes: usize, durable: LogIndex) {
-        let applied = self.raw.raft.raft_log.applied;
-        self.raw.mut_store().shrink_to(budget_bytes, durable.0.min(applied));
-    }
-
-    /// Gives up all entries up to `index`. A follower that needs one of them gets a snapshot.
-    pub fn release_to(&mut self, index: LogIndex) {
-        let applied = self.raw.raft.raft_log.applied;
-        self.raw.mut_store().release_to(index.0.min(applied));
-    }
-
-    /// The index of the last entry that was given up. The log's files must have every entry after it.
-    pub fn oldest(&self) -> LogIndex {
-        LogIndex(self.raw.store().oldest().index)
-    }
-
-    /// Returns entries that a follower waits for and that only the log's files have. The caller reads them and calls
-    /// [`Node::on_read`].
-    pub fn next_wanted(&mut self) -> Option<EntryRange> {
-        let is_leader = self.raw.raft.state == StateRole::Leader;
-        let log = self.raw.mut_store();
-        if !is_leader {
-            log.forget_wanted();
-        }
-        log.next_wanted()
-    }
-
-    /// Takes the entries of `wanted` that the caller has read from the log's files. `None` means that they could not be
-    /// read: then every follower that needs entries that are not in memory gets a snapshot.
-    ///
-    /// # Errors
-    /// An entry has no equivalent in raft-rs. The result is as if the entries could not be read.
-    pub fn on_read(&mut self, wanted: &EntryRange, entries: Option<Vec<raftpb::Entry>>) -> Result<(), wire::WireError> {
-        let entries = entries.map(|entries| {
-            entries.into_iter().map(|entry| wire::entry_to_raft(entry, |id| self.is_learner(id))).collect()
-        });
-        let (entries, result) = match entries.transpose() {
-            Ok(entries) => (entries, Ok(())),
-            Err(error) => (None, Err(error)),
-        };
-        for context in self.raw.mut_store().arrived(wanted, entries) {
-            self.raw.on_entries_fetched(context);
-        }
-        self.keep_election_timeout();
-        result
-    }
-
-    /// The term of the entry at `index`. The term of the last entry that was given up is still known. For earlier
-    /// entries, and for those that do not exist, raft-rs answers term 0, not `None`.
-    pub fn term_of(&self, index: LogIndex) -> Option<Term> {
-        self.raw.raft.raft_log.term(index.0).ok().map(Term)
-    }
-
     /// The node's present term, leader, commit index and role.
     pub fn status(&self) -> NodeStatus {
         let raft = &self.raw.raft;
@@ -712,21 +680,6 @@ impl Node {
     pub fn hears_a_leader(&self) -> bool {
         let raft = &self.raw.raft;
         raft.leader_id != raft::INVALID_ID && raft.election_elapsed < self.election_ticks || self.doubts_early()
-    }
-
-    /// The index of the log's last entry, durable or not.
-    #[doc(hidden)]
-    pub fn last_index(&self) -> LogIndex {
-        LogIndex(self.raw.raft.raft_log.last_index())
-    }
-
-    /// The data of all entries after `index`. `None` if some are not in memory.
-    #[doc(hidden)]
-    pub fn data_after(&self, index: LogIndex) -> Option<Vec<Bytes>> {
-        let (log, context) = (&self.raw.raft.raft_log, raft::GetEntriesContext::empty(false));
-        let is_in_memory = index.0 >= self.raw.store().base().index && index.0 + 1 >= log.first_index();
-        let entries = is_in_memory.then(|| log.entries(index.0 + 1, None, context))?.ok()?;
-        Some(entries.into_iter().map(|entry| entry.data).collect())
     }
 
     /// The voters, in order of their ids.

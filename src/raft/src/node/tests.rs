@@ -195,3 +195,32 @@ fn a_sole_voter_leads_once_its_log_is_on_disk() {
     node.tick();
     assert_eq!((node.status().term, node.raw.raft.state), (Term(6), StateRole::Leader));
 }
+
+/// etcd asks a follower whose answers were lost with the same empty append after each heartbeat.
+#[test]
+fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
+    const LEADER: u64 = 7;
+    let config = NodeConfig {
+        id: ME,
+        election_ticks: 10,
+        pre_vote: true,
+        announces_commits: true,
+        applied: LogIndex(1),
+        base: EntryId { index: 1, term: 1 },
+        entries: Vec::new(),
+        hard_state: raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(1) },
+        conf_state: raftpb::ConfState { voters: vec![LEADER, ME.0], ..raftpb::ConfState::default() },
+    };
+    let mut node = Node::new(config, ChaCha8Rng::from_seed([1; 32])).unwrap();
+    let mut answers = |index, entries, commit| {
+        let (from, to, term) = (Some(LEADER), Some(ME.0), Some(1));
+        let append = raftpb::Message { from, to, term, log_term: term, entries, ..raftpb::Message::default() };
+        let kind = Some(raftpb::MessageType::MsgApp.into());
+        node.step(raftpb::Message { r#type: kind, index: Some(index), commit: Some(commit), ..append }).unwrap();
+        let work = node.take_work().unwrap();
+        node.on_persisted(work.number);
+        work.messages.len() + work.messages_when_durable.len()
+    };
+    let entry = raftpb::Entry { term: Some(1), index: Some(2), ..raftpb::Entry::default() };
+    assert_eq!([answers(1, vec![entry], 1), answers(2, vec![], 9), answers(2, vec![], 9)], [1, 0, 1]);
+}
