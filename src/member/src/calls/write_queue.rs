@@ -34,6 +34,9 @@ const FEW_WRITES: usize = 16;
 /// A tick without a backlog admits so many writes more than are under way. Distant members would need long to get there by answers.
 const IDLE_ADMISSIONS: usize = 4;
 
+/// After so many ticks without an admission, one more write goes on. Those that are under way may be lost.
+const STUCK_TICKS: u32 = 10;
+
 /// True for a write that names a range of keys. Its work is unknown, so it is never small.
 pub fn is_ranged(request: &InternalRaftRequest) -> bool {
     request.delete_range.as_ref().is_some_and(|delete| !delete.range_end.is_empty())
@@ -64,6 +67,7 @@ pub struct WriteQueue {
 struct State {
     next_lane: usize,
     lag: Duration,
+    ticks_since_admission: u32,
     /// Alternates with each answer at a large lag.
     skips_next: bool,
     /// During a pause, the number of writes that were under way when it began.
@@ -120,7 +124,9 @@ impl WriteQueue {
         let mut state = self.lock();
         state.lag = lag;
         // A write may be given up just after its admission. Then no answer admits the next one.
-        let count = if backlog.is_none() { self.under_way() + IDLE_ADMISSIONS } else { (self.under_way() == 0).into() };
+        state.ticks_since_admission = state.ticks_since_admission.saturating_add(1);
+        let is_stuck = self.under_way() == 0 || state.ticks_since_admission > STUCK_TICKS && lag < 2 * LAG_HIGH;
+        let count = if backlog.is_none() { self.under_way() + IDLE_ADMISSIONS } else { is_stuck.into() };
         let paused_with = state.paused_with.take();
         if is_pause {
             lanes.iter().for_each(Queue::resume_in_turn);
@@ -139,7 +145,7 @@ impl WriteQueue {
         for _ in 0..count {
             let in_turn = [state.next_lane, 1 - state.next_lane];
             let Some(lane) = in_turn.into_iter().find(|lane| lanes[*lane].admit_next()) else { return };
-            state.next_lane = 1 - lane;
+            (state.next_lane, state.ticks_since_admission) = (1 - lane, 0);
         }
     }
 
@@ -196,6 +202,16 @@ mod tests {
             order.push(admitted[0].0);
         }
         assert_eq!(order, [0, 1, 4, 2, 5, 3]);
+    }
+
+    #[test]
+    fn a_lost_write_holds_up_the_others_for_ten_ticks() {
+        let queue = Arc::<WriteQueue>::default();
+        tick(&queue, 200, 0);
+        let _lost = queue.enter(Ticket::default()).now_or_never().expect("the first write goes on at once");
+        let mut next = Box::pin(queue.enter(Ticket::default()));
+        let waited = (0..20).take_while(|_| (&mut next).now_or_never().is_none()).map(|_| tick(&queue, 200, 0)).count();
+        assert_eq!(waited, 11);
     }
 
     #[test]

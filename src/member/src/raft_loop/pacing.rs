@@ -19,8 +19,8 @@ const LAGS: std::ops::Range<Duration> = Duration::from_secs(1)..Duration::from_s
 const STALL_MAX: Duration = Duration::from_millis(500);
 /// A pause is longer than the usual backlog, or no member would be idle in it.
 const PAUSE: Duration = Duration::from_millis(700);
-/// At most one pause begins in this time. With the backlog that lasts into a pause, the rate falls to about half.
-const CYCLE: Duration = Duration::from_secs(1);
+/// At most one pause begins in this time. With the backlog that lasts into a pause, the rate falls by a third.
+const CYCLE: Duration = Duration::from_millis(1300);
 
 /// What the raft loop remembers for the pauses.
 #[derive(Debug, Default)]
@@ -90,12 +90,12 @@ impl Pacing {
 mod tests {
     use super::*;
 
-    /// For each of 13 ticks, whether a leader and a follower pause.
+    /// For each of 16 ticks, whether a leader and a follower pause.
     fn pauses(lag_ms: u64, stall_ms: u64, is_voter: bool) -> [String; 2] {
         let backlog = Backlog { lag: Duration::from_millis(lag_ms), stall: Duration::from_millis(stall_ms) };
         let (mut leader, mut follower, mut seen) =
             (Pacing::default(), Pacing::default(), [String::new(), String::new()]);
-        for tick in 0..13 {
+        for tick in 0..16 {
             let now = MonoTime::from_nanos(tick * 100_000_000);
             let send = |from: &Pacing, to: &mut Pacing, kind: MessageType| {
                 let mut messages = [Message { r#type: Some(kind.into()), ..Message::default() }];
@@ -113,15 +113,15 @@ mod tests {
     #[test]
     fn long_ticks_leave_a_tick_between_two_pauses() {
         let (mut leader, backlog) = (Pacing::default(), Backlog { lag: LAGS.start, stall: Duration::ZERO });
-        let pauses = [0, 1, 2, 3].map(|tick| leader.on_tick(MonoTime::from_nanos(tick * 500_000_000), true, backlog));
+        let pauses = [0, 1, 2, 3].map(|tick| leader.on_tick(MonoTime::from_nanos(tick * 650_000_000), true, backlog));
         assert_eq!(pauses, [true, true, false, true]);
     }
 
     #[test]
     fn all_pause_together_for_a_slower_voter_and_not_for_a_sick_one() {
-        assert_eq!(pauses(1000, 0, true), [".xxxxxxx...xx"; 2]);
+        assert_eq!(pauses(1000, 0, true), [".xxxxxxx......xx"; 2]);
         for (lag_ms, stall_ms, is_voter) in [(900, 0, true), (7000, 0, true), (2000, 500, true), (2000, 0, false)] {
-            assert_eq!(pauses(lag_ms, stall_ms, is_voter), ["............."; 2]);
+            assert_eq!(pauses(lag_ms, stall_ms, is_voter), ["................"; 2]);
         }
     }
 }
