@@ -74,6 +74,7 @@ pub const ALL: &[Threshold] = &[
     of_member("forwarded-bytes", 64 << 10, 16 << 20),
     of_member("forwarded-messages", 2, 4096),
     of_member("gathered-bytes", 100, 64 << 10),
+    of_member("gathered-entries", 2, 48),
     of_member("hash-slice-bytes", 100, 64 << 10),
     of_member("hashed-unasked-bytes", 0, 64 << 10),
     of_all("history-headers", 0, 1),

@@ -77,6 +77,7 @@ pub const MARKS: &[&str] = &[
     "peer_queue_full",
     "prefix_limit_reached",
     "promoted_itself",
+    "proposals_gathered",
     "quota_used_up",
     "read_on_a_worker",
     "read_outlives_its_leader",

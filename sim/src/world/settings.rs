@@ -140,6 +140,7 @@ const ALL: &[(&str, SetField, GetField)] = &[
     field!("wal-segment-bytes", wal_segment_bytes),
     field!("log-memory-bytes", log_memory_bytes),
     field!(time "commit-written-after", commit_written_after),
+    field!(time "max-write-batch-delay", batch_delay_max),
     field!("snapshots-are-ahead", snapshots_are_ahead),
     field!("compaction-batch-limit", compaction_batch_rows),
     field!("defragment-slice-bytes", defragment_slice_bytes),

@@ -7,6 +7,7 @@
 //! meanwhile, so a batch grows with the load: when a write ends, everything that has gathered becomes one proposal, one
 //! write and one sync. When a write ends, the loop tells Raft, hands committed entries to the apply loop, and starts
 //! the next write, all before it yields. So the disk is busy while entries are applied.
+//! A leader whose proposals overlap also waits a moment for further ones (`gathering`).
 //!
 //! *Sending.* A leader sends new entries to its followers before its own disk has them. A follower confirms entries
 //! only when its own disk has them. Exception: a committed membership change is announced, and applied, only once the
@@ -22,6 +23,7 @@
 //! no proposal that is under way is lost ([`leaving`]).
 
 mod elections;
+mod gathering;
 pub(crate) mod heard;
 pub(crate) mod held;
 pub(crate) mod late_heartbeats;
@@ -32,6 +34,7 @@ pub(crate) mod log_write;
 pub(crate) mod log_writer;
 mod own_health;
 mod pacing;
+mod proposing;
 mod queues;
 pub(crate) mod read_age;
 #[cfg(test)]
@@ -53,7 +56,7 @@ use quorate_runtime::{BoxFuture, Rt, bug, invariant, mark, select, tunable, witn
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
 use self::elections::ElectionReport;
-use self::leaving::{OwnRemoval, hand_over_first};
+use self::leaving::OwnRemoval;
 pub use self::limits::RaftLimits;
 use self::own_health::HealthRecord;
 use self::queues::EntryQueues;
@@ -65,7 +68,7 @@ use crate::peers::incoming::{self, SnapshotSlot};
 use crate::peers::peer_inbox::PeerReport;
 use crate::peers::peer_outbox::Outbox;
 use crate::raft_loop::heard::PeerContacts;
-use crate::raft_loop::held::{HeldProposals, ProposedChange};
+use crate::raft_loop::held::HeldProposals;
 use crate::raft_loop::log_read::OldEntryReader;
 use crate::raft_loop::log_writer::{FinishedWrite, LogWriter};
 use crate::status::PublishedStatus;
@@ -129,6 +132,9 @@ pub struct RaftLoop {
     slow_disk: SlowDisk,
     record: HealthRecord,
     pacing: pacing::Pacing,
+    gathering: gathering::Gathering,
+    /// When the held proposals are due, if they wait only for further ones.
+    gathered_until: Option<MonoTime>,
     queues: EntryQueues,
     /// The last term in which this member knew a leader.
     led_term: Term,
@@ -184,6 +190,8 @@ impl RaftLoop {
             slow_disk: SlowDisk::default(),
             record: HealthRecord::default(),
             pacing: pacing::Pacing::default(),
+            gathering: gathering::Gathering::new(context.rt.mono_now(), context.limits.batch_delay_max),
+            gathered_until: None,
             queues: EntryQueues::new(context.limits.memory_limit_bytes),
             led_term: Term(0),
             delayed_commit: None,
@@ -216,6 +224,7 @@ impl RaftLoop {
         let mut next_tick = rt.mono_now() + self.context.limits.heartbeat;
         let mut tick = rt.sleep_until(next_tick);
         let mut quiet: Option<BoxFuture<'static, ()>> = None;
+        let mut gathered: Option<BoxFuture<'static, ()>> = None;
         let mut applied_messages = Vec::with_capacity(MESSAGES_PER_TURN);
         let mut messages = Vec::with_capacity(MESSAGES_PER_TURN);
         self.publish();
@@ -267,13 +276,28 @@ impl RaftLoop {
                     quiet = None;
                     self.write_commit_if_quiet();
                 }
+                () = async { gathered.as_mut().expect("checked by the guard").as_mut().await }, if gathered.is_some() => {
+                    gathered = None;
+                }
                 // While a write is under way, proposals stay in their queue and become the next batch.
                 Some(proposal) = proposals.recv(), if log_is_idle && self.raft_status.takes_proposals => {
                     self.held.hold(proposal);
                     self.take_proposals(&mut proposals);
                 }
             }
+            if self.raft_status.is_leader {
+                // Before `work_off` proposes them, and before any caller has its answer.
+                let others_wait = !self.held.is_empty() || !proposals.is_empty();
+                self.gathering.on_committed(
+                    rt.mono_now(),
+                    self.node.status().committed,
+                    self.node.last_index(),
+                    others_wait,
+                );
+            }
             self.work_off();
+            let waiting = gathered.take().filter(|_| !self.held.is_empty());
+            gathered = waiting.or_else(|| Some(rt.sleep_until(self.gathered_until?)));
             entry_reader.start(&mut self.node);
             if quiet.is_none() && self.log.has_commit_to_write() {
                 self.log.watch_for_quiet();
@@ -351,24 +375,6 @@ impl RaftLoop {
             }
         }
         self.slow_disk.look(now, &self.node);
-    }
-
-    /// Proposes or holds a message that another member has forwarded to this member as its leader.
-    fn on_forwarded(&mut self, message: raftpb::Message) {
-        if self.node.takes_proposals() && !self.leads_with_a_full_queue() && !held::changes_members(&message) {
-            if bug!("forwarded-twice") {
-                self.step(message.clone());
-            }
-            self.step(message);
-        } else {
-            // The other member's caller waits as long as this member's callers do.
-            self.held.hold_forwarded(message, self.context.rt.mono_now() + self.context.limits.request_timeout);
-        }
-    }
-
-    /// Such a leader refuses the writes of its own clients, and must not take those of the others either.
-    fn leads_with_a_full_queue(&self) -> bool {
-        self.raft_status.is_leader && self.queues.is_apply_full()
     }
 
     fn step(&mut self, message: raftpb::Message) {
@@ -531,62 +537,6 @@ impl RaftLoop {
         let _ = self.context.to_apply.send(RaftToApply::Tick);
     }
 
-    fn hold_proposals(&mut self, proposals: &mut mpsc::Receiver<Proposal>) {
-        while self.held.has_room()
-            && let Ok(proposal) = proposals.try_recv()
-        {
-            self.held.hold(proposal);
-        }
-    }
-
-    /// Proposes the held requests and those in the queue, as one batch.
-    fn take_proposals(&mut self, proposals: &mut mpsc::Receiver<Proposal>) {
-        if self.raft_status.takes_proposals {
-            self.hold_proposals(proposals);
-            self.propose_held();
-        }
-    }
-
-    /// Proposes everything that Raft takes now. The rest stays held.
-    fn propose_held(&mut self) {
-        self.held.refuse_other_terms(self.node.leads_in());
-        if !self.node.takes_proposals() {
-            return;
-        }
-        while !self.leads_with_a_full_queue()
-            && let Some(message) = self.held.take_forwarded()
-        {
-            self.step(message);
-        }
-        self.held.refuse_regranted(|index| self.node.data_after(index));
-        if self.held.requests().len() > 0 && self.node.propose(self.held.requests()) {
-            let waiters = self.held.take_waiters();
-            let _ = self.context.to_apply.send(RaftToApply::Proposed(waiters, self.node.binds_proposals_to()));
-        }
-        self.propose_changes();
-    }
-
-    fn propose_changes(&mut self) {
-        while self.node.takes_proposals()
-            && !self.node.is_changing()
-            && let Some(next) = self.held.next_change()
-        {
-            if hand_over_first(&mut self.node, self.context.own, next) {
-                return;
-            }
-            match self.held.take_change() {
-                Some(ProposedChange::Ours(change, waiter)) => {
-                    let taken = self.node.propose_conf_change(&change);
-                    quorate_runtime::assert_in_tests!(taken, "Raft said that it takes proposals");
-                    // Never repeated: the change was checked against members that may be lost with the leader.
-                    let _ = self.context.to_apply.send(RaftToApply::Proposed(vec![waiter], None));
-                }
-                Some(ProposedChange::Forwarded(message)) => self.step(*message),
-                None => unreachable!("`next_change` has returned one"),
-            }
-        }
-    }
-
     /// The last step of each turn: proposes what is held, asks for reads, takes all of Raft's work, and starts the next
     /// write.
     fn work_off(&mut self) {
@@ -659,6 +609,9 @@ impl RaftLoop {
         let races = self.raft_status.is_leader && !self.raft_status.is_alone && self.context.limits.fast_failover;
         if let Some(last) = work.entries.last().filter(|_| races) {
             self.slow_disk.on_sent(|| self.context.rt.mono_now(), LogIndex(last.index()));
+        }
+        if let Some(last) = work.entries.last().filter(|_| self.raft_status.is_leader) {
+            self.gathering.on_appended(self.context.rt.mono_now(), LogIndex(last.index()));
         }
         self.queues.on_appended(&work.entries);
         self.context.status.revocations.on_appended(&work.entries);

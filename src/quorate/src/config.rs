@@ -260,6 +260,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     if let Some(rows) = usize::try_from(settings.int("compaction-batch-limit")).ok().filter(|rows| *rows > 0) {
         member.compaction_batch_rows = rows;
     }
+    member.batch_delay_max = settings.duration("max-write-batch-delay").positive().unwrap_or_default();
     if let Some(pause) = settings.duration("compaction-sleep-interval").positive() {
         member.compaction_interval = pause;
     }

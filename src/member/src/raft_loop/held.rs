@@ -26,6 +26,10 @@ use crate::messages::{Proposal, ProposalBody, ProposalWaiter};
 const BATCH_REQUESTS_MAX: usize = 4096;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
+/// A batch with so many requests or bytes is worth a round of its own, and waits for no more.
+const GATHERED_ENTRIES_MAX: usize = 48;
+const GATHERED_BYTES_MAX: usize = 128 << 10;
+
 /// The largest request that may be proposed.
 ///
 /// A follower passes a whole batch on in one message, and no member of etcd reads a message longer than
@@ -106,6 +110,27 @@ impl HeldProposals {
             && self.request_bytes < tunable!("batch-bytes", BATCH_BYTES_MAX)
     }
 
+    /// True if nothing is held.
+    pub fn is_empty(&self) -> bool {
+        self.requests.is_empty() && self.forwarded.is_empty() && self.changes.is_empty()
+    }
+
+    /// True if the held proposals may wait for further ones.
+    pub fn is_small_batch(&self) -> bool {
+        let forwarded = || self.forwarded.iter().map(|(_, message)| message.entries.len()).sum::<usize>();
+        self.changes.is_empty()
+            && self.has_room()
+            && self.request_bytes + self.forwarded_bytes < GATHERED_BYTES_MAX
+            && self.requests.len() + forwarded() < tunable!("gathered-entries", GATHERED_ENTRIES_MAX)
+    }
+
+    /// True if [`HeldProposals::hold_forwarded`] would not drop `message`.
+    pub fn has_room_for(&self, message: &raftpb::Message) -> bool {
+        let bytes = self.forwarded_bytes + weight_bytes(message);
+        self.forwarded.len() + self.changes.len() < tunable!("forwarded-messages", FORWARDED_MESSAGES_MAX)
+            && (self.forwarded_bytes == 0 || bytes <= tunable!("forwarded-bytes", FORWARDED_BYTES_MAX))
+    }
+
     /// Holds a proposal of this member, unless its caller has given up.
     pub fn hold(&mut self, proposal: Proposal) {
         let Proposal { body, waiter } = proposal;
@@ -126,16 +151,12 @@ impl HeldProposals {
 
     /// Holds a proposal that another member has passed on, until `deadline`. Drops it if too many are held.
     pub fn hold_forwarded(&mut self, message: raftpb::Message, deadline: MonoTime) {
-        let bytes = weight_bytes(&message);
-        if self.forwarded.len() + self.changes.len() >= tunable!("forwarded-messages", FORWARDED_MESSAGES_MAX)
-            || self.forwarded_bytes > 0
-                && self.forwarded_bytes + bytes > tunable!("forwarded-bytes", FORWARDED_BYTES_MAX)
-        {
+        if !self.has_room_for(&message) {
             mark!("forwarded_proposal_dropped");
             tracing::debug!(from = %MemberId(message.from()), "dropped a proposal that another member passed on: too many wait");
             return;
         }
-        self.forwarded_bytes += bytes;
+        self.forwarded_bytes += weight_bytes(&message);
         if changes_members(&message) {
             self.changes.push_back(HeldChange { change: ProposedChange::Forwarded(Box::new(message)), deadline });
         } else {
@@ -208,8 +229,23 @@ impl HeldProposals {
         Some(change)
     }
 
-    /// Removes the next message from another member, for the caller to propose it.
+    /// Removes the next message from another member, for the caller to propose it. Small messages that are bound to the
+    /// same term are joined, because Raft sends an append for each.
     pub fn take_forwarded(&mut self) -> Option<raftpb::Message> {
+        let bytes_before = self.forwarded_bytes;
+        let mut joined = self.pop_forwarded()?;
+        while bytes_before - self.forwarded_bytes < GATHERED_BYTES_MAX
+            && self
+                .forwarded
+                .front()
+                .is_some_and(|(_, next)| next.term() == joined.term() && weight_bytes(next) < GATHERED_BYTES_MAX)
+        {
+            joined.entries.append(&mut self.pop_forwarded()?.entries);
+        }
+        Some(joined)
+    }
+
+    fn pop_forwarded(&mut self) -> Option<raftpb::Message> {
         let (_, message) = self.forwarded.pop_front()?;
         self.forwarded_bytes -= weight_bytes(&message);
         Some(message)
@@ -230,7 +266,7 @@ impl HeldProposals {
             }
         }
         while self.forwarded.front().is_some_and(|(deadline, _)| *deadline <= now) {
-            self.take_forwarded();
+            self.pop_forwarded();
         }
         count
     }
@@ -245,7 +281,7 @@ impl HeldProposals {
                 fail(waiter, error);
             }
         }
-        while self.take_forwarded().is_some() {}
+        while self.pop_forwarded().is_some() {}
     }
 }
 

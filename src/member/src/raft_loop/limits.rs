@@ -24,6 +24,8 @@ pub struct RaftLimits {
     pub memory_limit_bytes: Option<usize>,
     /// A commit index is written alone after this long without another write.
     pub commit_written_after: Duration,
+    /// See [`MemberConfig::batch_delay_max`].
+    pub batch_delay_max: Duration,
     /// The longest time that a caller waits for its proposal.
     pub request_timeout: Duration,
     /// See [`MemberConfig::fast_failover`].
@@ -42,6 +44,7 @@ impl RaftLimits {
             log_memory_bytes: config.log_memory_bytes,
             memory_limit_bytes: config.memory_limit_bytes,
             commit_written_after: config.commit_written_after,
+            batch_delay_max: config.batch_delay_max,
             request_timeout: config.request_timeout(),
             fast_failover: config.fast_failover,
         }

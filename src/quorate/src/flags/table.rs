@@ -213,6 +213,12 @@ const MEMBER: &[Flag] = &[
         "0",
         "Number of threads that serve connections and Raft (0: one more than CPUs, and at most one for each 32 MiB of the memory limit).",
     ),
+    flag(
+        "max-write-batch-delay",
+        Duration,
+        "8ms",
+        "Longest time for which a busy leader delays a write to batch it with others; saves CPU time and disk writes (0: never).",
+    ),
     flag("max-concurrent-streams", Uint32, "4294967295", "Highest number of requests in flight on one connection."),
     flag(
         "grpc-keepalive-min-time",
