@@ -5,10 +5,17 @@
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Settings that jemalloc reads before `main`. By default it keeps free memory in four arenas for each core, and an arena
-/// whose threads are idle never gives it back. So there are few arenas, and a thread empties them.
+/// whose threads are idle never gives it back. So there are few arenas, and a thread empties them. Large buffers share
+/// one arena, and each thread keeps few rows for itself: otherwise 65 reactors hold 30 MB that nothing uses.
 macro_rules! settings {
     ($more:literal) => {
-        concat!("narenas:8,background_thread:true,max_background_threads:1,dirty_decay_ms:2000", $more, "\0").as_bytes()
+        concat!(
+            "narenas:8,background_thread:true,max_background_threads:1,dirty_decay_ms:2000,",
+            "oversize_threshold:262144,tcache_nslots_large:4,tcache_nslots_small_min:4",
+            $more,
+            "\0"
+        )
+        .as_bytes()
     };
 }
 

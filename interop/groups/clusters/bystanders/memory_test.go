@@ -387,10 +387,13 @@ func largeWrites(c *cluster.Cluster) load {
 		c.MoveLeader(m)
 		frozen, value, began := c.Members[2], random(mb), time.Now()
 		frozen.Pause()
+		// The client would wait for ever for a member that was killed.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
 		var refused atomic.Int64
 		done, err := together(100, func() (err error) {
-			for left := 3; left > 0 && time.Since(began) < time.Minute; left-- {
-				if _, err = m.Client().Put(t.Context(), "large", value); err != nil {
+			for left := 3; left > 0 && ctx.Err() == nil; left-- {
+				if _, err = m.Client().Put(ctx, "large", value); err != nil {
 					refused.Add(1)
 					left++
 					time.Sleep(100 * time.Millisecond)
