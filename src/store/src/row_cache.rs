@@ -23,7 +23,6 @@ const PLACE_BYTES: usize = 320;
 const ROW_OVERHEAD_BYTES: usize = 96;
 /// A row is not cached if it needs more than the memory of its shard divided by this number.
 const LARGEST_PART: usize = 8;
-const OFFERS_PER_TAKEN: usize = 8;
 
 /// The revision of a free place. No row has it.
 const NO_ROW: RowRevision = RowRevision::new(i64::MIN, 0);
@@ -39,7 +38,6 @@ struct Shard {
     bytes_max: usize,
     /// The clock hand: the set from which the next eviction begins.
     hand: usize,
-    offers: usize,
 }
 
 struct CacheSet {
@@ -54,7 +52,7 @@ impl RowCache {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let bytes_max = bytes_max / SHARDS;
         let sets = bytes_max / (PLACE_BYTES * WAYS);
-        let shard = || Shard { sets: (0..sets).map(|_| None).collect(), bytes: 0, bytes_max, hand: 0, offers: 0 };
+        let shard = || Shard { sets: (0..sets).map(|_| None).collect(), bytes: 0, bytes_max, hand: 0 };
         Self { shards: (0..SHARDS).map(|_| Mutex::new(shard())).collect() }
     }
 
@@ -78,18 +76,6 @@ impl RowCache {
             && cost <= shard.bytes_max / LARGEST_PART
         {
             shard.insert(place, revision, row);
-        }
-    }
-
-    /// Caches a row of a list. A full cache takes only some: the rows that they replace would leave the processor's cache
-    /// cold for each new one. A list that is read again and again still gets in.
-    pub(crate) fn offer(&self, revision: RowRevision, row: &Bytes) {
-        let mut shard = self.shard(hash(revision));
-        shard.offers = shard.offers.wrapping_add(1);
-        let is_taken = shard.bytes + cost(row) <= shard.bytes_max || shard.offers.is_multiple_of(OFFERS_PER_TAKEN);
-        drop(shard);
-        if is_taken {
-            self.put(revision, row);
         }
     }
 
@@ -223,19 +209,6 @@ mod tests {
             cache.put(other, &row);
             assert_eq!(cache.get(revision).as_ref(), Some(&hot), "after {number} others");
         }
-    }
-
-    #[test]
-    fn a_full_cache_takes_some_rows_of_a_list_and_all_in_the_end() {
-        let cache = RowCache::new(4 << 20);
-        (1000..9000).map(|number| row(number, 2000)).for_each(|(revision, row)| cache.put(revision, &row));
-        let list = || {
-            let missing =
-                (0..200).map(|number| row(number, 2000)).filter(|(revision, _)| cache.get(*revision).is_none());
-            missing.map(|(revision, row)| cache.offer(revision, &row)).count()
-        };
-        let missing: Vec<_> = (0..100).map(|_| list()).collect();
-        assert!(missing[1] > 100 && missing[99] == 0, "{missing:?}");
     }
 
     #[test]

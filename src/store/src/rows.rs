@@ -264,17 +264,6 @@ impl Rows {
         self.find_pending(revision).map_or_else(|| self.durable.get(revision), Ok)
     }
 
-    /// As [`Rows::get`], for one of many rows.
-    pub(crate) fn get_listed(&self, revision: RowRevision) -> Result<Bytes, StoreError> {
-        if let Some(encoded) = self.in_memory(revision) {
-            return Ok(encoded);
-        }
-        let read = || self.durable.read(revision);
-        let encoded = guarded(&self.durable.file, format_args!("reading table key, row {revision}"), read)?.into();
-        self.durable.cache.offer(revision, &encoded);
-        Ok(encoded)
-    }
-
     /// The length of the result of [`Rows::get`].
     pub(crate) fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
         self.find_pending(revision).map_or_else(|| self.durable.len_of(revision), |encoded| Ok(encoded.len()))

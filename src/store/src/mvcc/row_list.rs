@@ -134,8 +134,7 @@ impl RowList {
 
     /// Reads the rows. Each step may block on the disk.
     pub fn read(&self) -> impl Iterator<Item = Result<Bytes, StoreError>> {
-        let get = if self.listed.len() > 1 { Rows::get_listed } else { Rows::get };
-        self.listed.iter().map(move |row| get(&self.rows, RowRevision::new(row.main, row.sub)))
+        self.listed.iter().map(|row| self.rows.get(RowRevision::new(row.main, row.sub)))
     }
 
     /// Reads all rows into the answer for which they were listed. Blocks on the disk.
