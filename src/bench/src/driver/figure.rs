@@ -31,7 +31,7 @@ pub enum Goal {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Other {
-    /// The same figure of another server.
+    /// What this other server has measured for the figure that has the goal.
     Server(ServerKind),
     /// Quorate's figure with this name, in any row of the command.
     Own(&'static str),
