@@ -358,7 +358,8 @@ impl MemberConfig {
             // Three times: for requests, for answers and for streams.
             (&mut self.inflight_bytes_max, 16),
             (&mut self.cache_bytes, 8),
-            (&mut self.pending_bytes_max, 16),
+            // A flush holds as many rows again. The log keeps the entries of both, and the kernel their pages.
+            (&mut self.pending_bytes_max, 32),
             (&mut self.log_memory_bytes, 32),
             (&mut watches.held_bytes_max, 16),
             // Parts of the line above.

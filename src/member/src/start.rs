@@ -307,7 +307,7 @@ fn make_peer_inbox(
 /// instead of byte streams.
 fn open_transport(core: &Core, inbox: PeerInbox, carrier: Option<Arc<dyn Carrier>>) -> Arc<Transport> {
     let (config, usual) = (&core.config, TransportLimits::default());
-    let queued_bytes_max = usual.queued_bytes_max.min(config.memory_limit_bytes.map_or(usize::MAX, |limit| limit / 8));
+    let queued_bytes_max = usual.queued_bytes_max.min(config.memory_limit_bytes.map_or(usize::MAX, |limit| limit / 16));
     let transport_config = TransportConfig {
         id: core.own,
         cluster_id: core.cluster_id,
