@@ -44,6 +44,13 @@ pub const ALL: &[Bug] = &[
         membership: false,
     },
     Bug {
+        name: "stalled-commits-admit-all-writes",
+        source: "found here: on real processes",
+        what: "while syncs stall under overload, the member looks idle and lets all waiting writes into the log",
+        checker: service::OVERLOAD,
+        membership: false,
+    },
+    Bug {
         name: "watch-reads-on-its-reactor",
         source: "found here: on real processes",
         what: "a watch from an old revision reads the file on its reactor",

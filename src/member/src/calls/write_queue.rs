@@ -32,6 +32,7 @@ pub const RANGED_MAX: usize = 64;
 /// A caller with fewer waiting writes is not the cause of an overload.
 const FEW_WRITES: usize = 16;
 /// A tick without a backlog admits so many writes more than are under way. Distant members would need long to get there by answers.
+/// The next such tick waits for an answer: while commits stall there is no backlog either, and all writes would enter the log.
 const IDLE_ADMISSIONS: usize = 4;
 
 /// After so many ticks without an admission, one more write goes on. Those that are under way may be lost.
@@ -70,6 +71,8 @@ struct State {
     ticks_since_admission: u32,
     /// Alternates with each answer at a large lag.
     skips_next: bool,
+    /// True if no write was answered since a tick without a backlog has admitted some.
+    awaits_answer: bool,
     /// During a pause, the number of writes that were under way when it began.
     paused_with: Option<usize>,
 }
@@ -126,7 +129,10 @@ impl WriteQueue {
         // A write may be given up just after its admission. Then no answer admits the next one.
         state.ticks_since_admission = state.ticks_since_admission.saturating_add(1);
         let is_stuck = self.under_way() == 0 || state.ticks_since_admission > STUCK_TICKS && lag < 2 * LAG_HIGH;
-        let count = if backlog.is_none() { self.under_way() + IDLE_ADMISSIONS } else { is_stuck.into() };
+        let may_be_stalled = state.awaits_answer && self.under_way() > 0 && !bug!("stalled-commits-admit-all-writes");
+        let is_idle = backlog.is_none() && !may_be_stalled;
+        state.awaits_answer |= is_idle;
+        let count = if is_idle { self.under_way() + IDLE_ADMISSIONS } else { is_stuck.into() };
         let paused_with = state.paused_with.take();
         if is_pause {
             lanes.iter().for_each(Queue::resume_in_turn);
@@ -158,6 +164,7 @@ impl Drop for Admission {
     fn drop(&mut self) {
         self.1.take().into_iter().for_each(Place::finish);
         let mut state = self.0.lock();
+        state.awaits_answer = false;
         state.skips_next = state.lag >= 2 * LAG_HIGH && !state.skips_next && self.0.under_way() > 0;
         let count = if state.lag < LAG_HIGH { 2 } else { usize::from(!state.skips_next) };
         self.0.admit(&mut state, count);
@@ -212,6 +219,16 @@ mod tests {
         let mut next = Box::pin(queue.enter(Ticket::default()));
         let waited = (0..20).take_while(|_| (&mut next).now_or_never().is_none()).map(|_| tick(&queue, 200, 0)).count();
         assert_eq!(waited, 11);
+    }
+
+    #[test]
+    fn while_commits_stall_the_writes_under_way_double_only_once() {
+        let (queue, rt) = (Arc::<WriteQueue>::default(), TestDisk::default().rt());
+        tick(&queue, 200, 0);
+        let mut writes = Vec::from_iter((0..100).map(|_| Box::pin(queue.enter(Ticket::default()))));
+        let _first = Vec::from_iter(writes.iter_mut().filter_map(|write| write.now_or_never()));
+        (0..5).for_each(|_| queue.on_tick(&rt, None, false));
+        assert_eq!(queue.under_way(), 2 + IDLE_ADMISSIONS);
     }
 
     #[test]
