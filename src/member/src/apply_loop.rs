@@ -38,7 +38,7 @@ use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::{mpsc, oneshot, watch};
-use quorate_runtime::{BoxFuture, Rt, bug, invariant, mark, select, tunable, witness};
+use quorate_runtime::{BoxFuture, Rt, bug, invariant, invariant_in_tests, mark, select, tunable, witness};
 use quorate_store::{ApplyOutcome, ApplyProgress, Command, Response, Store, StoreError};
 use quorate_types::{Error, LogIndex, MemberId, Revision, Term};
 
@@ -288,6 +288,7 @@ impl ApplyLoop {
                 action: "installing a snapshot",
                 source,
             })?;
+            mark!("database_switched");
             Ok((Store::open(&rt, &path, config.store_options())?, old_file))
         });
         // The worker ends only with the process.
@@ -299,14 +300,11 @@ impl ApplyLoop {
             // The snapshot skips entries, and one of them may have invalidated a token.
             self.context.tokens.revoke_all();
         }
-        if bug!("defragmentation-ignores-the-snapshot") && self.store.is_defragmenting() {
-            self.store.give_up_defragmentation();
-            self.store.defragment();
-            while let Some(job) = self.store.take_job(self.context.rt.mono_now()) {
-                self.store.finish_job(job.run(&*self.context.rt), self.context.rt.mono_now())?;
-            }
+        invariant_in_tests!(successor.applied().0 >= index, "a snapshot has the state up to its index");
+        invariant_in_tests!(successor.revision() >= self.store.revision(), "a snapshot takes no revision back");
+        if !(bug!("defragmentation-ignores-the-snapshot") && self.store.is_defragmenting()) {
+            self.replaced.push(self.store.succeed_with(successor), old_file);
         }
-        self.replaced.push(self.store.succeed_with(successor), old_file);
         if !bug!("compaction-waits-beyond-a-snapshot") {
             // The sender may have finished a compaction for which a caller waits here.
             self.publish_compacted(self.store.reader().view().finished_compact_revision());
@@ -404,6 +402,8 @@ impl ApplyLoop {
             // The entry is in the database already: the replay of the log began before the applied index.
             return Ok(Some(start));
         }
+        invariant_in_tests!(index.0 == self.store.applied().0.0 + 1, "no entry is skipped");
+        invariant_in_tests!(term >= self.store.applied().1, "the terms of entries never fall");
         let noted = witness::note(|| (self.store.revision(), entry.payload.clone()));
         let mut archived = self.context.archive.as_ref().map(|_| entry.payload.clone());
         let (request_id, command) = match entry.payload {
@@ -470,6 +470,7 @@ impl ApplyLoop {
                 }
             }
         };
+        invariant_in_tests!(self.store.applied() == (index, term), "a refused entry counts as applied, too");
         if id != 0 {
             self.store.note_request(id);
         }

@@ -52,7 +52,7 @@ use quorate_raft::read_index::{Contexts, ReadQueue};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::WorkerGone;
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{BoxFuture, Rt, bug, invariant, mark, select, tunable, witness};
+use quorate_runtime::{BoxFuture, Rt, bug, invariant, invariant_in_tests, mark, select, tunable, witness};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
 use self::elections::ElectionReport;
@@ -464,6 +464,7 @@ impl RaftLoop {
     /// record written there, so that the log below it may be deleted.
     fn on_durable(&mut self, index: LogIndex, conf_state: raftpb::ConfState) {
         let index = if bug!("log-marked-past-the-database") { self.applied.0 } else { index };
+        invariant_in_tests!(index <= self.node.status().committed, "the database has only committed entries");
         if let Some(term) = self.node.term_of(index) {
             self.node.offer_snapshot(EntryId { index: index.0, term: term.0 }, &conf_state);
         }
@@ -488,6 +489,7 @@ impl RaftLoop {
             return;
         }
         let Some(term) = self.node.term_of(index) else { return };
+        mark!("snapshot_recorded");
         self.snapshot_index = index;
         self.snapshot_segment_seq = self.log.segment_seq;
         self.log.next.snapshot_record =
@@ -623,10 +625,14 @@ impl RaftLoop {
             next.install = Some(snapshot);
         }
         let writes_nothing = work.entries.is_empty() && !work.must_sync;
-        if work.hard_state.is_some() {
-            next.hard_state = work.hard_state;
+        if let Some(state) = work.hard_state {
+            invariant_in_tests!(state.term() >= self.applied.1.0, "no applied entry is of a later term");
+            invariant_in_tests!(state.commit() >= self.applied.0.0, "the saved commit index covers what is applied");
+            next.hard_state = Some(state);
         }
         if let Some(first) = work.entries.first() {
+            invariant_in_tests!(first.index() > self.applied.0.0, "an applied entry is never replaced");
+            invariant_in_tests!(first.index() > self.snapshot_index.0, "no entry is written below a snapshot record");
             // A new leader may replace entries that are not even written yet.
             next.entries.retain(|entry| entry.index() < first.index() || bug!("replaced-entries-written-too"));
         }
@@ -652,6 +658,7 @@ impl RaftLoop {
     }
 
     fn hand_to_apply(&mut self, committed: Vec<Committed>) {
+        invariant_in_tests!(committed.is_sorted_by(|one, next| one.index.0 + 1 == next.index.0), "commits have no gap");
         if !committed.is_empty() {
             self.queues.on_committed(&committed);
             // The apply loop ends only when the member stops.
@@ -712,6 +719,7 @@ impl RaftLoop {
         invariant!(status.term >= before.term, "the term never falls");
         invariant!(status.committed >= before.committed, "the commit index never falls");
         if status.is_leader {
+            invariant_in_tests!(status.leader == Some(self.context.own), "a leader names itself");
             witness::leads(self.context.own.0, status.term.0);
             let hands_over_in = if status.takes_proposals { 0 } else { status.term.0 };
             self.context.status.hands_over_in.store(hands_over_in, Ordering::Release);
@@ -723,6 +731,7 @@ impl RaftLoop {
             self.reads.ask_again();
         }
         if leader_is_new {
+            mark!("leader_changed");
             self.outbox.on_new_leader();
         }
         // A leader that comes back after a doubt is no change.

@@ -23,3 +23,13 @@ macro_rules! invariant {
         assert!($holds || $crate::bug::is_any_on(), $what)
     };
 }
+
+/// Works like [`invariant!`] with the feature `simulation`, and does nothing without it. For conditions that files of other
+/// programs, or their members, might break without harm.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! invariant_in_tests {
+    ($holds:expr, $what:literal $(,)?) => {
+        $crate::assert_in_tests!($holds || $crate::bug::is_any_on(), $what)
+    };
+}

@@ -2,7 +2,7 @@
 //!
 //! [`mark!`](crate::mark!) records that a branch was taken. A large run of the simulator fails if one of the known
 //! marks was never reached. So a rare branch cannot silently stop being tested. Without the feature `simulation` the
-//! macro does nothing.
+//! macro does nothing. The simulator also injects faults at marks, because a rare branch often opens a narrow window.
 
 /// Records that the branch with this name was taken.
 #[macro_export]
@@ -27,11 +27,22 @@ mod simulated {
     thread_local! {
         // Each simulation has a thread of its own, so these are the marks of one simulation.
         static FIRED: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+        static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
+    }
+
+    /// Gets the name of a mark, and how often it has been reached.
+    type Listener = Box<dyn FnMut(&'static str, u64)>;
+
+    /// Calls `listener` at each mark on this thread, inside the code that reaches it. It must reach no mark itself.
+    #[doc(hidden)]
+    pub fn listen(listener: Option<Listener>) {
+        LISTENER.set(listener);
     }
 
     /// Counts a mark.
     pub fn fired(name: &'static str) {
-        FIRED.with_borrow_mut(|fired| *fired.entry(name).or_default() += 1);
+        let count = FIRED.with_borrow_mut(|fired| *fired.entry(name).and_modify(|count| *count += 1).or_insert(1));
+        LISTENER.with_borrow_mut(|listener| listener.iter_mut().for_each(|listener| listener(name, count)));
     }
 
     /// How often the mark was reached on this thread.
@@ -48,4 +59,4 @@ mod simulated {
 #[cfg(not(feature = "simulation"))]
 pub use plain::fired;
 #[cfg(feature = "simulation")]
-pub use simulated::{count, fired, take};
+pub use simulated::{count, fired, listen, take};

@@ -66,7 +66,7 @@ mod plain {
 
 #[cfg(feature = "simulation")]
 mod simulated {
-    use std::cell::RefCell;
+    use std::cell::{Cell, RefCell};
     use std::collections::{BTreeMap, BTreeSet};
     use std::fmt::Debug;
     use std::hash::{DefaultHasher, Hash, Hasher};
@@ -146,6 +146,7 @@ mod simulated {
     thread_local! {
         // Each simulation has a thread of its own, so these are the reports of one simulation.
         static STATE: RefCell<Testimony> = RefCell::default();
+        static IS_NOTING: Cell<bool> = const { Cell::new(false) };
     }
 
     /// Set in a process that is not a simulation. There the reports would fill the memory, because nothing reads them.
@@ -201,7 +202,16 @@ mod simulated {
 
     /// Computes a value that only a later report needs. Returns `None` if reports are ignored.
     pub fn note<T>(what: impl FnOnce() -> T) -> Option<T> {
-        IGNORED.get().is_none().then(what)
+        let was_noting = IS_NOTING.replace(true);
+        let noted = IGNORED.get().is_none().then(what);
+        IS_NOTING.set(was_noting);
+        noted
+    }
+
+    /// True inside [`note`], whose work must take no simulated time.
+    #[doc(hidden)]
+    pub fn is_noting() -> bool {
+        IS_NOTING.get()
     }
 
     /// Reports a part of the member's state after the entry or revision `number`.
@@ -353,6 +363,19 @@ mod simulated {
         });
     }
 
+    /// Forgets what a forced start may give up: the entries after `index`, and the leaders after `term`. A survivor
+    /// that replaces an earlier entry is still contradicted.
+    #[doc(hidden)]
+    pub fn forget_after(index: u64, term: u64) {
+        STATE.with_borrow_mut(|state| {
+            state.leaders.retain(|led, _| *led <= term);
+            state.entries.retain(|entry, _| *entry <= index);
+            state.v2_requests.retain(|entry, _| *entry <= index);
+            state.promises.clear();
+            state.held.clear();
+        });
+    }
+
     /// The newest term in which `member` has promised something, and the last entry that it has confirmed in it.
     pub fn promised(member: u64) -> (u64, u64) {
         STATE.with_borrow(|state| state.promises.get(&member).map_or((0, 0), |of| (of.term, of.confirmed_index)))
@@ -392,6 +415,17 @@ mod simulated {
             applies(2, 9, 5, b"b");
             applies(3, 9, 6, b"a");
             assert_eq!(take().len(), 3);
+        }
+
+        #[test]
+        fn a_forced_start_may_replace_only_the_entries_that_its_member_had_not_committed() {
+            applies(1, 9, 5, b"a");
+            applies(1, 10, 5, b"b");
+            forget_after(9, 5);
+            applies(2, 10, 6, b"c");
+            assert_eq!(contradiction_count(), 0);
+            applies(2, 9, 6, b"c");
+            assert_eq!(take().len(), 1);
         }
 
         #[test]
@@ -478,6 +512,7 @@ pub type Held = StateReport;
 pub use plain::{applies, applies_v2, asks, confirms, holds, ignore_all, leads, makes, note, recovers, votes};
 #[cfg(feature = "simulation")]
 pub use simulated::{
-    StateReport, V2Applied, applies, applies_v2, asks, confirms, contradiction_count, forget, held, holds, ignore_all,
-    leaders_since, leads, makes, note, promised, recovers, release, requests, set_apart, take, v2_requests, votes,
+    StateReport, V2Applied, applies, applies_v2, asks, confirms, contradiction_count, forget, forget_after, held,
+    holds, ignore_all, is_noting, leaders_since, leads, makes, note, promised, recovers, release, requests, set_apart,
+    take, v2_requests, votes,
 };

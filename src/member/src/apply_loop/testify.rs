@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Request};
 use quorate_proto::raftpb;
-use quorate_runtime::witness;
+use quorate_runtime::{mark, witness};
 use quorate_store::{Command, Compacted, Replicated};
 use quorate_types::{LogIndex, MemberId};
 
@@ -20,7 +20,10 @@ pub fn testify(message: &raftpb::Message) {
     let (own, term) = (message.from(), message.term());
     match message.r#type() {
         MessageType::MsgVote => witness::votes(own, term, own),
-        MessageType::MsgVoteResp if !message.reject() => witness::votes(own, term, message.to()),
+        MessageType::MsgVoteResp if !message.reject() => {
+            mark!("vote_given");
+            witness::votes(own, term, message.to());
+        }
         MessageType::MsgAppResp if !message.reject() => witness::confirms(own, term, message.index()),
         _ => {}
     }
