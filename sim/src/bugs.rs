@@ -9,12 +9,11 @@
 
 mod hunt;
 
-pub use hunt::{Hunt, hunt, hunt_in, hunt_in_world};
+pub use hunt::{Hunt, hunt, hunt_at_random, hunt_in, hunt_in_world};
 
+use crate::checkers::{AUDIT, EXAM, EXPECT, NO_PANIC};
 use crate::exams::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};
 use crate::exams::volumes::LAST_COPY;
-use crate::run::audit::AUDIT;
-use crate::run::{EXAM, EXPECT, NO_PANIC};
 use crate::service;
 
 /// A seeded bug.
@@ -34,1731 +33,512 @@ pub struct Bug {
     pub membership: bool,
 }
 
+/// Makes the table. A row has the name, the checker, the source and the wrong decision.
+macro_rules! bugs {
+    (@) => { false };
+    (@ membership) => { true };
+    ($($name:literal, $checker:expr, $source:literal $(, with $need:ident)?: $what:literal;)+) => {
+        &[$(Bug { name: $name, source: $source, what: $what, checker: $checker, membership: bugs!(@ $($need)?) }),+]
+    };
+}
+
 /// Every seeded bug that a simulation can show. `interop/groups/security/flaws.py` has those that need real connections.
-pub const ALL: &[Bug] = &[
-    Bug {
-        name: "reactor-reads-the-file",
-        source: "found here: on real processes",
-        what: "a list, a comparison or a previous value is read from the file on the reactor, which holds up all other calls",
-        checker: service::BYSTANDER,
-        membership: false,
-    },
-    Bug {
-        name: "stalled-commits-admit-all-writes",
-        source: "found here: on real processes",
-        what: "while syncs stall under overload, the member looks idle and lets all waiting writes into the log",
-        checker: service::OVERLOAD,
-        membership: false,
-    },
-    Bug {
-        name: "watch-reads-on-its-reactor",
-        source: "found here: on real processes",
-        what: "a watch from an old revision reads the file on its reactor",
-        checker: service::BYSTANDER,
-        membership: false,
-    },
-    Bug {
-        name: "full-minority-raises-the-alarm",
-        source: "found here: on real processes",
-        what: "a follower or a learner with a full volume raises NOSPACE, although the others have room",
-        checker: service::BYSTANDER,
-        membership: false,
-    },
-    Bug {
-        name: "learner-stays-aside-when-promoted",
-        source: "found here: on real processes",
-        what: "a learner with a full volume stays aside although it was promoted, and the others have no leader without it",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "compaction-reckons-with-no-bytes",
-        source: "found here: on real processes",
-        what: "a compaction writes living neighbours anew without looking whether there is room",
-        checker: service::SPACE,
-        membership: false,
-    },
-    Bug {
-        name: "erased-value-stays-in-the-log",
-        source: "found here: on real processes",
-        what: "a deleted secret is compacted and defragmented, and the log's files still have it",
-        checker: service::ERASED,
-        membership: false,
-    },
-    Bug {
-        name: "hand-over-forgets-lease-times",
-        source: "found here: on real processes",
-        what: "each hand-over gives all leases their whole time again",
-        checker: service::LEASE_TIMES,
-        membership: false,
-    },
-    Bug {
-        name: "hand-overs-without-a-pause",
-        source: "found here: on real processes",
-        what: "leaders hand over as often as their disks take turns at being slow",
-        checker: service::HAND_OVERS,
-        membership: false,
-    },
-    Bug {
-        name: "late-answer-to-a-read-dropped",
-        source: "found here: on real processes",
-        what: "the answer to a read index is dropped if the question was repeated meanwhile",
-        checker: service::BYSTANDER,
-        membership: false,
-    },
-    Bug {
-        name: "apply-queue-without-a-limit",
-        source: "found here: on real processes",
-        what: "a member whose database hangs takes entries without a limit",
-        checker: service::MEMORY,
-        membership: false,
-    },
-    Bug {
-        name: "leader-stays-without-applying",
-        source: "found here: on real processes",
-        what: "a leader whose database hangs stays, and tells no lease's time",
-        checker: service::BYSTANDER,
-        membership: false,
-    },
-    Bug {
-        name: "hand-over-to-an-equally-slow-peer",
-        source: "found here: on real processes",
-        what: "a leader that applies late hands over, although all members do",
-        checker: service::HAND_OVERS,
-        membership: false,
-    },
-    Bug {
-        name: "streams-stay-at-a-stale-member",
-        source: "found here: on real processes",
-        what: "a member that has stepped aside or is far behind keeps its watches open and silent",
-        checker: service::STREAMS,
-        membership: false,
-    },
-    Bug {
-        name: "streams-wait-for-a-hanging-read",
-        source: "found here: by a service run",
-        what: "watches stay open and silent while a read for them hangs, because their member still applies in memory",
-        checker: service::STREAMS,
-        membership: false,
-    },
-    Bug {
-        name: "fastest-member-sets-the-rate",
-        source: "found here: by a service run",
-        what: "under overload a somewhat slower voter falls ever further behind, and its clients wait long after the load",
-        checker: service::BYSTANDER,
-        membership: false,
-    },
-    Bug {
-        name: "lease-known-by-its-id",
-        source: "found here: on real processes",
-        what: "after a hand-over a lease gets the remaining time of an earlier lease with its id",
-        checker: service::LEASE_TIMES,
-        membership: false,
-    },
-    Bug {
-        name: "expiry-strikes-the-next-lease",
-        source: "found here: by reading",
-        what: "the revocation of a lease that has ended enters the log behind a new grant of its id",
-        checker: service::LEASE_TIMES,
-        membership: false,
-    },
-    Bug {
-        name: "renewals-passed-on-one-by-one",
-        source: "found here: on real processes",
-        what: "a follower needs a request to its leader for each renewal",
-        checker: service::BYSTANDER,
-        membership: false,
-    },
-    Bug {
-        name: "renewals-end-at-a-lagging-follower",
-        source: "found here: in review",
-        what: "a follower that applies late ends its keep-alive streams, although it could pass them on",
-        checker: service::LEASE_TIMES,
-        membership: false,
-    },
-    Bug {
-        name: "writes-of-all-callers-in-one-line",
-        source: "found here: in review",
-        what: "the writes of a quiet client wait behind the flood of another one",
-        checker: service::OVERLOAD,
-        membership: false,
-    },
-    Bug {
-        name: "fresh-work-passes-a-quiet-caller",
-        source: "found here: by the simulator",
-        what: "a call that seems late is passed over for ever by the fresh calls of a flood",
-        checker: service::OVERLOAD,
-        membership: false,
-    },
-    Bug {
-        name: "writes-enter-the-log-at-any-lag",
-        source: "found here: by reading",
-        what: "an overloaded member fills its log with writes whose callers give up",
-        checker: service::OVERLOAD,
-        membership: false,
-    },
-    Bug {
-        name: "oldest-write-always-goes-first",
-        source: "found here: by reading",
-        what: "an overloaded member admits each call without a deadline just before its caller gives up",
-        checker: service::OVERLOAD,
-        membership: false,
-    },
-    Bug {
-        name: "ack-before-fsync",
-        source: "Raft thesis 3.8",
-        what: "the log is written but not synced before clients are answered",
-        checker: "durable_acks",
-        membership: false,
-    },
-    Bug {
-        name: "failed-fsync-ignored",
-        source: "F-50",
-        what: "a sync that failed counts as done",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "names-in-the-log-not-synced",
-        source: "F-36",
-        what: "a new segment's name is taken as durable without a sync of its directory",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "names-at-founding-not-synced",
-        source: "found here: seed 1",
-        what: "the names of a new member's directories are not made durable",
-        checker: "durable_acks",
-        membership: false,
-    },
-    Bug {
-        name: "received-snapshot-not-synced",
-        source: "F-36",
-        what: "the database built from a received snapshot is taken over without having been synced",
-        checker: "member_health",
-        membership: true,
-    },
-    Bug {
-        name: "entries-of-a-snapshot-applied-twice",
-        source: "etcd `RecoverSnapshotBackend`",
-        what: "a received database that is ahead of its message gets the index of the message",
-        checker: "equal_hashes",
-        membership: true,
-    },
-    Bug {
-        name: "row-of-a-bumped-revision-dropped",
-        source: "etcdutl `--bump-revision`",
-        what: "the row of a revision that a restore has made up is not taken over from a snapshot",
-        checker: "equal_hashes",
-        membership: true,
-    },
-    Bug {
-        name: "commit-of-a-snapshot-before-its-mark",
-        source: "found here: seed 292",
-        what: "the commit index of a snapshot is written to the log before its snapshot record",
-        checker: "member_health",
-        membership: true,
-    },
-    Bug {
-        name: "replaced-entries-written-too",
-        source: "found here: seed 98",
-        what: "entries that a new leader replaced while they waited for the disk are written together with their successors",
-        checker: NO_PANIC,
-        membership: false,
-    },
-    Bug {
-        name: "vote-not-written",
-        source: "Raft thesis 3.4",
-        what: "the vote is not written, so that a restarted member votes twice in a term",
-        checker: "raft_safety",
-        membership: false,
-    },
-    Bug {
-        name: "own-disk-counted-before-its-sync",
-        source: "F-32",
-        what: "the leader counts its own entry towards the quorum when it is queued, not when it is durable",
-        checker: "durable_acks",
-        membership: false,
-    },
-    Bug {
-        name: "follower-answers-before-its-disk",
-        source: "Raft thesis 3.8",
-        what: "a follower confirms entries, and gives its vote, before they are durable",
-        checker: "raft_safety",
-        membership: false,
-    },
-    Bug {
-        name: "log-marked-past-the-database",
-        source: "F-36",
-        what: "the log is released up to the applied index instead of the database's durable index",
-        checker: "member_health",
-        membership: true,
-    },
-    Bug {
-        name: "applied-index-behind-the-rows",
-        source: "F-31",
-        what: "the applied index that is stored with the rows is one too low, so that a restart applies an entry again",
-        checker: "equal_hashes",
-        membership: false,
-    },
-    Bug {
-        name: "read-contexts-begin-anew",
-        source: "F-20",
-        what: "questions for a read index are numbered from one in each run, so that a late answer to the last run fits one of this",
-        checker: "raft_safety",
-        membership: false,
-    },
-    Bug {
-        name: "any-refusal-is-a-removal",
-        source: "F-13",
-        what: "a peer that refuses a message is taken to say that this member was removed",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "read-without-quorum",
-        source: "Raft thesis 6.4, F-54",
-        what: "a member that believes that it leads confirms reads without asking a quorum",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "read-before-applied",
-        source: "Raft thesis 6.4",
-        what: "a confirmed read does not wait until the member has applied up to its index",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "read-before-own-term",
-        source: "F-21",
-        what: "a leader confirms reads before it has committed an entry of its own term",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "read-context-used-again",
-        source: "F-20",
-        what: "every question for a read index has the same name, so that a late answer to an old one confirms a new one",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "late-reader-joins-the-round",
-        source: "Raft thesis 6.4",
-        what: "readers that came while a question was under way take its answer, too",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "forwarded-twice",
-        source: "F-23",
-        what: "a write that a follower passes on is proposed twice",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "compaction-drops-what-is-visible",
-        source: "F-44",
-        what: "compaction drops the row that a read at its revision still sees",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "unwatched-compaction-skipped",
-        source: "F-45",
-        what: "a compaction is skipped by members where no client waits for its answer",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "old-read-sees-the-next-revision",
-        source: "folklore",
-        what: "a read at a revision sees what the next one wrote",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "limited-range-counts-what-it-returns",
-        source: "folklore",
-        what: "the count of a limited range is that of the keys returned",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "removed-member-forgotten",
-        source: "F-13",
-        what: "the ids of removed members are not kept",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "no-snapshot-to-give-after-a-start",
-        source: "found here: seed 1 --membership",
-        what: "a member that has just started sends no snapshot before its next flush",
-        checker: "liveness",
-        membership: true,
-    },
-    Bug {
-        name: "change-told-before-commit-is-durable",
-        source: "found here: seed 294",
-        what: "a leader tells that a change of members is committed before its own disk knows it",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "leaves-before-the-commit-is-kept",
-        source: "found here: seed 1864",
-        what: "a leader leaves the cluster before another member has durably recorded that its removal is committed",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "disk-alarm-not-carried-over",
-        source: "found here: seed 1283",
-        what: "a member that is converted or copied forgets that its NOSPACE alarm is for its disk",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "alarm-for-the-disk-forgotten",
-        source: "found here: seed 5",
-        what: "a member forgets that it asked for the NOSPACE alarm before that has taken effect",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "alarm-of-a-removed-member-stays",
-        source: "found here: seed 344",
-        what: "the NOSPACE alarm of a member that was removed is never cleared",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "defragmented-before-room-is-back",
-        source: "found here: seed 1033",
-        what: "a database is defragmented again before the previous defragmentation has freed its old file",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "defragmented-file-not-synced",
-        source: "folklore",
-        what: "the defragmented database takes the other's place before it is on the disk",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "imported-base-misses-a-follower",
-        source: "folklore",
-        what: "the receiver of a packed snapshot counts too few rows that need a dictionary",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "base-deleted-before-its-last-row",
-        source: "folklore",
-        what: "a compaction deletes the dictionary of a compressed row that stays",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "repacking-drops-a-neighbour",
-        source: "folklore",
-        what: "a compaction that writes the neighbours of its rows anew forgets the last one",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "carrying-over-drops-a-row",
-        source: "folklore",
-        what: "the last row of a slice is not carried over to format 4",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "reused-page-given-back",
-        source: "folklore",
-        what: "a page that was free, and has been used again, becomes a hole in the file",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "defragmentation-forgets-leases",
-        source: "folklore",
-        what: "the defragmented database has no leases",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "forced-in-memory-only",
-        source: "F-01",
-        what: "--force-new-cluster removes the others in memory, and the log knows nothing of it",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "forced-by-the-commit-index-alone",
-        source: "F-02",
-        what: "--force-new-cluster cuts the log at the commit index on disk, although the database holds more",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "forced-without-the-learners",
-        source: "F-03",
-        what: "--force-new-cluster removes voters only",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "removal-believed",
-        source: "F-04",
-        what: "a member that has a leader believes a peer which says that it was removed",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "backup-keeps-the-cluster-id",
-        source: "F-05",
-        what: "the cluster that starts from a backup has the id of the old cluster",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "founder-counts-itself-only",
-        source: "F-10",
-        what: "a founder counts the members that it has seen: itself",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "advertised-urls-unchecked",
-        source: "F-12",
-        what: "a founder starts although its advertised peer URL is not the one in the list of members",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "empty-directory-taken-back",
-        source: "F-14",
-        what: "a member whose directory is empty comes back under its old id",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "quorum-before-the-addition",
-        source: "F-15",
-        what: "whether a voter may be added is judged by the quorum before it",
-        checker: EXPECT,
-        membership: true,
-    },
-    Bug {
-        name: "pre-vote-despite-a-leader",
-        source: "F-18",
-        what: "a member grants a pre-vote although it hears a leader",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "term-raised-without-asking",
-        source: "F-19",
-        what: "a candidate raises its term before it has asked whether it could win",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "another-time-counts-as-ill",
-        source: "F-25",
-        what: "a peer with another time of day counts as not connected",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "applied-index-ahead-of-the-rows",
-        source: "F-31",
-        what: "the applied index that is stored with the rows is one too high, so that a restart leaves an entry out",
-        checker: "durable_acks",
-        membership: false,
-    },
-    Bug {
-        name: "revision-of-the-surviving-rows",
-        source: "F-34",
-        what: "after a start the revision is that of the newest row",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "any-damage-is-a-torn-tail",
-        source: "F-35",
-        what: "a damaged record is taken for the end of the log",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "member-behind-is-not-compared",
-        source: "F-06",
-        what: "a member that has not reached the revision of a corruption check is left out",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "restore-keeps-the-old-revision",
-        source: "F-07",
-        what: "a restore does not raise the revision",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "history-before-a-bump-stays",
-        source: "F-07",
-        what: "a restore raises the revision, and does not mark the older ones as compacted",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "restored-log-looks-complete",
-        source: "F-08",
-        what: "the log of a restored member has no snapshot record, so new members get only that log",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "database-without-a-log-is-replaced",
-        source: "F-09",
-        what: "a member whose log is missing discards its database, and founds a new cluster",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "cluster-id-checked-on-streams-only",
-        source: "F-11",
-        what: "a single message of another cluster reaches Raft",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "update-replaces-the-record",
-        source: "F-16",
-        what: "a learner whose peer URLs are changed is listed as a voter",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "learner-promoted-unseen",
-        source: "F-17",
-        what: "a learner is promoted whatever the leader knows of its progress",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "stream-outlives-the-leader",
-        source: "F-22",
-        what: "a stream that requires a leader stays open on a member that has none",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "second-snapshot-removes-the-first",
-        source: "F-24",
-        what: "a snapshot that arrives removes the files of one that is not installed yet",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "defragmentation-flushes-without-the-index",
-        source: "F-33",
-        what: "during a defragmentation, rows are written without the applied index",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "defragmentation-ignores-the-snapshot",
-        source: "F-37",
-        what: "a copy of the old database takes the place of the one from a snapshot",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "compaction-waits-beyond-a-snapshot",
-        source: "found here",
-        what: "a physical compaction is never answered if a snapshot brings its result",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "index-stored-only-with-rows",
-        source: "F-38",
-        what: "the applied index counts as durable, but is written only together with rows",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "missing-hash-counts-as-equal",
-        source: "F-39",
-        what: "a member whose hash could not be fetched counts as equal",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "leader-is-always-right",
-        source: "F-39",
-        what: "the members that differ from the leader are called corrupt, even if they are the majority",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "future-watch-begins-after-a-snapshot",
-        source: "F-41",
-        what: "after a snapshot, a watch on a future revision begins at the next one",
-        checker: "watch",
-        membership: false,
-    },
-    Bug {
-        name: "slow-watcher-skips-what-was-compacted",
-        source: "F-43",
-        what: "a watcher whose next revision is compacted goes on at the current one",
-        checker: "watch",
-        membership: false,
-    },
-    Bug {
-        name: "compaction-drops-its-own-deletion",
-        source: "F-44",
-        what: "a compaction at the revision of a deletion removes that deletion",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "unwatched-reads-skipped",
-        source: "F-45",
-        what: "the reads of a transaction are skipped by members where no client waits for its answer",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "disarmed-without-room",
-        source: "etcd op-guide/maintenance.md",
-        what: "`reclaim` disarms the alarm although a member is still full",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "entry-refused-by-own-size",
-        source: "F-49",
-        what: "a member refuses an entry because of its own size, not because of the alarm",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "defragmentation-blocks-requests",
-        source: "F-50",
-        what: "no entry is applied during a defragmentation",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "revocations-share-the-limit",
-        source: "F-51",
-        what: "a busy member refuses the revocation of an expired lease like any other proposal",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "promotion-reaches-only-raft",
-        source: "F-52",
-        what: "a promotion changes Raft's configuration, and not the list of members",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "rule-follows-the-program",
-        source: "F-53",
-        what: "members of a newer release refuse the leader's revocations for lack of a user",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "watcher-goes-back-after-a-snapshot",
-        source: "F-40",
-        what: "the position of a synced watcher is not recorded, so after a snapshot it starts again at its first revision",
-        checker: "watch",
-        membership: true,
-    },
-    Bug {
-        name: "lease-revoked-by-a-stale-leader",
-        source: "F-27",
-        what: "a deposed leader goes on counting leases, and asks no quorum before it revokes",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "leases-counted-by-the-wall-clock",
-        source: "F-26",
-        what: "the leader counts leases by the time of day",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "checkpoint-outlives-a-renewal",
-        source: "F-28",
-        what: "a renewal leaves the lease's checkpoint in the log",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "any-checkpoint-is-the-one-taken-back",
-        source: "found here: seed 9433",
-        what: "a renewal misses a checkpoint that was written right after the previous one was cleared",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "dead-lease-renewed",
-        source: "F-29",
-        what: "a lease that has ended, and whose revocation is on its way, is renewed with success",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "lock-given-at-once",
-        source: "folklore",
-        what: "a lock is given to a waiting client before its turn",
-        checker: "locks",
-        membership: false,
-    },
-    Bug {
-        name: "lock-given-to-who-lost-its-lease",
-        source: "F-30",
-        what: "a lock is given to the next client, even if its lease has ended while it waited",
-        checker: "locks",
-        membership: false,
-    },
-    Bug {
-        name: "campaign-won-at-once",
-        source: "folklore",
-        what: "a candidate wins a campaign before its turn",
-        checker: "elections",
-        membership: false,
-    },
-    Bug {
-        name: "leader-told-from-an-old-state",
-        source: "folklore",
-        what: "a member names an election's leader from its own state, which may be stale",
-        checker: "elections",
-        membership: false,
-    },
-    Bug {
-        name: "observer-begins-one-late",
-        source: "folklore",
-        what: "an observer that has read the leader's value misses the next revision",
-        checker: "elections",
-        membership: false,
-    },
-    Bug {
-        name: "alarms-forgotten-at-restart",
-        source: "folklore",
-        what: "a member that starts again knows nothing of the alarms in its database",
-        checker: "alarms",
-        membership: false,
-    },
-    Bug {
-        name: "leader-stays-without-a-majority",
-        source: "Raft thesis 6.2",
-        what: "a leader that hears from no majority does not step down",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "leader-keeps-a-slow-disk",
-        source: "etcd issue 15247",
-        what: "a leader whose disk is much slower than the others' keeps the leadership",
-        checker: ELECTIONS,
-        membership: false,
-    },
-    Bug {
-        name: "dead-leader-waited-for",
-        source: "etcd",
-        what: "followers wait for a leader whose port refuses them",
-        checker: OUTAGE,
-        membership: false,
-    },
-    Bug {
-        name: "gaps-forgotten",
-        source: "folklore",
-        what: "a leader that often pauses is doubted as early as a steady one",
-        checker: ELECTIONS,
-        membership: false,
-    },
-    Bug {
-        name: "doubter-skips-the-pre-vote",
-        source: "F-18",
-        what: "one follower that doubts the leader can depose it",
-        checker: ELECTIONS,
-        membership: false,
-    },
-    Bug {
-        name: "calls-refused-in-a-fast-failover",
-        source: "found here: on real processes",
-        what: "a call that requires a leader is refused in the moment between a dead leader and its successor",
-        checker: APPLIED_ONCE,
-        membership: false,
-    },
-    Bug {
-        name: "forwarded-for-any-term",
-        source: "F-23",
-        what: "a write is repeated although the old leader can still pass it on",
-        checker: APPLIED_ONCE,
-        membership: false,
-    },
-    Bug {
-        name: "write-in-a-snapshot-counts-as-lost",
-        source: "F-23",
-        what: "a write is repeated because a snapshot has skipped its entry",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "joiner-waits-for-itself",
-        source: "etcd",
-        what: "a second voter waits for an answer that needs its own vote",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "leader-keeps-a-hanging-disk",
-        source: "etcd issue 15247",
-        what: "a leader whose disk hangs keeps the leadership",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "quota-refuses-without-an-alarm",
-        source: "etcd `quotaAlarmer`",
-        what: "a write beyond the quota is refused, but no alarm tells the operator",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "no-space-stops-nobody",
-        source: "folklore",
-        what: "writes are applied although the NOSPACE alarm stands",
-        checker: "alarms",
-        membership: false,
-    },
-    Bug {
-        name: "defragmentation-frees-nothing",
-        source: "folklore",
-        what: "the defragmented database counts towards the quota like the one before",
-        checker: "liveness",
-        membership: false,
-    },
-    Bug {
-        name: "one-revision-less-is-kept",
-        source: "folklore",
-        what: "automatic compaction keeps one revision less than it should",
-        checker: "auto_compaction",
-        membership: false,
-    },
-    Bug {
-        name: "newest-note-is-compacted",
-        source: "folklore",
-        what: "automatic compaction goes up to the current revision, not to that of a period ago",
-        checker: "auto_compaction",
-        membership: false,
-    },
-    Bug {
-        name: "new-leader-counts-what-may-be-left",
-        source: "F-28",
-        what: "a new leader gives leases half of their time, because some of it must be over",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "progress-ahead-of-the-events",
-        source: "F-42",
-        what: "progress is told to watchers that have not caught up",
-        checker: "watch",
-        membership: false,
-    },
-    Bug {
-        name: "catching-up-skips-a-revision",
-        source: "F-43",
-        what: "a watcher that has caught up misses the next revision",
-        checker: "watch",
-        membership: false,
-    },
-    Bug {
-        name: "previous-value-is-the-new-one",
-        source: "folklore",
-        what: "the previous value of an event is read at the event's own revision",
-        checker: "watch",
-        membership: false,
-    },
-    Bug {
-        name: "vote-not-synced",
-        source: "Raft thesis 3.8",
-        what: "a vote without entries is written and not synced, so that a power failure takes it back",
-        checker: "raft_safety",
-        membership: false,
-    },
-    Bug {
-        name: "reading-transaction-asks-nobody",
-        source: "Raft thesis 6.4",
-        what: "a transaction that only reads is answered from what the member holds, however far behind it is",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "request-ids-without-the-member",
-        source: "folklore",
-        what: "members that were started in the same moment give their requests the same ids, so a client gets the outcome of another request",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "lease-renewed-without-quorum",
-        source: "F-27",
-        what: "a deposed leader renews leases that its successor lets expire",
-        checker: "leases",
-        membership: false,
-    },
-    Bug {
-        name: "turn-after-one-deletion",
-        source: "folklore",
-        what: "a client takes a lock when its predecessor in the queue leaves, although others are still ahead",
-        checker: "locks",
-        membership: false,
-    },
-    Bug {
-        name: "streams-end-for-a-loss-before-them",
-        source: "found beside etcd",
-        what: "a stream that wants a leader is ended because there had been none for too long before it began",
-        checker: "liveness",
-        membership: false,
-    },
-    Bug {
-        name: "lead-moved-when-asked",
-        source: "folklore",
-        what: "MoveLeader is answered before the new leader leads",
-        checker: "operators",
-        membership: false,
-    },
-    Bug {
-        name: "last-leader-told-while-there-is-none",
-        source: "folklore",
-        what: "a member that knows no leader of its term tells of the last one that it knew",
-        checker: "operators",
-        membership: false,
-    },
-    Bug {
-        name: "members-listed-from-an-old-state",
-        source: "folklore",
-        what: "a linearizable list of the members is what the member holds, however far behind it is",
-        checker: "members",
-        membership: true,
-    },
-    Bug {
-        name: "update-keeps-the-first-url",
-        source: "folklore",
-        what: "only the first peer URL of a member is kept",
-        checker: "members",
-        membership: true,
-    },
-    Bug {
-        name: "silent-members-have-no-version",
-        source: "folklore",
-        what: "the cluster's version is the lowest of those members that answer",
-        checker: "versions",
-        membership: false,
-    },
-    Bug {
-        name: "first-url-tried-for-ever",
-        source: "folklore",
-        what: "a member with two peer URLs is only called at the first one",
-        checker: "liveness",
-        membership: true,
-    },
-    Bug {
-        name: "downgrade-over-any-version",
-        source: "folklore",
-        what: "a cluster may go down by more than one version at once",
-        checker: "operators",
-        membership: false,
-    },
-    Bug {
-        name: "event-lost-between-fragments",
-        source: "folklore",
-        what: "where a large answer to a watcher is cut, an event is left out",
-        checker: "watch",
-        membership: false,
-    },
-    Bug {
-        name: "long-delete-ends-with-its-first-slice",
-        source: "folklore",
-        what: "a delete of more keys than one slice of work takes leaves the rest",
-        checker: "linearizable",
-        membership: false,
-    },
-    Bug {
-        name: "imported-leases-end-with-the-first-batch",
-        source: "folklore",
-        what: "of the leases in a snapshot only those arrive that one transaction takes",
-        checker: "equal_states",
-        membership: true,
-    },
-    Bug {
-        name: "compaction-hash-of-its-last-slice",
-        source: "folklore",
-        what: "a compaction's hash, by which members find out that they differ, is that of the last slice of rows",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "snapshot-without-the-removed-members",
-        source: "folklore",
-        what: "a member that gets a snapshot does not learn which members were removed",
-        checker: "equal_states",
-        membership: true,
-    },
-    Bug {
-        name: "checkpoint-not-written",
-        source: "folklore",
-        what: "the checkpoint of a lease is lost at a restart",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "moved-key-stays-on-its-old-lease",
-        source: "folklore",
-        what: "a key that is put with another lease still goes when the old one ends",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "answered-call-is-reset",
-        source: "clients made with tonic",
-        what: "a call that was answered before its request had ended is reset, and enough of them end their connection",
-        checker: "connections",
-        membership: false,
-    },
-    Bug {
-        name: "given-up-calls-end-their-connection",
-        source: "clients that watch and have no patience",
-        what: "some calls that were given up before the server has seen them end their connection",
-        checker: "connections",
-        membership: false,
-    },
-    Bug {
-        name: "busy-connection-is-read-to-its-end",
-        source: "1,000 clients on 100 connections",
-        what: "the server reads a busy connection without a pause, and all other connections wait",
-        checker: "turns",
-        membership: false,
-    },
-    Bug {
-        name: "rights-not-rebuilt-after-a-start",
-        source: "F-47",
-        what: "what members derive from users and roles stays empty after a start or a snapshot, until the next change of users",
-        checker: "rights",
-        membership: true,
-    },
-    Bug {
-        name: "auth-revision-counted-twice",
-        source: "F-46",
-        what: "a member that starts again counts the last change of users once more",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "old-auth-revision-accepted",
-        source: "F-46",
-        what: "a write is applied although users or roles have changed since it was proposed",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "rights-checked-only-on-arrival",
-        source: "F-46",
-        what: "the rights to a write are checked where it arrives, and not when it is applied",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "open-range-checked-as-one-key",
-        source: "F-48",
-        what: "the right to one key is enough for a range from that key to the end of all keys",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "nested-transactions-unchecked",
-        source: "F-48",
-        what: "operations inside nested transactions need no right",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "previous-value-without-the-right-to-read",
-        source: "F-48",
-        what: "a write returns the previous value without the right to read it",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "lease-revoked-without-rights-on-its-keys",
-        source: "F-48",
-        what: "a lease is revoked, and its keys are deleted, without the right to write them",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "watch-outlives-its-right",
-        source: "F-48",
-        what: "a watch goes on after its user has lost the right to its keys",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "compares-unchecked",
-        source: "folklore",
-        what: "a transaction compares keys without the right to read them",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "rights-of-a-deleted-role-stay",
-        source: "folklore",
-        what: "users keep the rights of a role that was deleted",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "token-outlives-its-user",
-        source: "folklore",
-        what: "the token of a deleted user works for the next user with the same name",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "token-outlives-a-snapshot",
-        source: "found here: seed 1441",
-        what: "a token that ended in an entry is still accepted by a member that got a snapshot instead of the entry",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "watch-rights-from-before-the-login",
-        source: "found here: seed 756",
-        what: "a watch is checked by the rights from before the member has applied the login of its user",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "token-outlives-its-password",
-        source: "folklore",
-        what: "a token works after the password of its user was changed",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "keys-attached-to-any-lease",
-        source: "GHSA-x35m-3gp4-4fh5",
-        what: "a key is attached to a lease without the right to write the keys that the lease has",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "names-of-lease-keys-unchecked",
-        source: "GHSA-3p4g-rcw5-8298",
-        what: "the keys of a lease are shown to users who may not read them",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "administration-by-any-user",
-        source: "GHSA-q8m4-xhhv-38mg",
-        what: "every user may do what only administrators may: compact, defragment, hash, change members",
-        checker: "rights",
-        membership: false,
-    },
-    Bug {
-        name: "passwords-in-proposals",
-        source: "GHSA-528j-9r78-wffx",
-        what: "the password of a new user is written to the log of all members",
-        checker: "secrets",
-        membership: false,
-    },
-    Bug {
-        name: "tokens-easily-guessed",
-        source: "etcd's warning about simple tokens",
-        what: "only one letter of a simple token is random",
-        checker: "secrets",
-        membership: false,
-    },
-    Bug {
-        name: "v2-quorum-read-without-quorum",
-        source: "F-54",
-        what: "a quorum read of a v2 key is answered from the member's own state",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "v2-clock-ignores-a-new-leader",
-        source: "found here: seed 45",
-        what: "a member keeps its time of v2 keys although a new leader tells an earlier one",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "v2-clock-misses-a-standstill",
-        source: "found here: seed 45",
-        what: "a member that catches up does not notice that the time of v2 keys has stood still",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "v2-write-timed-by-an-old-entry",
-        source: "found here: seed 35 of a scenario",
-        what: "a member computes when a v2 key expires before the new leader has told the time",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "certificates-read-for-each-handshake",
-        source: "found here: seed 457 with membership changes",
-        what: "each handshake queues its own read of the certificate files, which runs also after it has timed out",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "snapshot-overtakes-a-membership-change",
-        source: "found here: seed 1760 with membership changes",
-        what: "Raft takes a snapshot's configuration while an older membership change still waits to be applied",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "pages-of-an-old-read-stay",
-        source: "found here: seed 743 with membership changes",
-        what: "pages that a long read has kept are not given back unless a compaction frees others",
-        checker: AUDIT,
-        membership: false,
-    },
-    Bug {
-        name: "v2-time-by-the-wall-clock",
-        source: "F-55",
-        what: "the time by which v2 keys expire is that of the wall clock",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "connections-take-all-descriptors",
-        source: "found with real clients",
-        what: "idle connections leave no descriptor for the log",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "slow-reader-keeps-its-memory",
-        source: "found with real clients",
-        what: "a client that stops reading keeps the memory that others wait for",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "answer-reserves-its-whole-size",
-        source: "found here: on real processes",
-        what: "a list takes memory for all its rows, so other lists wait for its slow client",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "answer-outlives-its-rows",
-        source: "found here: in review",
-        what: "an answer that is being sent goes on with a state in which its rows are compacted",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "memory-given-in-order",
-        source: "found here: in review",
-        what: "a large put waits for memory behind all puts of a flood",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "bursts-enter-the-log-whole",
-        source: "found here: in review",
-        what: "hundreds of slow transactions are in the log before the write queue opens",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "heartbeats-count-as-commits",
-        source: "found here: in review",
-        what: "a follower that gets only heartbeats takes itself for current, and its watches stay silent",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "calls-held-at-a-cut-off-member",
-        source: "found here: in review",
-        what: "a member that restarts in a partition keeps its clients waiting for ever",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "no-share-for-modest-answers",
-        source: "found here: on real processes",
-        what: "a get of 100 kB waits for memory behind large lists",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "large-answers-all-at-once",
-        source: "found here: on real processes",
-        what: "all lists are read at the same time, so each is too slow for its client",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "slow-reader-keeps-its-turn",
-        source: "found here: in review",
-        what: "clients that do not read keep the turns for which other lists wait",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "work-begun-too-late",
-        source: "found here: on real processes",
-        what: "a list gets its turn just before its client gives up",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "small-work-waits-behind-large",
-        source: "found here: on real processes",
-        what: "a short list waits behind all long ones",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "one-caller-fills-the-queue",
-        source: "found here: in review",
-        what: "the many lists of one client all go before the one list of another",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "hub-reads-all-previous-values",
-        source: "found here: on real processes",
-        what: "all watchers of a hub wait for the previous values that one of them wants",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "memory-reserved-for-announced-bytes",
-        source: "found with real clients",
-        what: "a request takes memory for bytes that never come",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "bodies-without-a-deadline",
-        source: "found with real clients",
-        what: "a request that stops halfway is waited for without end",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "watch-answer-above-the-receive-limit",
-        source: "found with real clients",
-        what: "a watcher that is behind gets a larger message than clients take",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "stopped-waiter-told-unknown",
-        source: "found with real clients",
-        what: "a waiter whose member stops gets a code after which clients give up",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "top-forgets-replaced-rows",
-        source: "Space-Saving keeps no counts of what it replaces",
-        what: "the counts of a row that makes room for another one are lost",
-        checker: EXAM,
-        membership: false,
-    },
-    Bug {
-        name: "v2-slow-watcher-misses-events",
-        source: "F-56",
-        what: "a v2 watcher that reads too slowly misses events, and its stream goes on",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "v2-swap-without-comparison",
-        source: "folklore",
-        what: "a compare-and-swap does not compare",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "v2-directory-deleted-without-content",
-        source: "folklore",
-        what: "the keys in a v2 directory outlive it",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "v2-history-not-written",
-        source: "F-56",
-        what: "the last events of v2 keys are lost with the process",
-        checker: "equal_states",
-        membership: false,
-    },
-    Bug {
-        name: "snapshot-without-v2-keys",
-        source: "folklore",
-        what: "a snapshot for another member has no v2 keys",
-        checker: "equal_states",
-        membership: true,
-    },
-    Bug {
-        name: "members-taken-from-the-bucket",
-        source: "etcd issue 19557",
-        what: "a conversion takes the members from etcd's database, not from its v2 store",
-        checker: "carried_over",
-        membership: false,
-    },
-    Bug {
-        name: "converted-files-not-synced",
-        source: "F-36",
-        what: "a conversion replaces the member before the names of the new files are durable",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "peer-of-etcd-3.4-accepted",
-        source: "found with etcd 3.4",
-        what: "an etcd 3.4 gets entries that it does not know",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "entries-read-more-strictly-than-etcd",
-        source: "found with etcd 3.7",
-        what: "an entry that etcd applies and prost refuses stops the member",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "v2-entries-sent-to-etcd",
-        source: "found with etcd 3.7",
-        what: "an etcd without the v2 API gets entries about v2 keys",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "v2-write-refused-without-quorum",
-        source: "F-54",
-        what: "a member refuses a write of a v2 key by its own state, which may be old",
-        checker: "v2",
-        membership: false,
-    },
-    Bug {
-        name: "archive-piece-taken-as-written",
-        source: "folklore",
-        what: "a piece whose upload has failed counts as archived",
-        checker: "archive_claims",
-        membership: false,
-    },
-    Bug {
-        name: "archive-snapshot-named-too-early",
-        source: "folklore",
-        what: "a snapshot is named after the archive's last entry, although it has later ones",
-        checker: "archive",
-        membership: false,
-    },
-    Bug {
-        name: "archive-keeps-pieces-of-the-newest-snapshot-only",
-        source: "folklore",
-        what: "the retention removes the pieces that older snapshots need",
-        checker: "archive",
-        membership: false,
-    },
-    Bug {
-        name: "archive-replays-only-changes-of-keys",
-        source: "folklore",
-        what: "a restore leaves out the compactions, because they make no revision",
-        checker: "archive",
-        membership: false,
-    },
-    Bug {
-        name: "archive-joined-by-index-alone",
-        source: "folklore",
-        what: "a forced cluster continues the series of the old one, because ids and indexes match",
-        checker: "archive",
-        membership: false,
-    },
-    Bug {
-        name: "archive-listing-ends-at-an-empty-page",
-        source: "folklore",
-        what: "a listing ends at a page without names, although it has a token",
-        checker: "archive_claims",
-        membership: false,
-    },
-    Bug {
-        name: "archive-parts-never-checked",
-        source: "folklore",
-        what: "a writer takes a snapshot for complete because its manifest is listed",
-        checker: "archive_claims",
-        membership: false,
-    },
-    Bug {
-        name: "archive-pieces-never-checked",
-        source: "folklore",
-        what: "a writer does not notice that the store has lost a piece that it once had",
-        checker: "archive_claims",
-        membership: false,
-    },
-    Bug {
-        name: "archive-gaps-unnamed",
-        source: "folklore",
-        what: "the tools do not name the states between two stretches of an archive",
-        checker: "archive_claims",
-        membership: false,
-    },
-    Bug {
-        name: "archive-name-drawn-anew",
-        source: "folklore",
-        what: "after a failed call a member begins a series under another name, and leaves the first one empty",
-        checker: "archive",
-        membership: false,
-    },
-    Bug {
-        name: "removed-files-unnoticed",
-        source: "folklore",
-        what: "a member goes on after its data directory was removed",
-        checker: EXPECT,
-        membership: false,
-    },
-    Bug {
-        name: "damage-waits-for-a-client",
-        source: "found here: on real processes",
-        what: "a member reads damage in the background, and goes on as if it were sound",
-        checker: "member_health",
-        membership: false,
-    },
-    Bug {
-        name: "empty-member-keeps-its-id",
-        source: "F-14",
-        what: "a member whose volume is empty is admitted under its old id",
-        checker: "raft_safety",
-        membership: false,
-    },
-    Bug {
-        name: "second-cluster-founded",
-        source: "etcd issue 2780",
-        what: "a member with an empty volume founds a cluster if the others do not answer",
-        checker: "raft_safety",
-        membership: false,
-    },
-    Bug {
-        name: "replaced-without-a-proof",
-        source: "Quorate 0.3.0",
-        what: "a member gives up its files for any majority that has its cluster's flags",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "peers-known-by-their-ids-alone",
-        source: "Quorate 0.3.0",
-        what: "members of two histories accept each other, because their cluster ids are equal",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "clone-taken-for-its-original",
-        source: "Quorate 0.3.0",
-        what: "a copy of a volume starts at other URLs, and talks to the cluster of its original",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "restores-told-by-their-revision",
-        source: "found here: in review",
-        what: "members that were restored from different snapshots of one revision form a cluster",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "ready-before-authentication",
-        source: "Quorate 0.3.0",
-        what: "a new cluster serves before its users exist",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "outdated-desired-state-followed",
-        source: "folklore",
-        what: "a member whose list is outdated removes one that has just joined",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "stops-although-the-quorum-needs-it",
-        source: "folklore",
-        what: "surplus members stop before they are removed",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "continued-at-each-lost-quorum",
-        source: "folklore",
-        what: "a token of continueFrom is never used up",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "old-majority-returns-beside-its-successor",
-        source: "Quorate 0.3.0",
-        what: "members that were given up return, and form a second cluster",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "bootstrap-beside-an-archive",
-        source: "Quorate 0.3.0",
-        what: "empty volumes bootstrap a cluster although the archive has data",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "archive-pruned-without-a-proof",
-        source: "Quorate 0.3.0",
-        what: "the retention removes the series of another history with the same cluster id",
-        checker: LAST_COPY,
-        membership: false,
-    },
-    Bug {
-        name: "prefix-window-freed-before-the-count",
-        source: "folklore",
-        what: "a member forgets the writes to a limited prefix that it has admitted and not counted yet",
-        checker: "prefix_limits",
-        membership: false,
-    },
-    Bug {
-        name: "healed-from-a-damaged-peer",
-        source: "folklore",
-        what: "a member gives its state for a repair although no majority has the same",
-        checker: EXAM,
-        membership: false,
-    },
-];
+pub const ALL: &[Bug] = bugs! {
+    "reactor-reads-the-file", service::BYSTANDER, "found here: on real processes":
+        "a list, a comparison or a previous value is read from the file on the reactor, which holds up all other calls";
+    "stalled-commits-admit-all-writes", service::OVERLOAD, "found here: on real processes":
+        "while syncs stall under overload, the member looks idle and lets all waiting writes into the log";
+    "watch-reads-on-its-reactor", service::BYSTANDER, "found here: on real processes":
+        "a watch from an old revision reads the file on its reactor";
+    "full-minority-raises-the-alarm", service::BYSTANDER, "found here: on real processes":
+        "a follower or a learner with a full volume raises NOSPACE, although the others have room";
+    "learner-stays-aside-when-promoted", EXPECT, "found here: on real processes":
+        "a learner with a full volume stays aside although it was promoted, and the others have no leader without it";
+    "compaction-reckons-with-no-bytes", service::SPACE, "found here: on real processes":
+        "a compaction writes living neighbours anew without looking whether there is room";
+    "erased-value-stays-in-the-log", service::ERASED, "found here: on real processes":
+        "a deleted secret is compacted and defragmented, and the log's files still have it";
+    "hand-over-forgets-lease-times", service::LEASE_TIMES, "found here: on real processes":
+        "each hand-over gives all leases their whole time again";
+    "hand-overs-without-a-pause", service::HAND_OVERS, "found here: on real processes":
+        "leaders hand over as often as their disks take turns at being slow";
+    "late-answer-to-a-read-dropped", service::BYSTANDER, "found here: on real processes":
+        "the answer to a read index is dropped if the question was repeated meanwhile";
+    "apply-queue-without-a-limit", service::MEMORY, "found here: on real processes":
+        "a member whose database hangs takes entries without a limit";
+    "leader-stays-without-applying", service::BYSTANDER, "found here: on real processes":
+        "a leader whose database hangs stays, and tells no lease's time";
+    "hand-over-to-an-equally-slow-peer", service::HAND_OVERS, "found here: on real processes":
+        "a leader that applies late hands over, although all members do";
+    "streams-stay-at-a-stale-member", service::STREAMS, "found here: on real processes":
+        "a member that has stepped aside or is far behind keeps its watches open and silent";
+    "streams-wait-for-a-hanging-read", service::STREAMS, "found here: by a service run":
+        "watches stay open and silent while a read for them hangs, because their member still applies in memory";
+    "fastest-member-sets-the-rate", service::BYSTANDER, "found here: by a service run":
+        "under overload a somewhat slower voter falls ever further behind, and its clients wait long after the load";
+    "lease-known-by-its-id", service::LEASE_TIMES, "found here: on real processes":
+        "after a hand-over a lease gets the remaining time of an earlier lease with its id";
+    "expiry-strikes-the-next-lease", service::LEASE_TIMES, "found here: by reading":
+        "the revocation of a lease that has ended enters the log behind a new grant of its id";
+    "renewals-passed-on-one-by-one", service::BYSTANDER, "found here: on real processes":
+        "a follower needs a request to its leader for each renewal";
+    "renewals-end-at-a-lagging-follower", service::LEASE_TIMES, "found here: in review":
+        "a follower that applies late ends its keep-alive streams, although it could pass them on";
+    "writes-of-all-callers-in-one-line", service::OVERLOAD, "found here: in review":
+        "the writes of a quiet client wait behind the flood of another one";
+    "fresh-work-passes-a-quiet-caller", service::OVERLOAD, "found here: by the simulator":
+        "a call that seems late is passed over for ever by the fresh calls of a flood";
+    "writes-enter-the-log-at-any-lag", service::OVERLOAD, "found here: by reading":
+        "an overloaded member fills its log with writes whose callers give up";
+    "oldest-write-always-goes-first", service::OVERLOAD, "found here: by reading":
+        "an overloaded member admits each call without a deadline just before its caller gives up";
+    "ack-before-fsync", "durable_acks", "Raft thesis 3.8":
+        "the log is written but not synced before clients are answered";
+    "failed-fsync-ignored", EXPECT, "F-50":
+        "a sync that failed counts as done";
+    "names-in-the-log-not-synced", "member_health", "F-36":
+        "a new segment's name is taken as durable without a sync of its directory";
+    "names-at-founding-not-synced", "durable_acks", "found here: seed 1":
+        "the names of a new member's directories are not made durable";
+    "received-snapshot-not-synced", "member_health", "F-36", with membership:
+        "the database built from a received snapshot is taken over without having been synced";
+    "entries-of-a-snapshot-applied-twice", "equal_hashes", "etcd `RecoverSnapshotBackend`", with membership:
+        "a received database that is ahead of its message gets the index of the message";
+    "row-of-a-bumped-revision-dropped", "equal_hashes", "etcdutl `--bump-revision`", with membership:
+        "the row of a revision that a restore has made up is not taken over from a snapshot";
+    "commit-of-a-snapshot-before-its-mark", "member_health", "found here: seed 292", with membership:
+        "the commit index of a snapshot is written to the log before its snapshot record";
+    "replaced-entries-written-too", NO_PANIC, "found here: seed 98":
+        "entries that a new leader replaced while they waited for the disk are written together with their successors";
+    "vote-not-written", "raft_safety", "Raft thesis 3.4":
+        "the vote is not written, so that a restarted member votes twice in a term";
+    "own-disk-counted-before-its-sync", "durable_acks", "F-32":
+        "the leader counts its own entry towards the quorum when it is queued, not when it is durable";
+    "follower-answers-before-its-disk", "raft_safety", "Raft thesis 3.8":
+        "a follower confirms entries, and gives its vote, before they are durable";
+    "log-marked-past-the-database", "member_health", "F-36", with membership:
+        "the log is released up to the applied index instead of the database's durable index";
+    "applied-index-behind-the-rows", "equal_hashes", "F-31":
+        "the applied index that is stored with the rows is one too low, so that a restart applies an entry again";
+    "read-contexts-begin-anew", "raft_safety", "F-20":
+        "questions for a read index are numbered from one in each run, so that a late answer to the last run fits one of this";
+    "any-refusal-is-a-removal", EXPECT, "F-13":
+        "a peer that refuses a message is taken to say that this member was removed";
+    "read-without-quorum", "linearizable", "Raft thesis 6.4, F-54":
+        "a member that believes that it leads confirms reads without asking a quorum";
+    "read-before-applied", "linearizable", "Raft thesis 6.4":
+        "a confirmed read does not wait until the member has applied up to its index";
+    "read-before-own-term", "linearizable", "F-21":
+        "a leader confirms reads before it has committed an entry of its own term";
+    "read-context-used-again", "linearizable", "F-20":
+        "every question for a read index has the same name, so that a late answer to an old one confirms a new one";
+    "late-reader-joins-the-round", "linearizable", "Raft thesis 6.4":
+        "readers that came while a question was under way take its answer, too";
+    "forwarded-twice", "linearizable", "F-23":
+        "a write that a follower passes on is proposed twice";
+    "compaction-drops-what-is-visible", "linearizable", "F-44":
+        "compaction drops the row that a read at its revision still sees";
+    "unwatched-compaction-skipped", "linearizable", "F-45":
+        "a compaction is skipped by members where no client waits for its answer";
+    "old-read-sees-the-next-revision", "linearizable", "folklore":
+        "a read at a revision sees what the next one wrote";
+    "limited-range-counts-what-it-returns", "linearizable", "folklore":
+        "the count of a limited range is that of the keys returned";
+    "removed-member-forgotten", EXPECT, "F-13", with membership:
+        "the ids of removed members are not kept";
+    "no-snapshot-to-give-after-a-start", "liveness", "found here: seed 1 --membership", with membership:
+        "a member that has just started sends no snapshot before its next flush";
+    "change-told-before-commit-is-durable", EXPECT, "found here: seed 294", with membership:
+        "a leader tells that a change of members is committed before its own disk knows it";
+    "leaves-before-the-commit-is-kept", EXPECT, "found here: seed 1864", with membership:
+        "a leader leaves the cluster before another member has durably recorded that its removal is committed";
+    "disk-alarm-not-carried-over", EXPECT, "found here: seed 1283":
+        "a member that is converted or copied forgets that its NOSPACE alarm is for its disk";
+    "alarm-for-the-disk-forgotten", EXPECT, "found here: seed 5", with membership:
+        "a member forgets that it asked for the NOSPACE alarm before that has taken effect";
+    "alarm-of-a-removed-member-stays", EXPECT, "found here: seed 344", with membership:
+        "the NOSPACE alarm of a member that was removed is never cleared";
+    "defragmented-before-room-is-back", EXPECT, "found here: seed 1033":
+        "a database is defragmented again before the previous defragmentation has freed its old file";
+    "defragmented-file-not-synced", "member_health", "folklore":
+        "the defragmented database takes the other's place before it is on the disk";
+    "imported-base-misses-a-follower", "member_health", "folklore":
+        "the receiver of a packed snapshot counts too few rows that need a dictionary";
+    "base-deleted-before-its-last-row", "member_health", "folklore":
+        "a compaction deletes the dictionary of a compressed row that stays";
+    "repacking-drops-a-neighbour", "member_health", "folklore":
+        "a compaction that writes the neighbours of its rows anew forgets the last one";
+    "carrying-over-drops-a-row", "member_health", "folklore":
+        "the last row of a slice is not carried over to format 4";
+    "reused-page-given-back", "member_health", "folklore":
+        "a page that was free, and has been used again, becomes a hole in the file";
+    "defragmentation-forgets-leases", "leases", "folklore":
+        "the defragmented database has no leases";
+    "forced-start-drops-committed-entries", "raft_safety", "folklore":
+        "a forced start keeps only what the database has, and discards the committed entries after it";
+    "forced-in-memory-only", EXPECT, "F-01", with membership:
+        "--force-new-cluster removes the others in memory, and the log knows nothing of it";
+    "forced-by-the-commit-index-alone", EXPECT, "F-02", with membership:
+        "--force-new-cluster cuts the log at the commit index on disk, although the database holds more";
+    "forced-without-the-learners", EXPECT, "F-03", with membership:
+        "--force-new-cluster removes voters only";
+    "removal-believed", EXPECT, "F-04", with membership:
+        "a member that has a leader believes a peer which says that it was removed";
+    "backup-keeps-the-cluster-id", EXPECT, "F-05", with membership:
+        "the cluster that starts from a backup has the id of the old cluster";
+    "founder-counts-itself-only", EXPECT, "F-10":
+        "a founder counts the members that it has seen: itself";
+    "advertised-urls-unchecked", EXPECT, "F-12":
+        "a founder starts although its advertised peer URL is not the one in the list of members";
+    "empty-directory-taken-back", EXPECT, "F-14":
+        "a member whose directory is empty comes back under its old id";
+    "quorum-before-the-addition", EXPECT, "F-15", with membership:
+        "whether a voter may be added is judged by the quorum before it";
+    "pre-vote-despite-a-leader", EXPECT, "F-18":
+        "a member grants a pre-vote although it hears a leader";
+    "term-raised-without-asking", EXPECT, "F-19":
+        "a candidate raises its term before it has asked whether it could win";
+    "another-time-counts-as-ill", EXPECT, "F-25":
+        "a peer with another time of day counts as not connected";
+    "applied-index-ahead-of-the-rows", "durable_acks", "F-31":
+        "the applied index that is stored with the rows is one too high, so that a restart leaves an entry out";
+    "revision-of-the-surviving-rows", EXPECT, "F-34":
+        "after a start the revision is that of the newest row";
+    "any-damage-is-a-torn-tail", EXPECT, "F-35":
+        "a damaged record is taken for the end of the log";
+    "member-behind-is-not-compared", EXPECT, "F-06":
+        "a member that has not reached the revision of a corruption check is left out";
+    "restore-keeps-the-old-revision", EXPECT, "F-07":
+        "a restore does not raise the revision";
+    "history-before-a-bump-stays", EXPECT, "F-07":
+        "a restore raises the revision, and does not mark the older ones as compacted";
+    "restored-log-looks-complete", EXPECT, "F-08":
+        "the log of a restored member has no snapshot record, so new members get only that log";
+    "database-without-a-log-is-replaced", EXPECT, "F-09":
+        "a member whose log is missing discards its database, and founds a new cluster";
+    "cluster-id-checked-on-streams-only", EXPECT, "F-11":
+        "a single message of another cluster reaches Raft";
+    "update-replaces-the-record", EXPECT, "F-16":
+        "a learner whose peer URLs are changed is listed as a voter";
+    "learner-promoted-unseen", EXPECT, "F-17":
+        "a learner is promoted whatever the leader knows of its progress";
+    "stream-outlives-the-leader", EXPECT, "F-22":
+        "a stream that requires a leader stays open on a member that has none";
+    "second-snapshot-removes-the-first", "member_health", "F-24":
+        "a snapshot that arrives removes the files of one that is not installed yet";
+    "defragmentation-flushes-without-the-index", "equal_states", "F-33":
+        "during a defragmentation, rows are written without the applied index";
+    "defragmentation-ignores-the-snapshot", "member_health", "F-37":
+        "a copy of the old database takes the place of the one from a snapshot";
+    "compaction-waits-beyond-a-snapshot", EXPECT, "found here":
+        "a physical compaction is never answered if a snapshot brings its result";
+    "index-stored-only-with-rows", "member_health", "F-38":
+        "the applied index counts as durable, but is written only together with rows";
+    "missing-hash-counts-as-equal", EXPECT, "F-39":
+        "a member whose hash could not be fetched counts as equal";
+    "leader-is-always-right", EXPECT, "F-39":
+        "the members that differ from the leader are called corrupt, even if they are the majority";
+    "future-watch-begins-after-a-snapshot", "watch", "F-41":
+        "after a snapshot, a watch on a future revision begins at the next one";
+    "slow-watcher-skips-what-was-compacted", "watch", "F-43":
+        "a watcher whose next revision is compacted goes on at the current one";
+    "compaction-drops-its-own-deletion", EXPECT, "F-44":
+        "a compaction at the revision of a deletion removes that deletion";
+    "unwatched-reads-skipped", "equal_states", "F-45":
+        "the reads of a transaction are skipped by members where no client waits for its answer";
+    "disarmed-without-room", EXPECT, "etcd op-guide/maintenance.md":
+        "`reclaim` disarms the alarm although a member is still full";
+    "entry-refused-by-own-size", "equal_states", "F-49":
+        "a member refuses an entry because of its own size, not because of the alarm";
+    "defragmentation-blocks-requests", EXPECT, "F-50":
+        "no entry is applied during a defragmentation";
+    "revocations-share-the-limit", EXPECT, "F-51":
+        "a busy member refuses the revocation of an expired lease like any other proposal";
+    "promotion-reaches-only-raft", EXPECT, "F-52":
+        "a promotion changes Raft's configuration, and not the list of members";
+    "rule-follows-the-program", "equal_states", "F-53":
+        "members of a newer release refuse the leader's revocations for lack of a user";
+    "watcher-goes-back-after-a-snapshot", "watch", "F-40", with membership:
+        "the position of a synced watcher is not recorded, so after a snapshot it starts again at its first revision";
+    "lease-revoked-by-a-stale-leader", "leases", "F-27":
+        "a deposed leader goes on counting leases, and asks no quorum before it revokes";
+    "leases-counted-by-the-wall-clock", "leases", "F-26":
+        "the leader counts leases by the time of day";
+    "checkpoint-outlives-a-renewal", "leases", "F-28":
+        "a renewal leaves the lease's checkpoint in the log";
+    "any-checkpoint-is-the-one-taken-back", "leases", "found here: seed 9433":
+        "a renewal misses a checkpoint that was written right after the previous one was cleared";
+    "dead-lease-renewed", "leases", "F-29":
+        "a lease that has ended, and whose revocation is on its way, is renewed with success";
+    "lock-given-at-once", "locks", "folklore":
+        "a lock is given to a waiting client before its turn";
+    "lock-given-to-who-lost-its-lease", "locks", "F-30":
+        "a lock is given to the next client, even if its lease has ended while it waited";
+    "campaign-won-at-once", "elections", "folklore":
+        "a candidate wins a campaign before its turn";
+    "leader-told-from-an-old-state", "elections", "folklore":
+        "a member names an election's leader from its own state, which may be stale";
+    "observer-begins-one-late", "elections", "folklore":
+        "an observer that has read the leader's value misses the next revision";
+    "alarms-forgotten-at-restart", "alarms", "folklore":
+        "a member that starts again knows nothing of the alarms in its database";
+    "leader-stays-without-a-majority", EXPECT, "Raft thesis 6.2":
+        "a leader that hears from no majority does not step down";
+    "leader-keeps-a-slow-disk", ELECTIONS, "etcd issue 15247":
+        "a leader whose disk is much slower than the others' keeps the leadership";
+    "dead-leader-waited-for", OUTAGE, "etcd":
+        "followers wait for a leader whose port refuses them";
+    "gaps-forgotten", ELECTIONS, "folklore":
+        "a leader that often pauses is doubted as early as a steady one";
+    "doubter-skips-the-pre-vote", ELECTIONS, "F-18":
+        "one follower that doubts the leader can depose it";
+    "calls-refused-in-a-fast-failover", APPLIED_ONCE, "found here: on real processes":
+        "a call that requires a leader is refused in the moment between a dead leader and its successor";
+    "forwarded-for-any-term", APPLIED_ONCE, "F-23":
+        "a write is repeated although the old leader can still pass it on";
+    "write-in-a-snapshot-counts-as-lost", EXPECT, "F-23":
+        "a write is repeated because a snapshot has skipped its entry";
+    "joiner-waits-for-itself", EXPECT, "etcd":
+        "a second voter waits for an answer that needs its own vote";
+    "leader-keeps-a-hanging-disk", EXPECT, "etcd issue 15247":
+        "a leader whose disk hangs keeps the leadership";
+    "quota-refuses-without-an-alarm", EXPECT, "etcd `quotaAlarmer`":
+        "a write beyond the quota is refused, but no alarm tells the operator";
+    "no-space-stops-nobody", "alarms", "folklore":
+        "writes are applied although the NOSPACE alarm stands";
+    "defragmentation-frees-nothing", "liveness", "folklore":
+        "the defragmented database counts towards the quota like the one before";
+    "one-revision-less-is-kept", "auto_compaction", "folklore":
+        "automatic compaction keeps one revision less than it should";
+    "newest-note-is-compacted", "auto_compaction", "folklore":
+        "automatic compaction goes up to the current revision, not to that of a period ago";
+    "new-leader-counts-what-may-be-left", "leases", "F-28":
+        "a new leader gives leases half of their time, because some of it must be over";
+    "progress-ahead-of-the-events", "watch", "F-42":
+        "progress is told to watchers that have not caught up";
+    "catching-up-skips-a-revision", "watch", "F-43":
+        "a watcher that has caught up misses the next revision";
+    "previous-value-is-the-new-one", "watch", "folklore":
+        "the previous value of an event is read at the event's own revision";
+    "vote-not-synced", "raft_safety", "Raft thesis 3.8":
+        "a vote without entries is written and not synced, so that a power failure takes it back";
+    "reading-transaction-asks-nobody", "linearizable", "Raft thesis 6.4":
+        "a transaction that only reads is answered from what the member holds, however far behind it is";
+    "request-ids-without-the-member", "linearizable", "folklore":
+        "members that were started in the same moment give their requests the same ids, so a client gets the outcome of another request";
+    "lease-renewed-without-quorum", "leases", "F-27":
+        "a deposed leader renews leases that its successor lets expire";
+    "turn-after-one-deletion", "locks", "folklore":
+        "a client takes a lock when its predecessor in the queue leaves, although others are still ahead";
+    "streams-end-for-a-loss-before-them", "liveness", "found beside etcd":
+        "a stream that wants a leader is ended because there had been none for too long before it began";
+    "lead-moved-when-asked", "operators", "folklore":
+        "MoveLeader is answered before the new leader leads";
+    "last-leader-told-while-there-is-none", "operators", "folklore":
+        "a member that knows no leader of its term tells of the last one that it knew";
+    "members-listed-from-an-old-state", "members", "folklore", with membership:
+        "a linearizable list of the members is what the member holds, however far behind it is";
+    "update-keeps-the-first-url", "members", "folklore", with membership:
+        "only the first peer URL of a member is kept";
+    "silent-members-have-no-version", "versions", "folklore":
+        "the cluster's version is the lowest of those members that answer";
+    "first-url-tried-for-ever", "liveness", "folklore", with membership:
+        "a member with two peer URLs is only called at the first one";
+    "downgrade-over-any-version", "operators", "folklore":
+        "a cluster may go down by more than one version at once";
+    "event-lost-between-fragments", "watch", "folklore":
+        "where a large answer to a watcher is cut, an event is left out";
+    "long-delete-ends-with-its-first-slice", "linearizable", "folklore":
+        "a delete of more keys than one slice of work takes leaves the rest";
+    "imported-leases-end-with-the-first-batch", "equal_states", "folklore", with membership:
+        "of the leases in a snapshot only those arrive that one transaction takes";
+    "compaction-hash-of-its-last-slice", "equal_states", "folklore":
+        "a compaction's hash, by which members find out that they differ, is that of the last slice of rows";
+    "snapshot-without-the-removed-members", "equal_states", "folklore", with membership:
+        "a member that gets a snapshot does not learn which members were removed";
+    "checkpoint-not-written", "equal_states", "folklore":
+        "the checkpoint of a lease is lost at a restart";
+    "moved-key-stays-on-its-old-lease", "equal_states", "folklore":
+        "a key that is put with another lease still goes when the old one ends";
+    "answered-call-is-reset", "connections", "clients made with tonic":
+        "a call that was answered before its request had ended is reset, and enough of them end their connection";
+    "given-up-calls-end-their-connection", "connections", "clients that watch and have no patience":
+        "some calls that were given up before the server has seen them end their connection";
+    "busy-connection-is-read-to-its-end", "turns", "1,000 clients on 100 connections":
+        "the server reads a busy connection without a pause, and all other connections wait";
+    "rights-not-rebuilt-after-a-start", "rights", "F-47", with membership:
+        "what members derive from users and roles stays empty after a start or a snapshot, until the next change of users";
+    "auth-revision-counted-twice", "equal_states", "F-46":
+        "a member that starts again counts the last change of users once more";
+    "old-auth-revision-accepted", "rights", "F-46":
+        "a write is applied although users or roles have changed since it was proposed";
+    "rights-checked-only-on-arrival", "rights", "F-46":
+        "the rights to a write are checked where it arrives, and not when it is applied";
+    "open-range-checked-as-one-key", "rights", "F-48":
+        "the right to one key is enough for a range from that key to the end of all keys";
+    "nested-transactions-unchecked", "rights", "F-48":
+        "operations inside nested transactions need no right";
+    "previous-value-without-the-right-to-read", "rights", "F-48":
+        "a write returns the previous value without the right to read it";
+    "lease-revoked-without-rights-on-its-keys", "rights", "F-48":
+        "a lease is revoked, and its keys are deleted, without the right to write them";
+    "watch-outlives-its-right", "rights", "F-48":
+        "a watch goes on after its user has lost the right to its keys";
+    "compares-unchecked", "rights", "folklore":
+        "a transaction compares keys without the right to read them";
+    "rights-of-a-deleted-role-stay", "rights", "folklore":
+        "users keep the rights of a role that was deleted";
+    "token-outlives-its-user", "rights", "folklore":
+        "the token of a deleted user works for the next user with the same name";
+    "token-outlives-a-snapshot", EXPECT, "found here: seed 1441":
+        "a token that ended in an entry is still accepted by a member that got a snapshot instead of the entry";
+    "watch-rights-from-before-the-login", EXPECT, "found here: seed 756":
+        "a watch is checked by the rights from before the member has applied the login of its user";
+    "token-outlives-its-password", "rights", "folklore":
+        "a token works after the password of its user was changed";
+    "keys-attached-to-any-lease", "rights", "GHSA-x35m-3gp4-4fh5":
+        "a key is attached to a lease without the right to write the keys that the lease has";
+    "names-of-lease-keys-unchecked", "rights", "GHSA-3p4g-rcw5-8298":
+        "the keys of a lease are shown to users who may not read them";
+    "administration-by-any-user", "rights", "GHSA-q8m4-xhhv-38mg":
+        "every user may do what only administrators may: compact, defragment, hash, change members";
+    "passwords-in-proposals", "secrets", "GHSA-528j-9r78-wffx":
+        "the password of a new user is written to the log of all members";
+    "tokens-easily-guessed", "secrets", "etcd's warning about simple tokens":
+        "only one letter of a simple token is random";
+    "v2-quorum-read-without-quorum", "v2", "F-54":
+        "a quorum read of a v2 key is answered from the member's own state";
+    "v2-clock-ignores-a-new-leader", "v2", "found here: seed 45":
+        "a member keeps its time of v2 keys although a new leader tells an earlier one";
+    "v2-clock-misses-a-standstill", "v2", "found here: seed 45":
+        "a member that catches up does not notice that the time of v2 keys has stood still";
+    "v2-write-timed-by-an-old-entry", "v2", "found here: seed 35 of a scenario":
+        "a member computes when a v2 key expires before the new leader has told the time";
+    "certificates-read-for-each-handshake", EXPECT, "found here: seed 457 with membership changes":
+        "each handshake queues its own read of the certificate files, which runs also after it has timed out";
+    "snapshot-overtakes-a-membership-change", "equal_states", "found here: seed 1760 with membership changes":
+        "Raft takes a snapshot's configuration while an older membership change still waits to be applied";
+    "pages-of-an-old-read-stay", AUDIT, "found here: seed 743 with membership changes":
+        "pages that a long read has kept are not given back unless a compaction frees others";
+    "v2-time-by-the-wall-clock", "v2", "F-55":
+        "the time by which v2 keys expire is that of the wall clock";
+    "connections-take-all-descriptors", EXAM, "found with real clients":
+        "idle connections leave no descriptor for the log";
+    "slow-reader-keeps-its-memory", EXAM, "found with real clients":
+        "a client that stops reading keeps the memory that others wait for";
+    "answer-reserves-its-whole-size", EXAM, "found here: on real processes":
+        "a list takes memory for all its rows, so other lists wait for its slow client";
+    "answer-outlives-its-rows", EXAM, "found here: in review":
+        "an answer that is being sent goes on with a state in which its rows are compacted";
+    "memory-given-in-order", EXAM, "found here: in review":
+        "a large put waits for memory behind all puts of a flood";
+    "bursts-enter-the-log-whole", EXAM, "found here: in review":
+        "hundreds of slow transactions are in the log before the write queue opens";
+    "heartbeats-count-as-commits", EXAM, "found here: in review":
+        "a follower that gets only heartbeats takes itself for current, and its watches stay silent";
+    "calls-held-at-a-cut-off-member", EXAM, "found here: in review":
+        "a member that restarts in a partition keeps its clients waiting for ever";
+    "no-share-for-modest-answers", EXAM, "found here: on real processes":
+        "a get of 100 kB waits for memory behind large lists";
+    "large-answers-all-at-once", EXAM, "found here: on real processes":
+        "all lists are read at the same time, so each is too slow for its client";
+    "slow-reader-keeps-its-turn", EXAM, "found here: in review":
+        "clients that do not read keep the turns for which other lists wait";
+    "work-begun-too-late", EXAM, "found here: on real processes":
+        "a list gets its turn just before its client gives up";
+    "small-work-waits-behind-large", EXAM, "found here: on real processes":
+        "a short list waits behind all long ones";
+    "one-caller-fills-the-queue", EXAM, "found here: in review":
+        "the many lists of one client all go before the one list of another";
+    "hub-reads-all-previous-values", EXAM, "found here: on real processes":
+        "all watchers of a hub wait for the previous values that one of them wants";
+    "memory-reserved-for-announced-bytes", EXAM, "found with real clients":
+        "a request takes memory for bytes that never come";
+    "bodies-without-a-deadline", EXAM, "found with real clients":
+        "a request that stops halfway is waited for without end";
+    "watch-answer-above-the-receive-limit", EXAM, "found with real clients":
+        "a watcher that is behind gets a larger message than clients take";
+    "stopped-waiter-told-unknown", EXAM, "found with real clients":
+        "a waiter whose member stops gets a code after which clients give up";
+    "top-forgets-replaced-rows", EXAM, "Space-Saving keeps no counts of what it replaces":
+        "the counts of a row that makes room for another one are lost";
+    "v2-slow-watcher-misses-events", "v2", "F-56":
+        "a v2 watcher that reads too slowly misses events, and its stream goes on";
+    "v2-swap-without-comparison", "v2", "folklore":
+        "a compare-and-swap does not compare";
+    "v2-directory-deleted-without-content", "v2", "folklore":
+        "the keys in a v2 directory outlive it";
+    "v2-history-not-written", "equal_states", "F-56":
+        "the last events of v2 keys are lost with the process";
+    "snapshot-without-v2-keys", "equal_states", "folklore", with membership:
+        "a snapshot for another member has no v2 keys";
+    "members-taken-from-the-bucket", "carried_over", "etcd issue 19557":
+        "a conversion takes the members from etcd's database, not from its v2 store";
+    "converted-files-not-synced", "member_health", "F-36":
+        "a conversion replaces the member before the names of the new files are durable";
+    "peer-of-etcd-3.4-accepted", "member_health", "found with etcd 3.4":
+        "an etcd 3.4 gets entries that it does not know";
+    "entries-read-more-strictly-than-etcd", "member_health", "found with etcd 3.7":
+        "an entry that etcd applies and prost refuses stops the member";
+    "v2-entries-sent-to-etcd", "member_health", "found with etcd 3.7":
+        "an etcd without the v2 API gets entries about v2 keys";
+    "v2-write-refused-without-quorum", "v2", "F-54":
+        "a member refuses a write of a v2 key by its own state, which may be old";
+    "archive-piece-taken-as-written", "archive_claims", "folklore":
+        "a piece whose upload has failed counts as archived";
+    "archive-snapshot-named-too-early", "archive", "folklore":
+        "a snapshot is named after the archive's last entry, although it has later ones";
+    "archive-keeps-pieces-of-the-newest-snapshot-only", "archive", "folklore":
+        "the retention removes the pieces that older snapshots need";
+    "archive-replays-only-changes-of-keys", "archive", "folklore":
+        "a restore leaves out the compactions, because they make no revision";
+    "archive-joined-by-index-alone", "archive", "folklore":
+        "a forced cluster continues the series of the old one, because ids and indexes match";
+    "archive-listing-ends-at-an-empty-page", "archive_claims", "folklore":
+        "a listing ends at a page without names, although it has a token";
+    "archive-parts-never-checked", "archive_claims", "folklore":
+        "a writer takes a snapshot for complete because its manifest is listed";
+    "archive-pieces-never-checked", "archive_claims", "folklore":
+        "a writer does not notice that the store has lost a piece that it once had";
+    "archive-gaps-unnamed", "archive_claims", "folklore":
+        "the tools do not name the states between two stretches of an archive";
+    "archive-name-drawn-anew", "archive", "folklore":
+        "after a failed call a member begins a series under another name, and leaves the first one empty";
+    "removed-files-unnoticed", EXPECT, "folklore":
+        "a member goes on after its data directory was removed";
+    "damage-waits-for-a-client", "member_health", "found here: on real processes":
+        "a member reads damage in the background, and goes on as if it were sound";
+    "empty-member-keeps-its-id", "raft_safety", "F-14":
+        "a member whose volume is empty is admitted under its old id";
+    "second-cluster-founded", "raft_safety", "etcd issue 2780":
+        "a member with an empty volume founds a cluster if the others do not answer";
+    "replaced-without-a-proof", LAST_COPY, "Quorate 0.3.0":
+        "a member gives up its files for any majority that has its cluster's flags";
+    "peers-known-by-their-ids-alone", LAST_COPY, "Quorate 0.3.0":
+        "members of two histories accept each other, because their cluster ids are equal";
+    "clone-taken-for-its-original", LAST_COPY, "Quorate 0.3.0":
+        "a copy of a volume starts at other URLs, and talks to the cluster of its original";
+    "restores-told-by-their-revision", LAST_COPY, "found here: in review":
+        "members that were restored from different snapshots of one revision form a cluster";
+    "ready-before-authentication", LAST_COPY, "Quorate 0.3.0":
+        "a new cluster serves before its users exist";
+    "outdated-desired-state-followed", LAST_COPY, "folklore":
+        "a member whose list is outdated removes one that has just joined";
+    "stops-although-the-quorum-needs-it", LAST_COPY, "folklore":
+        "surplus members stop before they are removed";
+    "continued-at-each-lost-quorum", LAST_COPY, "folklore":
+        "a token of continueFrom is never used up";
+    "old-majority-returns-beside-its-successor", LAST_COPY, "Quorate 0.3.0":
+        "members that were given up return, and form a second cluster";
+    "bootstrap-beside-an-archive", LAST_COPY, "Quorate 0.3.0":
+        "empty volumes bootstrap a cluster although the archive has data";
+    "archive-pruned-without-a-proof", LAST_COPY, "Quorate 0.3.0":
+        "the retention removes the series of another history with the same cluster id";
+    "prefix-window-freed-before-the-count", "prefix_limits", "folklore":
+        "a member forgets the writes to a limited prefix that it has admitted and not counted yet";
+    "healed-from-a-damaged-peer", EXAM, "folklore":
+        "a member gives its state for a repair although no majority has the same";
+};
 
 /// The bug with this name.
 pub fn named(name: &str) -> Option<&'static Bug> {

@@ -5,12 +5,12 @@
 //!
 //! 1. [`run`] draws a plan from the seed and builds a [`world`]: clock, disks, network, machines.
 //! 2. It starts members and clients. Clients follow [`workloads`] while [`faults`] strike.
-//! 3. It repairs everything, and waits until the cluster serves every client.
+//! 3. It heals a quorum, which must serve. Then it repairs everything, and waits until the cluster serves every client.
 //! 4. Each of the [`checkers`] decides if the answers that clients got can be true. They replay the writes on a
 //!    [`model`] of the store, which is simple and slow.
 //!
-//! Before all this, a second cluster sits one of the [`exams`], without faults. Some seeds also play a [`service`] run,
-//! or a [`recovery`] run.
+//! Before all this, a second cluster sits one of the [`exams`], without faults. Some seeds also play a preset of the run,
+//! such as a [`service`] run or a [`recovery`] run.
 //!
 //! The modules form layers. The [`world`] uses no other part of the crate. Above it are [`actions`], which change the
 //! world, and [`timeline`], which records each step with its time. [`workloads`] and [`faults`] use these three.
@@ -34,7 +34,9 @@ pub mod faults;
 pub mod history;
 pub mod import;
 mod lists;
+mod log;
 pub mod model;
+mod preset;
 pub mod recorded;
 pub mod recovery;
 pub mod run;

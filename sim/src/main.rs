@@ -30,6 +30,7 @@ const COMMANDS: &[Entry] = &[
     (commands::run::command, commands::run::execute),
     (commands::soak::command, commands::soak::execute),
     (commands::merge::command, commands::merge::execute),
+    (commands::plans::command, commands::plans::execute),
     (commands::outages::command, commands::outages::execute),
     (commands::service::command, commands::service::execute),
     (commands::service::recovery_command, commands::service::execute_recovery),

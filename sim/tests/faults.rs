@@ -22,6 +22,7 @@ fn has_happened(fault: &str, report: &Report) -> bool {
         "membership" => told("is to join"),
         "versions" => told("--server-version="),
         "lost_data" => report.marks.contains_key("database_repaired") || report.marks.contains_key("old_self_removed"),
+        "marks" => told(" at the mark "),
         "tools" => told("done: "),
         other => panic!("this test does not know the effect of the fault {other}"),
     }
@@ -45,6 +46,7 @@ fn each_fault_alone_strikes_and_stays_within_its_budget() {
 }
 
 /// If the product cannot let the survivor of a lost majority go on, the run must fail instead of waiting for ever.
+/// So it must if the survivor keeps less than its disk proves committed.
 #[test]
 fn a_survivor_that_cannot_go_on_alone_is_reported() {
     let lost = Options { fault: Some("quorum_lost"), members: Some(3), ..Options::new(0) };
@@ -55,6 +57,10 @@ fn a_survivor_that_cannot_go_on_alone_is_reported() {
     assert!(!struck.is_empty(), "it did not strike within {SEEDS_MAX} seeds");
     let with_bug = |options: &Options| run(&Options { bug: Some("forced-in-memory-only"), ..options.clone() });
     let reports: Vec<_> = struck.iter().map(with_bug).collect();
+    let dropping =
+        |options: &Options| run(&Options { bug: Some("forced-start-drops-committed-entries"), ..options.clone() });
+    let is_noticed = |report: Report| report.violations.iter().any(|violation| violation.checker == "raft_safety");
+    assert!(struck.iter().map(dropping).any(is_noticed), "a survivor may discard committed entries");
     for report in reports {
         let complaint = report.violations.iter().find(|violation| violation.checker == "member_health");
         let what = complaint.unwrap_or_else(|| panic!("no checker reports that the survivor is not alone:\n{report}"));

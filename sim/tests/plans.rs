@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_sim::faults::{membership, quorum_lost};
-use quorate_sim::run::coverage::missing;
+use quorate_sim::run::coverage::{missing, of_plans};
 use quorate_sim::run::demands::{RUNS_FOR_ALL, RUNS_FOR_CRASHES, unmet};
 use quorate_sim::run::soak::Tally;
 use quorate_sim::run::{Options, Plan};
@@ -28,15 +27,18 @@ fn every_fault_and_workload_is_drawn_and_every_plan_crashes() {
     for seed in 0..100 {
         let plan = Plan::draw(&Options::new(seed));
         assert!(plan.faults.iter().any(|fault| ["kill", "crash_in_call"].contains(&fault.name())));
-        assert!(
-            plan.faults.iter().filter(|fault| [membership::NAME, quorum_lost::NAME].contains(&fault.name())).count()
-                < 2
-        );
         faults.extend(plan.faults.iter().map(|fault| fault.name()));
         clients.extend(plan.clients.iter().flatten().map(|workload| workload.name()));
     }
     assert_eq!(faults.len(), quorate_sim::faults::ALL.len());
     assert_eq!(clients.len(), quorate_sim::workloads::ALL.len());
+}
+
+#[test]
+fn each_feature_and_each_fault_meets_every_fault() {
+    for (name, counts) in of_plans(0..2000) {
+        assert!(!counts.contains(&0), "{name}: {counts:?}");
+    }
 }
 
 #[test]
@@ -63,10 +65,9 @@ fn a_sweep_in_which_little_happens_has_unmet_demands() {
     assert!(!all.iter().any(|what| what.contains("no call of")), "there was no run in full depth");
     tally.by_depth.insert(Depth::Full.name(), (1.0, 1.0));
     assert!(unmet(&tally).iter().any(|what| what == "no call of /etcdserverpb.Maintenance/Status was answered"));
-    tally.ruled_out = Options { membership: true, ..Options::new(0) }.ruled_out();
-    assert!(!unmet(&tally).iter().any(|what| what.contains("quorum_lost")), "it cannot come in such runs");
-    let demands_repairs = |all: &[String]| all.iter().any(|what| what.contains("mark database_repaired"));
-    assert!(demands_repairs(&all) && !demands_repairs(&unmet(&tally)), "no member loses data in such runs");
+    assert!(unmet(&tally).iter().any(|what| what == "no request has set etcdserverpb.PutRequest.ignore_lease"));
+    tally.marks.extend([("+leases: expiries", 1), ("-leases: expiries", 2)]);
+    assert!(unmet(&tally).iter().any(|what| what == "only 1 of 3 were judged by leases: expiries"));
     tally.runs = RUNS_FOR_CRASHES - 1;
     assert_eq!(unmet(&tally), Vec::<String>::new(), "too few runs to judge");
 }

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use quorate_sim::run::shrink::{is_fair, shrink};
 use quorate_sim::run::{Options, run};
 use quorate_sim::scenario::{Scenario, parse};
+use quorate_sim::world::cluster::Depth;
 
 #[test]
 fn a_failing_run_is_cut_down_to_a_short_scenario() {
     let bug = "own-disk-counted-before-its-sync";
     // These runs are short, so that there is less to cut away.
-    let short = |seed| Options { bug: Some(bug), seconds: 20, operations: 300, ..Options::new(seed) };
+    let small = Options { bug: Some(bug), depth: Some(Depth::Core), clients: Some(2), ..Options::new(0) };
+    let short = |seed| Options { seed, seconds: 20, operations: 300, ..small.clone() };
     let failing = (0..100).map(short).find_map(|options| {
         let report = run(&options);
-        (!report.is_good()).then_some((options, report))
+        // No line of a scenario can delay a task at a mark.
+        (!report.is_good() && !report.strikes.contains_key("marks")).then_some((options, report))
     });
     let (options, report) = failing.expect("it is noticed soon");
     let shrunk = shrink(&options, &report, 400, |_| {}).expect("what was done can be done again");

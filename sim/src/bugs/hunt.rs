@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::Bug;
 use crate::checkers::Violation;
 use crate::exams::volumes::LAST_COPY;
-use crate::run::{EXPECT, Options, OtherWorld, Report, outages, service, soak};
+use crate::run::{EXPECT, NO_PANIC, Options, OtherWorld, PROGRESS, Report, outages, service, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::world::lock;
 
@@ -26,15 +26,27 @@ pub struct Hunt {
 /// Runs the seeds 0, 1, … with the bug switched on, `jobs` at a time. Stops when the bug is caught, or after
 /// `seeds_max` seeds.
 pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
+    hunt_with(&options_for(bug), seeds_max, jobs, |report| {
+        on_report(report);
+        report.violations.iter().any(|violation| violation.checker == bug.checker)
+    })
+}
+
+/// Hunts as [`hunt`] does, but any checker or exam may catch the bug, in a run that has reached it.
+pub fn hunt_at_random(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
+    hunt_with(&options_for(bug), seeds_max, jobs, |report| {
+        on_report(report);
+        // A run that has panicked has lost its count.
+        !report.is_good() && (report.bug_reached > 0 || [NO_PANIC, PROGRESS].contains(&report.violations[0].checker))
+    })
+}
+
+fn options_for(bug: &Bug) -> Options {
     let world = outages::CHECKS.contains(&bug.checker).then(|| outages::world(true, |_| {}));
     let world = world.or_else(|| crate::service::CHECKS.contains(&bug.checker).then(service::world));
     let world = world.or_else(|| (bug.checker == LAST_COPY).then(crate::run::volumes::world));
     let loses_data = crate::faults::lost_data::BUGS.contains(&bug.name);
-    let options = Options { bug: Some(bug.name), membership: bug.membership, loses_data, world, ..Options::new(0) };
-    hunt_with(&options, seeds_max, jobs, |report| {
-        on_report(report);
-        report.violations.iter().any(|violation| violation.checker == bug.checker)
-    })
+    Options { bug: Some(bug.name), membership: bug.membership, loses_data, world, ..Options::new(0) }
 }
 
 /// Runs a scenario with a bug that it names, first with the seed of the scenario and then with the following ones.

@@ -1,20 +1,18 @@
 //! The checker `auto_compaction`: a member that compacts by itself keeps as much history as the operator wants.
 //!
 //! If the retention is a number of revisions, at least that many exist after the compacted revision. If it is a period
-//! of time, the compacted revision is at least that old, allowing for the largest clock error. If a clock has leapt,
-//! the revision's age is not judged. A member without such a setting never compacts by itself.
+//! of time, the compacted revision is at least that old, by what members' clocks can have counted
+//! since. A member without such a setting never compacts by itself.
 //!
 //! After the loss of a majority, revisions that the survivor does not hold are unknown. A compaction that depends on
 //! them is not judged.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
-use std::time::Duration;
-
 use quorate_member::AutoCompaction as Kept;
 
 use super::replay::RevisionTimes;
-use super::{Case, Checker};
+use super::{Case, Checker, judges};
 use crate::history::compaction::MemberCompaction;
 
 /// Checks that members keep as much history as they were told to.
@@ -35,14 +33,15 @@ impl Checker for AutoCompactionsChecker {
         let existence = &truth.existence;
         for compaction in &evidence.auto_compactions {
             let is_lost = |revision| evidence.losses.iter().any(|loss| loss.may_have_lost(compaction.at, revision));
+            let needed = if let Kept::Revision { kept, .. } = kept { kept } else { 0 };
             match kept {
-                Kept::Revision { kept, .. } if is_lost(compaction.revision + kept) => Ok(()),
-                Kept::Periodic(_) if is_lost(compaction.revision) => Ok(()),
+                _ if !judges!("auto_compaction: compactions", !is_lost(compaction.revision + needed)) => Ok(()),
                 Kept::Revision { kept, .. } => by_number(compaction, kept, existence),
-                Kept::Periodic(period) if !evidence.clocks.leapt => {
-                    by_age(compaction, shortest(period, evidence.clocks.rate_ppm_max), existence)
+                Kept::Periodic(period) => {
+                    let begun = existence.begun(compaction.revision);
+                    let is_old = evidence.counted(begun, compaction.at) >= period;
+                    if is_old { Ok(()) } else { Err(format!("it was made no earlier than {begun}")) }
                 }
-                Kept::Periodic(_) => Ok(()),
             }
             .map_err(|what| format!("{what}: {compaction:?}, {kept:?} wanted"))?;
         }
@@ -55,28 +54,16 @@ fn by_number(compaction: &MemberCompaction, kept: i64, existence: &RevisionTimes
     if compaction.revision + kept > newest { Err(format!("revision {newest} was the newest")) } else { Ok(()) }
 }
 
-fn by_age(compaction: &MemberCompaction, period_ns: u64, existence: &RevisionTimes) -> Result<(), String> {
-    let begun = existence.begun(compaction.revision);
-    if begun.plus_nanos(period_ns) > compaction.at {
-        Err(format!("it was made no earlier than {begun}"))
-    } else {
-        Ok(())
-    }
-}
-
-/// The shortest true time, in nanoseconds, in which a clock with this error shows `period`.
-fn shortest(period: Duration, rate_ppm_max: u64) -> u64 {
-    let shown_ns = period.as_nanos() * 1_000_000 / u128::from(1_000_000 + rate_ppm_max);
-    u64::try_from(shown_ns).unwrap_or(u64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::super::Evidence;
     use super::super::doctored::*;
     use super::*;
     use crate::checkers;
     use crate::history::DeclaredLoss;
+    use crate::world::clock::ClockGain;
     use crate::world::clock::SimTime;
 
     /// Revision `2 + n` is made from `2n` to `2n + 1` ms. Then nothing happens for a second.
@@ -137,11 +124,13 @@ mod tests {
         assert_eq!(checkers::judge(&evidence(kept, &[(12, 2), (30, 11)])), []);
         assert!(verdict(kept, &[(29, 11)]).unwrap_err().contains("made no earlier than"));
         let mut fast = evidence(kept, &[(28, 11)]);
-        fast.clocks.rate_ppm_max = 200_000;
+        fast.clock_gains = vec![ClockGain { to: SimTime::NEVER, rate_ppm: 200_000, ..Default::default() }];
         assert_eq!(AutoCompactionsChecker.check(&Case::of(&fast)), Ok(()), "12 ms are shown after 10");
         fast.auto_compactions[0].at = SimTime::from_nanos(27_000_000);
         assert!(AutoCompactionsChecker.check(&Case::of(&fast)).unwrap_err().contains("made no earlier than"));
-        fast.clocks.leapt = true;
+        fast.clock_gains = vec![ClockGain { leap: Duration::from_secs(1), ..Default::default() }];
+        assert!(AutoCompactionsChecker.check(&Case::of(&fast)).is_err(), "the leap came before the revision");
+        fast.clock_gains[0].to = SimTime::NEVER;
         assert_eq!(AutoCompactionsChecker.check(&Case::of(&fast)), Ok(()));
     }
 

@@ -3,7 +3,7 @@
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
-use super::{Case, Checker};
+use super::{Case, Checker, judges};
 
 /// Checks that all members have the same hash at the end.
 pub struct EqualHashesChecker;
@@ -15,12 +15,14 @@ impl Checker for EqualHashesChecker {
 
     fn check(&self, case: &Case) -> Result<(), String> {
         let evidence = case.evidence;
-        let Some(first) = evidence.hashes.first() else { return Ok(()) };
-        let comparable = evidence.hashes.iter().filter(|hash| hash.compact_revision == first.compact_revision);
-        match comparable.into_iter().find(|hash| (hash.revision, hash.hash) != (first.revision, first.hash)) {
-            None => Ok(()),
-            Some(other) => Err(format!("members differ: {first:?}, but {other:?}")),
+        for (place, hash) in evidence.hashes.iter().enumerate().skip(1) {
+            let earlier = evidence.hashes[..place].iter().find(|other| other.compact_revision == hash.compact_revision);
+            judges!("equal_hashes: members", earlier.is_some());
+            if let Some(other) = earlier.filter(|other| (other.revision, other.hash) != (hash.revision, hash.hash)) {
+                return Err(format!("members differ: {other:?}, but {hash:?}"));
+            }
         }
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The checker `members`: a linearizable list of members contains every change that was answered before the call began.
 //! An added member is in it, a removed one is not, a promoted learner votes, and each member has the URLs that it was
-//! given last. Only a member that has lost its log may go without a call.
+//! given last. Only a member whose log has met a mishap may go without a call, until its machine has a sound one again.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -12,6 +12,7 @@ use super::{Case, Checker};
 use crate::history::Outcome;
 use crate::history::operator::{OperatorAnswer, OperatorCall, OperatorRequest};
 use crate::world::clock::SimTime;
+use crate::world::mishap::LogLoss;
 
 /// Checks that lists of members contain all earlier changes.
 pub struct MembersChecker;
@@ -47,11 +48,13 @@ impl Checker for MembersChecker {
             }
             for member in listed(call) {
                 let MemberCalls { seen, forgot_at, .. } = changes.entry(member.id).or_default();
-                let mut lost = case.evidence.lost_logs.iter().filter(|(url, _)| member.peer_ur_ls.contains(url));
-                *forgot_at = lost.next().map(|(_, at)| *at);
-                if seen.is_none_or(|seen| call.end < seen.end) {
-                    *seen = Some(call);
-                }
+                let first = *seen.insert(seen.filter(|seen| seen.end <= call.end).unwrap_or(call));
+                let is_struck = |loss: &&LogLoss| {
+                    member.peer_ur_ls.contains(&loss.peer_url)
+                        && first.start <= loss.to
+                        && loss.sound_id != Some(member.id)
+                };
+                *forgot_at = case.evidence.log_losses.iter().find(is_struck).map(|loss| loss.from);
             }
         }
         for call in calls {

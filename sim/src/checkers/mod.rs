@@ -39,10 +39,11 @@ mod versions;
 mod watch;
 mod whole_txns;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::witness::{StateReport, V2Applied};
 
@@ -60,19 +61,59 @@ use crate::history::lock::LockCall;
 use crate::history::operator::OperatorCall;
 use crate::history::v2::V2Call;
 use crate::history::watch::{WatchHistory, event_revision};
-use crate::history::{CallSpan, DeclaredLoss, Operation, RevisionDiff, revision_of};
-use crate::world::clock::{ClockErrors, SimTime};
+use crate::history::{CallSpan, DeclaredLoss, Operation, Outcome, RevisionDiff, revision_of};
+use crate::world::clock::{ClockErrors, ClockGain, SimTime};
+use crate::world::mishap::LogLoss;
 use crate::world::net::MachineId;
 use crate::world::net::conduct::Conduct;
 use crate::world::release::{Decision, Installed};
 use crate::world::tools::Comparison;
+
+/// The checker name of the violation that is reported if a line of a scenario fails.
+pub const EXPECT: &str = "expect";
+
+/// The checker name of the violation that is reported if the run panics, usually in an assertion of the product.
+pub const NO_PANIC: &str = "no_panic";
+
+/// The checker name of the violation that is reported if the simulated time stands still.
+pub const PROGRESS: &str = "progress";
+
+/// The checker name of the violation that is reported if an exam fails.
+pub const EXAM: &str = "exam";
+
+/// The checker name of the violation that is reported if the audit finds a fault.
+pub const AUDIT: &str = "audit";
+
+/// The checker name of the violation that is reported if a healthy quorum does not serve.
+pub(crate) const QUORUM_SERVES: &str = "quorum_serves";
+
+/// The client of the writes that are known only from the log.
+const OTHER_WRITER: u64 = u64::MAX;
+
+/// Counts a case of a condition that has an exception, and returns `$is_judged`. A soak prints the share of the cases that
+/// were judged, and fails if it is low.
+macro_rules! judges {
+    ($what:literal, $is_judged:expr) => {{
+        let is_judged: bool = $is_judged;
+        quorate_runtime::mark::fired(if is_judged { concat!("+", $what) } else { concat!("-", $what) });
+        is_judged
+    }};
+}
+pub(crate) use judges;
 
 /// Everything that a run leaves for the checkers.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
     /// All calls of the KV service, in the order in which they began.
     pub operations: Vec<Operation>,
-    /// The peer URLs of members whose log was damaged or lost, each with the first time.
+    /// The times in which members may have had to give up their ids.
+    pub log_losses: Vec<LogLoss>,
+    /// The times in which clocks of members have gained.
+    pub clock_gains: Vec<ClockGain>,
+    /// True if each revision that no answer claims is taken from [`Self::committed`].
+    pub is_untapped: bool,
+    #[doc(hidden)]
+    #[deprecated(note = "no checker reads it: see `log_losses`")]
     pub lost_logs: Vec<(String, SimTime)>,
     /// The machines whose volume has gone back, each with the time.
     pub rollbacks: Vec<(MachineId, SimTime)>,
@@ -94,6 +135,8 @@ pub struct Evidence {
     pub auth: Vec<AuthCall>,
     /// All calls about v2 keys, in the order in which they began.
     pub v2: Vec<V2Call>,
+    /// The machine to which each of these went, and whether its member was up to date; by its client and its start.
+    pub v2_called: BTreeMap<(u64, SimTime), (MachineId, bool)>,
     /// All requests about v2 keys that members have applied, by the index of their log entry.
     pub v2_applied: BTreeMap<u64, V2Applied>,
     /// The number of indexes that the history of v2 keys covers, if it differs from production.
@@ -102,6 +145,8 @@ pub struct Evidence {
     pub accesses: Vec<Access>,
     /// The machines that had a file with a password at the end.
     pub machines_with_passwords: Vec<MachineId>,
+    /// True if tokens are JSON Web Tokens.
+    pub are_tokens_signed: bool,
     /// The user of each watch stream that had one.
     pub watchers: BTreeMap<u64, Caller>,
     /// The leader of each term since the last declared loss.
@@ -174,6 +219,21 @@ impl Evidence {
     fn compactions(&self) -> impl Iterator<Item = PossibleCompaction<'_>> {
         let before = PossibleCompaction { revision: self.compacted_before, start: SimTime::default(), asked: None };
         compaction::all(&self.operations, &self.auto_compactions).chain((before.revision > 0).then_some(before))
+    }
+
+    /// The longest time that members can have counted between `from` and `to`.
+    fn counted(&self, from: SimTime, to: SimTime) -> std::time::Duration {
+        ClockGain::counted(&self.clock_gains, from, to)
+    }
+
+    /// Adds a call with an unknown outcome for each committed write that no recorded call explains.
+    pub(crate) fn adopt_other_writes(&mut self) {
+        let claimed: BTreeSet<i64> = self.operations.iter().filter_map(Operation::written_revision).collect();
+        let others = self.committed.iter().filter(|(revision, _)| !claimed.contains(revision));
+        let requests = others.filter_map(|(_, entry)| replay::write_of(InternalRaftRequest::decode(&entry[..]).ok()?));
+        let (client, start) = (OTHER_WRITER, SimTime::default());
+        let calls = requests.map(|request| Operation { client, start, end: start, request, outcome: Outcome::Unknown });
+        self.operations.splice(0..0, Vec::from_iter(calls));
     }
 
     /// Each revision that a client saw in an answer, an observation or an event, with the time at which it saw it.
@@ -275,6 +335,14 @@ pub fn all() -> Vec<Box<dyn Checker>> {
 
 /// The violations that all checkers find.
 pub fn judge(evidence: &Evidence) -> Vec<Violation> {
+    // A call with an unknown outcome may have done anything that it asked for.
+    macro_rules! count_calls {
+        ($($what:literal $calls:ident),+) => {
+            $(evidence.$calls.iter().for_each(|call| _ = judges!($what, !matches!(call.outcome, Outcome::Unknown)));)+
+        };
+    }
+    count_calls!("linearizable: calls" operations, "leases: calls" leases, "locks: calls" locks, "v2: calls" v2);
+    count_calls!("elections: calls" elections, "alarms: calls" alarms, "operators: calls" operators, "rights: calls" auth);
     let case = Case::of(evidence);
     let judged = all().into_iter().map(|checker| (checker.name(), checker.check(&case)));
     judged.filter_map(|(checker, verdict)| verdict.err().map(|what| Violation { checker, what })).collect()

@@ -18,7 +18,7 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_types::Error;
 
 use super::monotonic::never_falls;
-use super::{Case, Checker};
+use super::{Case, Checker, judges};
 use crate::history::operator::{OperatorAnswer, OperatorCall, OperatorRequest};
 use crate::history::{KvAnswer, Operation, revision_of};
 use crate::world::clock::SimTime;
@@ -54,7 +54,7 @@ impl Checker for OperatorsChecker {
 
     fn check(&self, case: &Case) -> Result<(), String> {
         let evidence = case.evidence;
-        let mut by_member: BTreeMap<u64, Vec<StatusCall>> = BTreeMap::new();
+        let mut by_member: BTreeMap<(u64, SimTime), Vec<StatusCall>> = BTreeMap::new();
         let mut hashes: BTreeMap<(i64, i64), Vec<(u32, &OperatorCall)>> = BTreeMap::new();
         for call in &evidence.operators {
             let wrong = |what: String| Err(format!("{what}: {}", call.describe()));
@@ -72,13 +72,12 @@ impl Checker for OperatorsChecker {
                         return wrong(what);
                     }
                     let member = status.header.as_ref().map_or(0, |header| header.member_id);
-                    // Until a peer tells it, a member cannot know that its volume has gone back.
-                    if !evidence
-                        .rollbacks
-                        .iter()
-                        .any(|&(machine, at)| machine == call.request.machine && at <= call.end)
-                    {
-                        let earlier = by_member.entry(member).or_default();
+                    // A member whose volume has gone back begins anew.
+                    let mut rollbacks =
+                        evidence.rollbacks.iter().filter(|(machine, _)| *machine == call.request.machine);
+                    let since = rollbacks.rfind(|(_, at)| *at <= call.end).map_or(SimTime::default(), |(_, at)| *at);
+                    if since <= call.start {
+                        let earlier = by_member.entry((member, since)).or_default();
                         let start = evidence
                             .installed
                             .iter()
@@ -118,9 +117,9 @@ impl Checker for OperatorsChecker {
                 _ => {}
             }
         }
-        let told = ToldRevisions::of(&evidence.operations);
-        for (member, statuses) in &by_member {
-            for status in statuses.iter().filter(|status| !status.is_starting) {
+        for ((member, since), statuses) in &by_member {
+            let told = ToldRevisions::of(evidence.operations.iter().filter(|operation| operation.start >= *since));
+            for status in statuses.iter().filter(|status| judges!("operators: statuses", !status.is_starting)) {
                 let newest = told.newest(*member, status.call.start);
                 if newest > revision(status.status) {
                     let call = status.call.describe();
@@ -155,7 +154,7 @@ fn revision(status: &pb::StatusResponse) -> i64 {
 struct ToldRevisions(BTreeMap<u64, Vec<(SimTime, i64)>>);
 
 impl ToldRevisions {
-    fn of(operations: &[Operation]) -> Self {
+    fn of<'a>(operations: impl Iterator<Item = &'a Operation>) -> Self {
         let mut told: BTreeMap<u64, Vec<(SimTime, i64)>> = BTreeMap::new();
         for operation in operations {
             if let Some(header) = operation.answer().and_then(KvAnswer::header) {

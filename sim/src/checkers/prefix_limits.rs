@@ -19,7 +19,7 @@ use quorate_types::Error;
 
 use super::case::Truth;
 use super::replay::{FIRST_WRITE, RevisionMaker};
-use super::{Case, Checker, Evidence};
+use super::{Case, Checker, Evidence, judges};
 use crate::history::{KvOp, Operation, Outcome};
 use crate::workloads::tenants::{LIMIT_BYTES, PACED, PUTS_PER_SECOND, TENANTS};
 
@@ -140,17 +140,13 @@ fn check_overshoot(truth: &Truth, tenant: &str, rows: &[Row]) -> Result<(), Stri
 }
 
 fn check_rate(evidence: &Evidence) -> Result<(), String> {
-    // After a leap, a member rightly believes that time has passed.
-    if evidence.clocks.leapt {
-        return Ok(());
-    }
     let puts =
         Vec::from_iter(evidence.operations.iter().filter(|call| call.answer().is_some() && cost(call, PACED) > 0));
     for (at, first) in puts.iter().enumerate() {
         let mut end = first.end;
         for (last, count) in puts[at..].iter().filter(|call| member_of(call) == member_of(first)).zip(1..) {
             end = end.max(last.end);
-            let secs = end.since(first.start).as_secs_f64() * (1.0 + evidence.clocks.rate_ppm_max as f64 / 1e6);
+            let secs = evidence.counted(first.start, end).as_secs_f64();
             // Each process begins with a burst.
             let processes =
                 1 + evidence.installed.iter().filter(|it| (first.start..=end).contains(&it.at)).count() as u64;
@@ -165,7 +161,7 @@ fn check_rate(evidence: &Evidence) -> Result<(), String> {
 fn may_be_full(evidence: &Evidence, truth: &Truth, call: &Operation, tenant: &str, rows: &[Row]) -> bool {
     let cost = cost(call, tenant);
     // The member may have counted rows that were lost with the majority.
-    if cost == 0 || evidence.losses.iter().any(|loss| call.start < loss.at) {
+    if cost == 0 || !judges!("prefix_limits: refusals", evidence.losses.iter().all(|loss| call.start >= loss.at)) {
         return cost > 0;
     }
     let is_known =

@@ -25,7 +25,10 @@ impl Checker for SecretsChecker {
             return Err(format!("a file of m{machine} contains a password"));
         }
         let token = |answer: &AuthAnswer| match answer {
-            AuthAnswer::Token(token) => token.split_once('.').map(|(random, _)| random.to_owned()),
+            // A JSON Web Token has three parts, and is signed.
+            AuthAnswer::Token(token) if token.split('.').count() < 3 => {
+                token.split_once('.').map(|(random, _)| random.to_owned())
+            }
             _ => None,
         };
         let tokens: Vec<String> = case.evidence.auth.iter().filter_map(|call| token(call.answer()?)).collect();

@@ -7,7 +7,7 @@
 //! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -15,8 +15,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::{Case, Checker, decode_row};
-use crate::history::{KvAnswer, KvOp, KvRequest, RevisionDiff, contains};
+use super::{Case, Checker, OTHER_WRITER, decode_row, judges};
+use crate::history::{KvAnswer, KvOp, KvRequest, Outcome, RevisionDiff, contains};
 use crate::model::shows_all;
 
 /// Checks that no transaction is seen in part.
@@ -33,7 +33,8 @@ impl Checker for WholeTxnsChecker {
     fn check(&self, case: &Case) -> Result<(), String> {
         let evidence = case.evidence;
         let mut together = KeysByValue::new();
-        for operation in &evidence.operations {
+        // A tool may write old values again.
+        for operation in evidence.operations.iter().filter(|operation| operation.client != OTHER_WRITER) {
             if let KvRequest::Txn(txn) = &operation.request
                 && !operation.request.ops().any(|op| matches!(op, KvOp::Delete(_)))
             {
@@ -43,6 +44,15 @@ impl Checker for WholeTxnsChecker {
         if together.is_empty() {
             return Ok(());
         }
+        // A put with `ignore_value` writes an old value again: at its revision, or at any if its outcome is unknown.
+        let mut again = BTreeSet::new();
+        for operation in evidence.operations.iter().filter(|call| !matches!(call.outcome, Outcome::Refused { .. })) {
+            again.extend(operation.request.ops().filter_map(|op| match op {
+                KvOp::Put(put) if put.ignore_value => Some((&put.key, operation.answer().map(KvAnswer::revision))),
+                _ => None,
+            }));
+        }
+        let is_new = |key: &Bytes, revision| !again.contains(&(key, Some(revision))) && !again.contains(&(key, None));
         for read in &evidence.operations {
             let (KvRequest::Range(range), Some(KvAnswer::Range(answer))) = (&read.request, read.answer()) else {
                 continue;
@@ -56,6 +66,9 @@ impl Checker for WholeTxnsChecker {
                 LazyCell::new(|| rows.iter().map(|row| (&row.key, row)).collect());
             for row in &rows {
                 let Some(branch) = together.get(&row.value) else { continue };
+                if !judges!("whole_txns: rows", is_new(&row.key, row.mod_revision)) {
+                    continue;
+                }
                 let covered = branch.iter().filter(|key| contains(&range.key, &range.range_end, key));
                 for key in covered {
                     // A missing key may have been deleted later, so it is left to the checker `linearizable`.
@@ -71,7 +84,9 @@ impl Checker for WholeTxnsChecker {
             }
         }
         for (revision, diff) in &evidence.taps {
-            check_tap(*revision, diff, &together)?;
+            if judges!("whole_txns: revisions", diff.keys().all(|key| is_new(key, *revision))) {
+                check_tap(*revision, diff, &together)?;
+            }
         }
         Ok(())
     }

@@ -58,8 +58,8 @@ pub fn with_choices(command: Command) -> Command {
                     Arg::new("lost-data")
                         .long("lost-data")
                         .action(ArgAction::SetTrue)
-                        .conflicts_with_all(["membership", "fault", "unsafe-no-fsync"])
-                        .help("Damage, empty and roll back the volumes of members in each run. No operator acts"),
+                        .conflicts_with_all(["fault", "unsafe-no-fsync"])
+                        .help("Damage, empty and roll back the volumes of members in each run"),
                 )
                 .arg(number("members", "Number of members [default: as the seed decides]").value_parser(value_parser!(u64).range(1..)))
                 .arg(number("clients", "Number of clients [default: as the seed decides]"))

@@ -9,7 +9,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use quorate_sim::bugs;
 use quorate_sim::scenario::Scenario;
 
-use super::arguments::{bug, jobs, number};
+use super::arguments::{bug, jobs, number, switch};
 use super::exit_code;
 use crate::files;
 use crate::real::{self, Worlds};
@@ -26,6 +26,10 @@ pub fn command() -> Command {
                 .help("Directory of the scenarios in which some bugs are hunted"),
         )
         .arg(number("seeds", "Give up on a bug after this many seeds").default_value("2000"))
+        .arg(switch(
+            "random",
+            "Hunt without scenarios: with the runs, presets and exams that seeds draw. Any checker may catch a bug",
+        ))
         .arg(jobs())
         .args(real::arguments())
 }
@@ -36,18 +40,20 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
     let jobs: u64 = *matches.get_one("jobs").expect("it has a default");
     let only: Option<&String> = matches.get_one("bug");
     let directory: &String = matches.get_one("scenarios").expect("it has a default");
-    let all = files::read_all([directory.as_str()].into_iter());
-    let (scenarios, worlds): (Vec<_>, _) = match all.and_then(|all| Worlds::of(matches, all, true)) {
-        Ok((scenarios, worlds)) => (scenarios.into_iter().map(Arc::new).collect(), worlds),
+    let is_random = matches.get_flag("random");
+    let read = || files::read_all([directory.as_str()].into_iter()).and_then(|all| Worlds::of(matches, all, true));
+    let (scenarios, worlds): (Vec<_>, _) = match (!is_random).then(read).transpose() {
+        Ok(Some((scenarios, worlds))) => (scenarios.into_iter().map(Arc::new).collect(), Some(worlds)),
+        Ok(None) => (Vec::new(), None),
         Err(error) => {
             eprintln!("{error}");
             return ExitCode::FAILURE;
         }
     };
-    let mut good = worlds.is_complete;
+    let mut good = worlds.as_ref().is_none_or(|worlds| worlds.is_complete);
     println!("| bug | source | what | caught by | seeds | seconds |\n|---|---|---|---|---|---|");
     for bug in bugs::ALL.iter().filter(|bug| only.is_none_or(|only| only == bug.name)) {
-        if worlds.has_left_out(bug.name) {
+        if worlds.as_ref().is_some_and(|worlds| worlds.has_left_out(bug.name)) {
             println!("| `{}` | {} | {} | not hunted: its scenario is left out | | |", bug.name, bug.source, bug.what);
             good &= only.is_none();
             continue;
@@ -62,17 +68,18 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
         let scenario = scenarios.iter().find_map(named);
         let hunt = match &scenario {
             Some((scenario, seeded)) => {
-                bugs::hunt_in_world(worlds.for_scenario(scenario), scenario, seeded, seeds, jobs as usize, |_| {
-                    bar.inc(1)
-                })
+                let world = worlds.as_ref().and_then(|worlds| worlds.for_scenario(scenario));
+                bugs::hunt_in_world(world, scenario, seeded, seeds, jobs as usize, |_| bar.inc(1))
             }
+            None if is_random => bugs::hunt_at_random(bug, seeds, jobs as usize, |_| bar.inc(1)),
             None => bugs::hunt(bug, seeds, jobs as usize, |_| bar.inc(1)),
         };
         let elapsed = bar.elapsed();
         bar.finish_and_clear();
         let caught_by = match &hunt.caught {
-            Some(_) => match &scenario {
+            Some(report) => match &scenario {
                 Some((scenario, seeded)) => format!("{}, in *{}*", seeded.caught_by, scenario.title),
+                None if is_random => report.violations[0].checker.to_owned(),
                 None => bug.checker.to_owned(),
             },
             None if hunt.reached == 0 => "**not reached**".to_owned(),

@@ -8,6 +8,7 @@ pub mod import;
 pub mod merge;
 pub mod outages;
 mod output;
+pub mod plans;
 mod program;
 mod reduce;
 mod results;

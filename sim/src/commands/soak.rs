@@ -141,7 +141,7 @@ fn conclude(matches: &ArgMatches, tally: &Tally, is_interrupted: bool) -> Result
     Ok(results.is_good())
 }
 
-/// With lost data no operator acts.
+/// With `--lost-data` seeds play no exams and presets.
 fn has_all_faults(matches: &ArgMatches) -> bool {
     !matches.contains_id("fault") && !matches.get_flag("lost-data")
 }

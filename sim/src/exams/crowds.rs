@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::bench::Bench;
 use super::verdict::{Verdict, demand, same, took, wait};
 use super::wire::{Ask, Call, Door, Examiner, base64, decoded, encoded};
-use crate::run::by;
 use crate::thresholds::{self, ThresholdOverride};
+use crate::world::clock::by;
 use crate::world::dice::Latency;
 use crate::world::{World, clock};
 

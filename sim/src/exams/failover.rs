@@ -21,8 +21,12 @@ use self::troubles::{Scene, Trouble};
 use super::Log;
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::{base64, decoded, message};
-use crate::checkers::Violation;
-use crate::world::cluster::{Cluster, Depth, Limits, client_runtime};
+use crate::checkers::{EXAM, Violation};
+use crate::faults::Stage;
+use crate::log::LogCollector;
+use crate::preset::{self, Script, Setup};
+use crate::world::cluster::{Depth, Limits, client_runtime};
+use crate::world::dice::Dice;
 use crate::world::{World, clock, settings};
 
 /// The name of the check of the time without service.
@@ -57,20 +61,40 @@ pub(super) async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
 /// # Errors
 /// The cluster did not serve before the trouble or after it.
 pub async fn trial(world: &Arc<World>, log: Log<'_>, fast_failover: bool) -> Result<Outcome, String> {
+    let (setup, trouble, dice) = draw(world, fast_failover);
+    play(&setup.start_alone(world), log, trouble, dice).await
+}
+
+/// The trouble of the world's seed as a preset, which passes its outcome to `take`.
+pub(crate) fn preset(world: &Arc<World>, fast_failover: bool, take: impl Fn(&Outcome) + 'static) -> (Setup, Script) {
+    let (setup, trouble, dice) = draw(world, fast_failover);
+    let script = async move |stage: Arc<Stage>, log: LogCollector| match play(&stage, &|| log.lines(), trouble, dice)
+        .await
+        .inspect(take)
+    {
+        Ok(outcome) => outcome.violations,
+        Err(what) => vec![Violation { checker: EXAM, what }],
+    };
+    (setup, Box::new(|stage, log| Box::pin(script(stage, log))))
+}
+
+fn draw(world: &Arc<World>, fast_failover: bool) -> (Setup, &'static Trouble, Dice) {
     let mut dice = world.dice("failover");
     let trouble: &Trouble = dice.pick(troubles::ALL);
     let mut settings = MemberConfig { fast_failover, wal_segment_bytes: 1 << 20, ..settings::defaults() };
     (trouble.prepare)(world, &mut settings);
     let limits = Limits { depth: Depth::Full, reactors: 2, busy_percent: 0, has_tls: false, settings };
-    let cluster = Cluster::new(world, *dice.pick(&[3, 3, 5]), 0, &limits);
-    for machine in &cluster.machines {
-        cluster.start(machine);
-    }
+    (Setup { has_other_writers: true, ..Setup::new(*dice.pick(&[3, 3, 5]), limits) }, trouble, dice)
+}
+
+async fn play(stage: &Stage, log: Log<'_>, trouble: &Trouble, mut dice: Dice) -> Result<Outcome, String> {
+    let (world, cluster) = (&stage.world, Arc::clone(&stage.cluster));
+    let election_ms = cluster.settings(&cluster.machines[0], &[]).election_ms;
     wait(STEADY_MS + dice.below(100)).await;
     let leader = cluster.leader().ok_or("the cluster has no leader")?;
     let mut followers: Vec<_> = cluster.machines.iter().map(|of| of.machine).filter(|of| *of != leader).collect();
     let follower = followers.swap_remove(dice.below(followers.len() as u64) as usize);
-    let rt = client_runtime(world, 0);
+    let rt = client_runtime(world, preset::CLIENT);
     let scene = Scene { world: Arc::clone(world), cluster, rt, leader, follower, counts_from: Cell::default() };
     scene.examiner(leader).ask(Method::LeaseGrant, &json!({"ID": 1, "TTL": 600})).await?;
     let (term, is_over) = (scene.term(), Cell::new(false));
@@ -97,7 +121,7 @@ pub async fn trial(world: &Arc<World>, log: Log<'_>, fast_failover: bool) -> Res
         && trouble.election == troubles::SILENT_LEADER.election
         && elections == 2
         && !is_explained(&format!(" term={} ", term + 1));
-    let timer_ms = if is_split { 2 * u128::from(limits.settings.election_ms) } else { 0 };
+    let timer_ms = if is_split { 2 * u128::from(election_ms) } else { 0 };
     let in_time = (trouble.outage_ms.as_ref())
         .is_none_or(|bounds| (*bounds.start()..=bounds.end() + timer_ms).contains(&outage.as_millis()));
     let checks = [

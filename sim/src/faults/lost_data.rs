@@ -1,11 +1,11 @@
 //! The fault `lost_data`: bits rot, databases vanish, volumes are lost or rolled back, also while a repair is under way.
-//! All members run with `--auto-join`, and no operator acts.
+//! Without `--auto-join` only databases are struck, because a member can repair no more than that.
 //!
 //! Its budget: a majority stays sound, and a machine has at most three mishaps. A volume goes back only when a majority
 //! of the others has everything that its member had confirmed. Nothing that was acknowledged may be lost, no id may
 //! forget a promise, and in the end all members must be sound voters.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use crate::world::clock;
 use crate::world::cluster::{Cluster, MemberMachine};
 use crate::world::dice::Dice;
 use crate::world::mishap::Mishap;
-use crate::world::net::MachineId;
 
 /// The fault's name.
 pub const NAME: &str = "lost_data";
@@ -49,7 +48,9 @@ impl LostData {
 
     /// False if nothing has happened.
     async fn strike(&self, stage: &Stage, machine: &MemberMachine, mishap: Mishap, dice: &mut Dice) -> bool {
-        let may = mishap != Mishap::ImageIsPutBack || others_go_on(stage, machine).await;
+        let (cluster, era) = (&stage.cluster, era_of(&stage.cluster, machine));
+        let is_still_free = || era == era_of(cluster, machine) && stage.budget.can_spare(cluster, machine.machine);
+        let may = mishap != Mishap::ImageIsPutBack || (others_go_on(stage, machine).await && is_still_free());
         let has_struck = may && stage.act(&Action::Mishap(machine.machine, mishap));
         let mut cuts = Vec::new();
         if has_struck && mishap != Mishap::ImageIsTaken {
@@ -69,6 +70,13 @@ impl LostData {
         }
         has_struck
     }
+}
+
+/// An image from another era needs an operator: it has another release, a removed member, or the history before a forced start.
+fn era_of(cluster: &Cluster, machine: &MemberMachine) -> (&'static str, usize, bool) {
+    let removals =
+        cluster.installed().iter().filter(|it| it.machine == machine.machine && it.release.is_none()).count();
+    (machine.release(), removals, cluster.was_forced())
 }
 
 /// Kills the member on `machine`. True if a majority of the others has applied something later than all its promises.
@@ -107,35 +115,34 @@ impl Fault for LostData {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (cluster, members) = (&stage.cluster, stage.cluster.members());
-            // A founder that has not served yet is as good as lost.
-            let mut unsound: BTreeSet<MachineId> = members.iter().map(|machine| machine.machine).collect();
-            let (mut has_image, mut last): (BTreeSet<MachineId>, Option<&Arc<MemberMachine>>) = Default::default();
+            let (cluster, mut images, mut last) = (&stage.cluster, BTreeMap::new(), None);
             loop {
                 let again = last.take().filter(|_| dice.percent(self.again));
-                let pause = again.map_or(self.every, |_| Duration::from_millis(dice.magnitude(10, 3000)));
+                let pause = again.as_ref().map_or(self.every, |_| Duration::from_millis(dice.magnitude(10, 3000)));
                 if !stage.pause(interval(&mut dice, pause)).await {
                     return;
                 }
-                unsound.retain(|id| !cluster.is_sound(cluster.machine(*id)) || cluster.machine(*id).may_hide_rot());
-                let machine = again.unwrap_or_else(|| dice.pick(&members));
-                let is_sound = !unsound.contains(&machine.machine);
-                if unsound.len() + usize::from(is_sound) > (members.len() - 1) / 2
-                    || machine.mishaps().len() >= MISHAPS_MAX
-                {
+                let machine = again.unwrap_or_else(|| Arc::clone(dice.pick(&cluster.members())));
+                let is_free = machine.has_run() && !machine.is_spare() && !machine.has_chores();
+                let may = is_free && !stage.budget.is_leaving(machine.machine) && machine.mishaps().len() < MISHAPS_MAX;
+                if !may || !stage.budget.can_spare(cluster, machine.machine) {
                     continue;
                 }
                 use Mishap::{DatabaseRots, DatabaseVanishes, ImageIsPutBack, ImageIsTaken, LogRots, VolumeIsLost};
-                let image = if has_image.contains(&machine.machine) { ImageIsPutBack } else { ImageIsTaken };
-                let kinds = [DatabaseRots, DatabaseRots, LogRots, DatabaseVanishes, VolumeIsLost, image, image, image];
-                let mishap = *dice.pick(if is_sound { &kinds } else { &kinds[..5] });
-                if !self.strike(stage, machine, mishap, &mut dice).await {
+                let era = era_of(cluster, &machine);
+                let image = if images.get(&machine.machine) == Some(&era) { ImageIsPutBack } else { ImageIsTaken };
+                let kinds = [DatabaseRots, DatabaseRots, DatabaseVanishes, LogRots, VolumeIsLost, image, image, image];
+                let count = match cluster.joins_by_itself() {
+                    true if stage.budget.is_sound(cluster, &machine) => kinds.len(),
+                    true => 5,
+                    false => 3,
+                };
+                let mishap = *dice.pick(&kinds[..count]);
+                if !self.strike(stage, &machine, mishap, &mut dice).await {
                     continue;
                 }
                 if mishap == ImageIsTaken {
-                    has_image.insert(machine.machine);
-                } else {
-                    unsound.insert(machine.machine);
+                    images.insert(machine.machine, era);
                 }
                 last = Some(machine);
             }

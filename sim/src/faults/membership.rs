@@ -87,6 +87,7 @@ impl Fault for Membership {
         Box::pin(async move {
             let mut operator = Operator::new(stage, OPERATOR, dice);
             while stage.pause(interval(&mut operator.dice, self.every)).await {
+                let Some(_turn) = stage.budget.take_turn() else { continue };
                 if !operator.look().await {
                     continue;
                 }
@@ -121,13 +122,18 @@ pub struct Operator {
     login: UserLogin,
     /// Why the last call failed. A reason is written to the story only if it differs from the previous reason.
     last_refusal: String,
+    /// True if the last recorded call has certainly changed nothing.
+    was_refused: bool,
+    /// The peer URLs of the members that were started to join by themselves, and are not listed yet.
+    joining: Vec<String>,
 }
 
 impl Operator {
     /// Makes an operator who works on client machine number `machine`, which no other operator or client may use.
     pub fn new(stage: &Arc<Stage>, machine: u64, dice: Dice) -> Self {
         let (stage, rt) = (Arc::clone(stage), client_runtime(&stage.world, machine));
-        Self { stage, dice, number: machine, rt, login: UserLogin::shared(users::ROOT), last_refusal: String::new() }
+        let (login, last_refusal) = (UserLogin::shared(users::ROOT), String::new());
+        Self { stage, dice, number: machine, rt, login, last_refusal, was_refused: false, joining: Vec::new() }
     }
 
     /// The cluster that this operator looks after.
@@ -146,12 +152,7 @@ impl Operator {
         loop {
             self.reconcile();
             let Some(list) = self.list().await else { continue };
-            for machine in self.stage.cluster.members() {
-                if !list.iter().any(|member| member.peer_ur_ls.contains(&machine.peer_url)) {
-                    self.stage.cluster.retire(&machine);
-                    self.stage.cluster.kill(&machine, Death::Kill);
-                }
-            }
+            self.retire_all_but(&list).iter().for_each(|machine| _ = self.stage.cluster.kill(machine, Death::Kill));
             if let Some(learner) = list.iter().find(|member| member.is_learner) {
                 if !self.promote(learner.id).await {
                     clock::sleep(RETRY_AFTER).await;
@@ -212,17 +213,28 @@ impl Operator {
     async fn look(&mut self) -> bool {
         self.reconcile();
         let Some(list) = self.list().await else { return false };
-        for machine in self.stage.cluster.members() {
-            if !list.iter().any(|member| member.peer_ur_ls.contains(&machine.peer_url)) {
-                self.stage.cluster.retire(&machine);
-            }
-        }
+        self.stage.cluster.follow_changes();
+        let joined = self.joining.extract_if(.., |url| list.iter().any(|member| member.peer_ur_ls.contains(url)));
+        joined.for_each(|_| self.stage.strike("member_added"));
+        self.retire_all_but(&list);
         if let Some(learner) = list.iter().find(|member| member.is_learner)
             && self.dice.percent(70)
         {
             self.promote(learner.id).await;
         }
         true
+    }
+
+    /// Makes the machines of removed members spare, and returns them. With `--auto-join` a member that nobody has removed
+    /// is missing only until it has joined.
+    fn retire_all_but(&self, list: &[pb::Member]) -> Vec<Arc<MemberMachine>> {
+        let (Stage { cluster, budget, .. }, mut gone) = (&*self.stage, self.stage.cluster.members());
+        gone.retain(|machine| !list.iter().any(|member| member.peer_ur_ls.contains(&machine.peer_url)));
+        gone.retain(|machine| !cluster.joins_by_itself() || budget.is_leaving(machine.machine));
+        gone.iter().for_each(|machine| cluster.retire(machine));
+        let lives = 3 * cluster.machines[0].request_timeout();
+        budget.forget_removals(|of, at| cluster.machine(of).is_spare() || clock::now().since(at) > lives);
+        gone
     }
 
     /// Starts each member that was added but does not run on its machine yet, with an empty disk. This happens if the
@@ -244,6 +256,12 @@ impl Operator {
     }
 
     async fn add(&mut self, machine: &Arc<MemberMachine>, learners: u64) {
+        let cluster = &self.stage.cluster;
+        if cluster.joins_by_itself() && self.dice.percent(50) {
+            let members = cluster.members().into_iter().chain([Arc::clone(machine)]);
+            self.joining.push(machine.peer_url.clone());
+            return cluster.enlist(machine, members.map(|of| vec![of.peer_url.clone()]).collect());
+        }
         let is_learner = self.dice.percent(learners);
         self.note(TimelineCall::Add(MachineSelector::Machine(machine.machine), is_learner));
         let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
@@ -264,10 +282,22 @@ impl Operator {
             members.iter().find(|member| member.peer_ur_ls.contains(&machine.peer_url)).map(|member| member.id)
         };
         let Some(id) = self.list().await.as_deref().and_then(find) else { return false };
+        let stage = Arc::clone(&self.stage);
+        let (cluster, budget) = (&stage.cluster, &stage.budget);
+        // The cluster cannot know of hidden damage. And a member without its data would join again by itself.
+        let is_needed = cluster.members().iter().any(|of| budget.is_damaged(cluster, of))
+            && !budget.can_spare(cluster, machine.machine);
+        if is_needed || (cluster.joins_by_itself() && !budget.is_sound(cluster, machine)) {
+            return false;
+        }
         self.note(TimelineCall::Remove(MachineSelector::Machine(machine.machine)));
+        let was_leaving = budget.is_leaving(machine.machine);
+        budget.set_leaving(machine.machine, true);
         self.ask(OperatorRequest::Remove(pb::MemberRemoveRequest { id })).await;
+        budget.set_leaving(machine.machine, was_leaving || !self.was_refused);
         let is_gone = self.list().await.is_some_and(|members| find(&members).is_none());
         if is_gone {
+            budget.set_leaving(machine.machine, false);
             self.stage.strike("member_removed");
             self.stage.cluster.retire(machine);
             self.stage.pause(lingers).await;
@@ -354,11 +384,13 @@ impl Operator {
             recorder.begin(self.number, AddressedRequest { machine: machine.machine, request: request.clone() });
         let asked = |connection| async move { operate::operate(&connection, machine, request).await };
         let result = self.call_at(machine, asked).await;
+        let is_refusal = |status: &Status| AddressedRequest::REFUSALS.iter().any(|it| it.message() == status.message());
+        self.was_refused = result.as_ref().is_err_and(is_refusal);
         recorder.end(
             ticket,
             match &result {
                 Ok(answer) => Outcome::Answered(answer.clone()),
-                Err(status) if AddressedRequest::REFUSALS.iter().any(|error| error.message() == status.message()) => {
+                Err(status) if self.was_refused => {
                     Outcome::Refused { code: status.code() as i32, message: status.message().to_owned() }
                 }
                 Err(_) => Outcome::Unknown,

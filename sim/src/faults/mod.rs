@@ -3,14 +3,17 @@
 //! A *strike* is one occurrence of a fault. A run draws its faults from the list (see `run::plan`) and starts them
 //! together. Each fault draws its own strength and strikes at its own times until the [`Stage`] is over. Then it
 //! repairs what it broke, because the cluster must recover and serve once the faults have ended. The head of a fault's
-//! file states its budget: what the fault may break, and what must hold all the same.
+//! file states what the fault may break, and what must hold all the same. Any fault may meet any other: those that do not
+//! heal share one `budget`.
 
+mod budget;
 mod clocks;
 pub mod crash_in_call;
 mod disk_errors;
 pub mod full_disk;
 mod kill;
 pub mod lost_data;
+mod marks;
 pub mod membership;
 mod network;
 mod partition;
@@ -21,10 +24,12 @@ pub mod tools;
 pub mod versions;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use madsim::task::JoinHandle;
 use quorate_runtime::BoxFuture;
+use quorate_runtime::sync::watch;
 
 use crate::actions::Action;
 use crate::history::Recorder;
@@ -49,6 +54,11 @@ pub struct Stage {
     pub recorder: Recorder,
     /// The record of what was done to the world and its members. A failing run is replayed from it.
     pub deeds: DeedLog,
+    pub(crate) budget: budget::Budget,
+    /// The members whose faults are not repaired when the stage ends.
+    minority: OnceLock<Vec<MachineId>>,
+    /// Set on the stage of a preset: true once its clients may begin.
+    are_clients_in: OnceLock<watch::Sender<bool>>,
     ends: Mutex<SimTime>,
     strikes: Mutex<Vec<(SimTime, &'static str)>>,
 }
@@ -62,8 +72,58 @@ impl Stage {
         recorder: Recorder,
         deeds: DeedLog,
     ) -> Arc<Self> {
-        let ends = Mutex::new(SimTime::NEVER);
-        Arc::new(Self { world, cluster, client_machines, recorder, deeds, ends, strikes: Mutex::default() })
+        let (ends, (budget, minority, are_clients_in, strikes)) = (Mutex::new(SimTime::NEVER), Default::default());
+        Arc::new(Self {
+            world,
+            cluster,
+            client_machines,
+            recorder,
+            deeds,
+            budget,
+            minority,
+            are_clients_in,
+            ends,
+            strikes,
+        })
+    }
+
+    /// Makes this the stage of a preset.
+    pub(crate) fn hold_clients(&self) {
+        self.are_clients_in.get_or_init(watch::Sender::default);
+    }
+
+    pub(crate) fn is_preset(&self) -> bool {
+        self.are_clients_in.get().is_some()
+    }
+
+    pub(crate) fn let_clients_in(&self) {
+        self.are_clients_in.get().inspect(|are_in| _ = are_in.send_replace(true));
+    }
+
+    pub(crate) async fn until_clients_are_in(&self) {
+        if let Some(are_in) = self.are_clients_in.get() {
+            _ = are_in.subscribe().wait_for(|are_in| *are_in).await;
+        }
+    }
+
+    /// Ends the stage, and leaves the faults of `minority` as they are.
+    pub(crate) fn end_without(&self, minority: Vec<MachineId>) {
+        self.minority.get_or_init(|| minority);
+        self.let_clients_in();
+        self.end();
+    }
+
+    pub(crate) fn minority(&self) -> &[MachineId] {
+        self.minority.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Starts `faults`. The handles complete when the stage is over, and each fault has repaired what it broke.
+    pub(crate) fn let_strike(self: &Arc<Self>, faults: Vec<Box<dyn Fault>>) -> Vec<JoinHandle<()>> {
+        let start = |fault: Box<dyn Fault>| {
+            let (stage, dice) = (Arc::clone(self), self.world.dice(&format!("fault {}", fault.name())));
+            self.world.new_node(fault.name()).spawn(async move { fault.run(&stage, dice).await })
+        };
+        faults.into_iter().map(start).collect()
     }
 
     /// Ends the stage now. A [`pause`](Self::pause) under way notices it within half a second.
@@ -89,7 +149,14 @@ impl Stage {
     /// Performs `action` now and records it. Returns the result of [`Action::perform`]; an action that returned false
     /// is not recorded.
     pub fn act(&self, action: &Action) -> bool {
-        let done = action.perform(&self.world, &self.cluster);
+        use Action::{ClockRate, DiskErrors, DiskReads, DiskRoom, DiskSpeed, MendAll, Resume, Start};
+        // There is a minority only after the end, when these actions are repairs.
+        let stays = match action {
+            Start(of) | Resume(of) | ClockRate(of, _) | DiskRoom(of, _) => self.minority().contains(of),
+            DiskSpeed(of, _) | DiskReads(of, _) | DiskErrors(of, _) => self.minority().contains(of),
+            other => *other == MendAll && !self.minority().is_empty(),
+        };
+        let done = !stays && action.perform(&self.world, &self.cluster);
         if done {
             self.deeds.note(Deed::Act(action.aimed(|&machine| MachineSelector::Machine(machine))));
         }
@@ -153,6 +220,7 @@ pub const ALL: &[(&str, Make)] = &[
     (versions::NAME, |dice| Box::new(versions::Versions::draw(dice))),
     (tools::NAME, |dice| Box::new(tools::Tools::draw(dice))),
     (lost_data::NAME, |dice| Box::new(lost_data::LostData::draw(dice))),
+    (marks::NAME, |dice| Box::new(marks::Marks::draw(dice))),
 ];
 
 /// Returns the matching static name from [`ALL`], or `None` if there is no such fault.

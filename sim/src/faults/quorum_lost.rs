@@ -2,10 +2,10 @@
 //! with `--force-new-cluster`, and it goes on alone. The module `run` starts the fault if the plan of the run includes
 //! it.
 //!
-//! Its budget, that is what it may break and what must still hold: at most once a run, and only if there are at least
-//! three members. Afterwards only data that the survivor does not hold may be missing. It is declared as lost, and the
-//! checkers do not ask for it. All data that the survivor holds must be there, and the survivor must be the only
-//! member. Other faults go on meanwhile, so the survivor may die during the change; then the operator tries again.
+//! Its budget: at most once a run, if there are at least three members, and a sound one to survive. Before each try the
+//! simulator reads from the survivor's disk which entries are committed. The survivor must keep these, and the checkers do not
+//! ask for later ones. It must be the only member, unless the others return empty with `--auto-join`. Other faults go on
+//! meanwhile, so the survivor may die during the change; then the operator tries again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,14 @@ use quorate_runtime::{BoxFuture, witness};
 
 use super::{Fault, Stage};
 use crate::actions::Action;
+use crate::checkers::judges;
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::world::clock;
 use crate::world::cluster::{FORCE_NEW_CLUSTER, MemberMachine};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
+use crate::world::mishap::Mishap;
 use crate::world::settings::Setting;
 
 /// The fault's name.
@@ -53,33 +55,45 @@ impl QuorumLost {
     }
 
     async fn strike(&self, stage: &Arc<Stage>, dice: &mut Dice) {
-        let members = stage.cluster.members();
-        if members.len() < 3 {
-            return;
-        }
-        let survivor = dice.pick(&members);
-        for lost in members.iter().filter(|member| member.machine != survivor.machine) {
-            stage.cluster.wipe(lost, Death::PowerFailure);
-            stage.cluster.retire(lost);
-            stage.deeds.note(Deed::Lose(MachineSelector::Machine(lost.machine)));
+        let cluster = &stage.cluster;
+        let (_turn, sound) = loop {
+            let (turn, (sound, others)) = (stage.budget.take_turn(), stage.budget.divide(cluster));
+            if let Some(turn) = turn.filter(|_| !sound.is_empty() && sound.len() + others.len() >= 3) {
+                break (turn, sound);
+            } else if !stage.pause(Duration::from_millis(200)).await {
+                return;
+            }
+        };
+        let (survivor, others_return) = (cluster.machine(*dice.pick(&sound)), cluster.joins_by_itself());
+        for lost in cluster.machines.iter().filter(|other| other.machine != survivor.machine) {
+            if lost.is_spare() {
+                cluster.wipe(lost, Death::PowerFailure);
+            } else if others_return {
+                stage.budget.set_leaving(lost.machine, false);
+                stage.act(&Action::Mishap(lost.machine, Mishap::VolumeIsLost));
+                if dice.percent(50) {
+                    stage.act(&Action::Start(lost.machine));
+                }
+            } else {
+                cluster.wipe(lost, Death::PowerFailure);
+                cluster.retire(lost);
+                stage.deeds.note(Deed::Lose(MachineSelector::Machine(lost.machine)));
+            }
         }
         stage.pause(Duration::from_millis(dice.between(1, self.waits_ms_max))).await;
+        if dice.percent(50) {
+            stage.act(&Action::Crash(survivor.machine));
+        }
         // By now the calls under way wait for a quorum.
         stage.strike(NAME);
         let Some(kept) = force(stage, survivor).await else { return };
-        // The lost members may have applied entries that the survivor lacks. The survivor writes other entries at these
-        // indexes, and the witness must not report that as a contradiction.
-        witness::forget();
-        // The survivor may have elected itself already, and reports that only once.
-        if let Some(member) = survivor.member().filter(|member| member.raft_status().leader == Some(member.id())) {
-            witness::leads(member.id().0, member.raft_status().term.0);
-        }
         stage.recorder.declare_lost(kept);
         let others = survivor.member().map_or(0, |member| member.view().members().len().saturating_sub(1));
-        if others > 0 {
+        if others > 0 && !others_return {
             stage.cluster.complain(format!("{} was to go on alone, and has {others} other members", survivor.name));
         }
         stage.deeds.note(Deed::DeclareLost(MachineSelector::Machine(survivor.machine)));
+        cluster.members().iter().for_each(|machine| _ = stage.act(&Action::Start(machine.machine)));
     }
 }
 
@@ -89,15 +103,27 @@ impl QuorumLost {
 /// complaint.
 async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<DeclaredLoss> {
     let flag = Setting { name: FORCE_NEW_CLUSTER, value: "true".to_owned() };
+    // An initial corruption check asks each lost member.
+    let checks =
+        stage.cluster.machines.len() as u32 * u32::from(stage.cluster.settings(survivor, &[]).initial_corrupt_check);
     let mut tries_in_peace = 0;
     while tries_in_peace < TRIES_IN_PEACE {
         tries_in_peace += u64::from(stage.is_over());
         stage.act(&Action::Kill(survivor.machine));
+        // The survivor writes other entries after these, and that is no contradiction.
+        let committed = survivor.committed_on_disk(&stage.world);
+        judges!("raft_safety: forced starts", committed.is_ok());
+        match committed {
+            Ok((index, term)) => witness::forget_after(index, term),
+            // A tool is halfway through its work on the files.
+            Err(_) if survivor.has_chores() => witness::forget_after(0, 0),
+            Err(error) => stage.cluster.complain(format!("the files of {} cannot be read: {error}", survivor.name)),
+        }
         let who = MachineSelector::Machine(survivor.machine);
         let call = TimelineCall::Start(who, vec![flag.clone()]);
         stage.deeds.note(Deed::Call { call, at: None, user: None, wanted: WantedResult::Anything });
         stage.cluster.start_with(survivor, vec![flag.clone()], false);
-        let gives_up = clock::now().plus_nanos(PATIENCE.as_nanos() as u64);
+        let gives_up = clock::now().plus(PATIENCE + checks * survivor.request_timeout());
         while clock::now() < gives_up {
             if let Some(kept) = survivor.kept_when_forced() {
                 return Some(kept);

@@ -13,6 +13,7 @@ use super::crash_in_call::{FuseOutcome, burn_down};
 use super::{Fault, Stage, draw_mean_secs, interval};
 use crate::actions::Action;
 use crate::world::dice::Dice;
+use crate::world::mishap::Mishap;
 use crate::world::tools::{Chore, Layout, Vintage};
 
 /// The name of this fault.
@@ -44,7 +45,10 @@ impl Fault for Tools {
             while stage.pause(interval(&mut dice, self.every)).await {
                 let machine = dice.pick(&stage.cluster.members()).clone();
                 let number = machine.machine;
-                if !stage.act(dice.pick(&[Action::Kill(number), Action::Crash(number)])) {
+                // The tools refuse damaged files, and rot may stay in bytes that no member reads.
+                let is_damaged = stage.budget.is_damaged(&stage.cluster, &machine)
+                    || machine.mishaps().iter().any(|mishap| [Mishap::DatabaseRots, Mishap::LogRots].contains(mishap));
+                if is_damaged || !stage.act(dice.pick(&[Action::Kill(number), Action::Crash(number)])) {
                     continue;
                 }
                 let convert = Chore::Convert(dice.pick(&Vintage::WORDS).0, dice.pick(&Layout::WORDS).0);

@@ -267,7 +267,8 @@ pub async fn settle(operator: &mut Operator) {
         let down_to = views.iter().flatten().find_map(|view| Minor::of(view.downgrade_target()?));
         if let Some(target) = down_to {
             // If all members have followed, the leader ends the downgrade by itself.
-            if !all_are(&cluster, target) {
+            // But as in etcd, no member of the older release can join before that.
+            if !all_are(&cluster, target) || cluster.members().iter().any(|machine| machine.member().is_none()) {
                 operator.ask(downgrade(DowngradeAction::Cancel, "")).await;
             }
         } else if views.iter().all(|view| {

@@ -33,6 +33,7 @@ use quorate_types::Error;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::lock;
+use crate::world::net::MachineId;
 use crate::world::trace::{Trace, TraceEvent};
 
 pub use self::ops::{KvOp, contains};
@@ -223,6 +224,7 @@ pub struct RecordedHistory {
     operators: Vec<operator::OperatorCall>,
     auth: Vec<auth::AuthCall>,
     v2: Vec<v2::V2Call>,
+    v2_called: BTreeMap<(u64, SimTime), (MachineId, bool)>,
     accesses: Vec<access::Access>,
     /// The user of each watch stream.
     watchers: BTreeMap<u64, access::Caller>,
@@ -345,6 +347,15 @@ impl Recorder {
         if !state.auth.is_empty() {
             state.accesses.push(access);
         }
+    }
+
+    /// Records to which machine the v2 call goes that `client` begins now, and whether its member is up to date.
+    pub(crate) fn calls_v2_at(&self, client: u64, machine: MachineId, is_up_to_date: bool) {
+        lock(&self.state).v2_called.insert((client, clock::now()), (machine, is_up_to_date));
+    }
+
+    pub(crate) fn v2_called(&self) -> BTreeMap<(u64, SimTime), (MachineId, bool)> {
+        lock(&self.state).v2_called.clone()
     }
 
     /// Records the user of a watch stream. The stream keeps the token with which it was opened.
@@ -489,9 +500,11 @@ impl Recorder {
         state.uncertain(&state.auth)
     }
 
-    /// All calls about v2 keys, in the order in which they began.
+    /// All calls about v2 keys, in the order in which they began. If a call began before a loss was declared, its
+    /// outcome is unknown.
     pub fn v2(&self) -> Vec<v2::V2Call> {
-        lock(&self.state).v2.clone()
+        let state = lock(&self.state);
+        state.uncertain(&state.v2)
     }
 
     /// The calls that were recorded with their users, in the order in which they ended.

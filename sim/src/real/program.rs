@@ -116,6 +116,8 @@ impl Program {
             _ if setting.is_verbatim() => Some(setting.value.clone()),
             // In a scenario this setting also stands for a feature gate, which each release names in another way.
             "compact-hash-check-time" => None,
+            // A real member would need a key file.
+            "auth-token" if setting.value == "jwt" => None,
             "flush-interval" => self.flag("backend-batch-interval", &setting.value),
             "auth-token-ttl" => {
                 self.flag(setting.name, &Span::read(&setting.value)?.0.div_ceil(1_000_000_000).to_string())

@@ -1,7 +1,7 @@
 //! Recovery runs: an operator gets back what was deleted, in the forms that the manual shows.
 //!
 //! A model records each state of some keys with its true time. `archive` asks the tools for these states. Then the keys are
-//! deleted, and `keys` or `namespace` writes them back with `undelete`, under faults and beside another client. `parts`
+//! deleted, and `keys` or `namespace` writes them back with `undelete`, under faults and beside other clients. `parts`
 //! plays a deletion that a compaction has cut.
 
 mod archive;
@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use self::scene::Scene;
 use crate::checkers::Violation;
+use crate::faults::Stage;
+use crate::preset::{Script, Setup};
 use crate::world::World;
 use crate::world::clock::{self, by};
 
@@ -25,9 +27,20 @@ pub const RECOVERY: &str = "recovery";
 /// No right run comes near this.
 const LIMIT: Duration = Duration::from_secs(1800);
 
-/// Plays the recovery run of the world's seed.
+/// Plays the recovery run of the world's seed, without the checkers of a run.
 pub async fn play(world: &Arc<World>) -> Vec<Violation> {
-    let scene = Scene::new(world);
+    let stage = scene::setup(world).start_alone(world);
+    let complaint = |what| Violation { checker: RECOVERY, what };
+    let found = script(Arc::clone(&stage)).await;
+    found.into_iter().chain(stage.cluster.complaints().into_iter().map(complaint)).collect()
+}
+
+pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
+    (scene::setup(world), Box::new(|stage, _| Box::pin(script(stage))))
+}
+
+async fn script(stage: Arc<Stage>) -> Vec<Violation> {
+    let (world, scene) = (&stage.world, Scene::new(&stage));
     let playing = Box::pin(async {
         scene.start().await;
         match world.dice("kind of recovery").below(8) {
@@ -37,6 +50,5 @@ pub async fn play(world: &Arc<World>) -> Vec<Violation> {
         }
     });
     let verdict = by(clock::now().plus(LIMIT), playing).await.unwrap_or_else(|| Err("it has no end".to_owned()));
-    let failures = verdict.err().into_iter().chain(scene.cluster.complaints());
-    failures.map(|what| Violation { checker: RECOVERY, what }).collect()
+    Vec::from_iter(verdict.err().map(|what| Violation { checker: RECOVERY, what }))
 }

@@ -18,13 +18,14 @@ use tonic::{Code, Response, Status};
 
 use crate::exams::verdict::{Verdict, wait};
 use crate::faults::{self, Stage};
-use crate::history::Recorder;
-use crate::timeline::DeedLog;
+use crate::history::KvRequest;
+use crate::history::lease::LeaseRequest;
+use crate::preset::{self, Setup};
 use crate::world::clock::{self, by};
-use crate::world::cluster::{Cluster, Depth, Limits, client_machine, client_runtime};
+use crate::world::cluster::{Cluster, Depth, Limits, client_runtime};
 use crate::world::{World, settings};
 
-const FAULTS: [&str; 5] = ["kill", "crash_in_call", "partition", "network", "pause"];
+const FAULTS: [&str; 6] = ["kill", "crash_in_call", "partition", "network", "pause", "marks"];
 pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(8);
 pub const RETENTION: Duration = Duration::from_secs(30);
 
@@ -32,6 +33,7 @@ pub struct Scene {
     pub world: Arc<World>,
     pub cluster: Arc<Cluster>,
     pub live: Live<Members>,
+    stage: Arc<Stage>,
 }
 
 pub fn text(error: impl Display) -> String {
@@ -47,23 +49,27 @@ pub fn key(number: u64) -> Bytes {
     format!("app/{number:02}").into()
 }
 
+pub fn setup(world: &World) -> Setup {
+    let settings = MemberConfig {
+        max_txn_ops: *world.dice("settings").pick(&[2, 5, 128]),
+        wal_segment_bytes: 64 << 10,
+        archive: Some(settings::archive(SNAPSHOT_INTERVAL, RETENTION, 1 << 20)),
+        ..settings::defaults()
+    };
+    let limits = Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings };
+    // None of these clients touches the operator's keys, or makes a longer transaction than is allowed.
+    Setup { workloads: &["register", "ranges", "watch"], has_other_writers: true, ..Setup::new(3, limits) }
+}
+
 impl Scene {
-    pub fn new(world: &Arc<World>) -> Self {
-        let settings = MemberConfig {
-            max_txn_ops: *world.dice("settings").pick(&[2, 5, 128]),
-            wal_segment_bytes: 64 << 10,
-            archive: Some(settings::archive(SNAPSHOT_INTERVAL, RETENTION, 1 << 20)),
-            ..settings::defaults()
-        };
-        let limits = Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings };
-        let cluster = Cluster::new(world, 3, 0, &limits);
-        // Only a store without troubles allows exact answers. The other runs have those troubles.
+    pub fn new(stage: &Arc<Stage>) -> Self {
+        let (world, cluster) = (Arc::clone(&stage.world), Arc::clone(&stage.cluster));
+        // Exact answers need a store without troubles. They begin with the other faults.
         cluster.bucket.iter().for_each(|bucket| bucket.mend());
-        Self { world: Arc::clone(world), live: Live(Members::new(world, &cluster, 0)), cluster }
+        Self { live: Live(Members::new(&world, &cluster, 0)), world, cluster, stage: Arc::clone(stage) }
     }
 
     pub async fn start(&self) {
-        self.cluster.machines.iter().for_each(|machine| assert!(self.cluster.start(machine)));
         while self.cluster.machines.iter().any(|machine| machine.server().is_none()) {
             wait(100).await;
         }
@@ -72,6 +78,11 @@ impl Scene {
     /// Commits a request before the faults begin.
     pub async fn propose(&self, request: InternalRaftRequest) -> Verdict {
         let member = self.cluster.machine(1).member().ok_or("m1 does not run")?;
+        // The checkers take other writes from the log, but must know of these.
+        let recorder = &self.stage.recorder;
+        request.compaction.map(|asked| recorder.begin(preset::CLIENT, KvRequest::Compact(asked)));
+        request.lease_grant.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Grant(asked)));
+        request.lease_revoke.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Revoke(asked)));
         Box::pin(member.propose(request)).await.map(drop).map_err(text)
     }
 
@@ -93,7 +104,11 @@ impl Scene {
 
     /// Interrupts `attempt` and begins it again, under faults, until it succeeds.
     pub async fn repeat<T>(&self, attempt: impl AsyncFn() -> Result<T, UndeleteError>) -> Verdict<T> {
-        let (stage, mut dice, mut interruptions) = (self.begin_faults(), self.world.dice("interruptions"), 0);
+        let (stage, mut dice, mut interruptions) = (&self.stage, self.world.dice("interruptions"), 0);
+        let faults = faults::ALL.iter().filter(|(name, _)| FAULTS.contains(name));
+        let striking = stage.let_strike(faults.map(|(_, make)| make(&mut dice)).collect());
+        self.cluster.bucket.iter().for_each(|bucket| bucket.relapse());
+        stage.let_clients_in();
         let outcome = loop {
             let patience = Duration::from_millis(dice.between(500, 6000 + 3000 * interruptions));
             match by(clock::now().plus(patience), Box::pin(attempt())).await {
@@ -103,20 +118,9 @@ impl Scene {
             }
         };
         stage.end();
+        futures_util::future::join_all(striking).await;
         self.world.tell(format!("undelete ends after {interruptions} interruptions, {} faults", stage.strikes().len()));
         outcome.map_err(text)
-    }
-
-    fn begin_faults(&self) -> Arc<Stage> {
-        let Self { world, cluster, .. } = self;
-        let (clients, recorder) = (vec![client_machine(0), client_machine(1)], Recorder::new(world.trace.clone()));
-        let stage = Stage::new(Arc::clone(world), Arc::clone(cluster), clients, recorder, DeedLog::default());
-        let mut dice = world.dice("faults");
-        for (name, make) in faults::ALL.iter().filter(|(name, _)| FAULTS.contains(name)) {
-            let (fault, stage, dice) = (make(&mut dice), Arc::clone(&stage), world.dice(name));
-            world.new_node(name).spawn(async move { fault.run(&stage, dice).await });
-        }
-        stage
     }
 }
 
@@ -130,7 +134,7 @@ pub struct Members {
 
 impl Members {
     pub fn new(world: &Arc<World>, cluster: &Arc<Cluster>, client: u64) -> Self {
-        let rt = client_runtime(world, client);
+        let rt = client_runtime(world, preset::CLIENT + client);
         Self { rt, cluster: Arc::clone(cluster), connection: RefCell::default(), turn: Cell::new(0) }
     }
 

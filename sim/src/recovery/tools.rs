@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +16,6 @@ use crate::world::World;
 use crate::world::clock::MachineClock;
 use crate::world::cluster::{client_machine, machine_name};
 use crate::world::disk::SimDisk;
-use crate::world::reactors::Reactors;
 use crate::world::runtime::SimRuntime;
 use crate::world::tools::Layout;
 use crate::world::trace::Trace;
@@ -26,26 +25,16 @@ pub const TOOL_MACHINE: u64 = 77;
 pub const ARCHIVE: &str = "/archive";
 pub const NEW_DIR: &str = "/restored.etcd";
 
-/// Makes the machine. A world has only one.
+/// Makes the machine, with an empty disk.
 pub fn runtime(world: &Arc<World>) -> Rt {
     // The trace would have the name of the directory for temporary files, which the environment decides.
     let (machine, trace) = (client_machine(TOOL_MACHINE), Trace::default());
-    world.net.add_machine(machine, &machine_name(machine), [10, 0, 1, TOOL_MACHINE as u8].into());
+    if !world.net.has_machine(machine) {
+        world.net.add_machine(machine, &machine_name(machine), [10, 0, 1, TOOL_MACHINE as u8].into());
+    }
     let disk = SimDisk::new(machine, world.dice("disk of the tools"), trace.clone());
-    Arc::new(SimRuntime {
-        machine,
-        node: world.new_node("tools for the archive"),
-        clock: Arc::new(MachineClock::new(Duration::from_secs(1))),
-        disk: disk.begin_process().for_tools(Layout::Usual),
-        net: Arc::clone(&world.net),
-        tls: OnceLock::new(),
-        secures_all: false,
-        wakes: Arc::clone(&world.wakes),
-        dice: Arc::new(Mutex::new(world.dice("tools for the archive"))),
-        trace,
-        reactors: Reactors::new(1),
-        busy_percent: 0,
-    })
+    let process = SimRuntime::new(world, machine, "tools for the archive", &disk);
+    Arc::new(SimRuntime { disk: process.disk.for_tools(Layout::Usual), trace, ..process })
 }
 
 /// The true time, in milliseconds since 1970.

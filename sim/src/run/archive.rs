@@ -1,6 +1,6 @@
 //! Collects the evidence about a run's archive. During the run it notes states of the members that write the archive,
 //! and compares each member's lag with what the store has.
-//! Afterwards it copies the archive into a directory, and runs the real `quorateutl` on it.
+//! Afterwards it runs the real `quorateutl` on two copies of the archive: of a random moment, and of the end.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,9 +18,9 @@ use quorate_utl::ArchivedPast;
 
 use super::by;
 use super::retention::Retention;
-use crate::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Pruning, Restore};
+use crate::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Pruning, Restore, judges};
 use crate::recovery::tools::{self, ARCHIVE, TOOL_MACHINE};
-use crate::world::bucket::{ProcessId, SimBucket};
+use crate::world::bucket::{ProcessId, SimBucket, StoreCopy};
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, client_machine};
 use crate::world::{World, lock};
@@ -44,6 +44,8 @@ pub(super) struct ArchiveAuditor {
     bucket: Arc<SimBucket>,
     /// States by their process and their last entry.
     noted: Mutex<Vec<(ProcessId, u64, ArchivedState)>>,
+    /// The store at a random moment of the run.
+    midway: Mutex<Option<StoreCopy>>,
     lacking: OnceLock<i64>,
     /// The revision that the healed cluster has shown as archived.
     archived: OnceLock<i64>,
@@ -60,6 +62,8 @@ struct Readings {
     entries: Vec<(SimTime, u64, u64)>,
     /// The requests at the last reading. If they have changed, the figures are new: a paused process keeps its old ones.
     requests: f64,
+    /// The number of requests that it had applied then.
+    applies: f64,
 }
 
 impl ArchiveAuditor {
@@ -76,12 +80,17 @@ impl ArchiveAuditor {
             cluster,
             bucket,
             noted: Mutex::default(),
+            midway: Mutex::default(),
             lacking: OnceLock::new(),
         });
         let (noting, mut dice) = (Arc::clone(&auditor), world.dice("noted states"));
         world.new_node("auditor of the archive").spawn(async move {
-            loop {
+            for looks in 1.. {
                 clock::sleep(Duration::from_millis(dice.between(100, NOTE_EVERY_MS))).await;
+                // So each moment is as likely as any other.
+                if dice.below(looks) == 0 {
+                    *lock(&noting.midway) = Some(noting.bucket.copy());
+                }
                 if let Some((process, view)) = noting.writers().max_by_key(|(_, view)| view.applied()) {
                     lock(&noting.noted).extend(state_of(&view).map(|state| (process, view.applied().0.0, state)));
                 }
@@ -105,9 +114,12 @@ impl ArchiveAuditor {
     fn read_lags(&self, readings: &mut BTreeMap<ProcessId, Readings>, restorable: u64) {
         for machine in self.cluster.members() {
             let (Some(member), process) = (machine.member(), (machine.machine, machine.starts())) else { continue };
-            let ([lag_secs, requests], at) = (figures(&member), clock::now());
+            let ([lag_secs, requests, applies], at) = (figures(&member), clock::now());
             let (earlier, lag) = (readings.entry(process).or_default(), Duration::from_secs_f64(lag_secs));
-            earlier.entries.push((at, member.view().applied().0.0, restorable));
+            // Entries without a request have no data, and the backlog may leave them out.
+            let has_no_news = std::mem::replace(&mut earlier.applies, applies) == applies;
+            let same = earlier.entries.last().filter(|_| has_no_news).map(|(_, entry, _)| *entry);
+            earlier.entries.push((at, same.unwrap_or(member.view().applied().0.0), restorable));
             if std::mem::replace(&mut earlier.requests, requests) == requests || lag > SMALL_LAG {
                 continue;
             }
@@ -164,68 +176,67 @@ impl ArchiveAuditor {
         }
     }
 
-    /// Verifies series, and restores noted states.
+    /// Examines the archive as it was at a random moment, and as it is now.
     pub async fn examine(&self) -> ArchiveEvidence {
-        let (rt, objects) = (tools::runtime(&self.world), self.bucket.objects());
-        let archive = tools::copy(&rt, &objects).await;
-        let catalog = Catalog::read(&archive).await.expect("a healthy disk");
-        let (mut dice, mut faults) = (self.world.dice("restores"), Vec::new());
-        let is_intact = |series: &&Series| {
-            series.span().is_some() && series.is_named() && !self.bucket.has_harmed(&series.id.to_string())
+        let (rt, now, midway) = (tools::runtime(&self.world), self.bucket.copy(), lock(&self.midway).take());
+        let mut evidence = ArchiveEvidence {
+            lacking: self.lacking.get().copied(),
+            prunings: std::mem::take(&mut *lock(&self.prunings)),
+            abandoned: self.bucket.abandoned(),
+            was_forced: self.cluster.was_forced(),
+            ..ArchiveEvidence::default()
         };
-        for series in catalog.series.iter().rev().filter(is_intact).take(RESTORES) {
-            let verify = ["archive", "verify", ARCHIVE, "--series", &series.id.to_string()];
-            faults.extend(quorate_utl::output_on(&rt, &verify).await.err());
+        if let Some(midway) = midway {
+            Box::pin(self.examine_copy(&rt, &midway, 1, &mut evidence)).await;
         }
-        let noted = std::mem::take(&mut *lock(&self.noted));
-        let (mut restorable, in_store) = (Vec::new(), self.bucket.restorable());
+        let catalog = Box::pin(self.examine_copy(&rt, &now, RESTORES - 1, &mut evidence)).await;
+        ArchiveEvidence { claims: Box::pin(self.claims(&rt, &catalog, &now.objects)).await, ..evidence }
+    }
+
+    /// Verifies the newest series of which the store has all objects, and restores `count` noted states.
+    async fn examine_copy(&self, rt: &Rt, copy: &StoreCopy, count: usize, evidence: &mut ArchiveEvidence) -> Catalog {
+        let catalog = Catalog::read(&tools::copy(rt, &copy.objects).await).await.expect("a healthy disk");
+        let mut dice = self.world.dice(&format!("restores at {}", copy.at));
+        let named = catalog.series.iter().rev().filter(|series| series.span().is_some() && series.is_named());
+        let ids = named.map(|series| series.id.to_string());
+        for id in ids.filter(|id| judges!("archive: series", !copy.lacks_an_object_of(id))).take(RESTORES) {
+            let output = quorate_utl::output_on(rt, &["archive", "verify", ARCHIVE, "--series", &id]).await;
+            evidence.faults.extend(output.err().map(|said| format!("at {}: {said}", copy.at)));
+        }
+        let noted = lock(&self.noted).clone();
+        let (mut restorable, in_store) = (Vec::new(), &copy.restorable);
         for (process, index, state) in &noted {
             let written = self.bucket.series_of(*process);
-            let has_entry = |series: &&Series| {
-                let id = series.id.to_string();
-                let mut whole = in_store.iter().filter(|(series, _)| *series == id).map(|(_, range)| range);
-                // A restore to a revision goes on to its last entry, and the store may have lost a later one of those.
-                let has_it = |range: &RangeInclusive<Stamp>| {
-                    range.start().index <= *index && state.revision < range.end().revision
-                };
-                series.span().is_some_and(|(start, end)| (start.index..=end.index).contains(index))
-                    && (!self.bucket.has_harmed(&id) || whole.any(has_it))
+            // A restore to a revision goes on to its last entry, and the store may lack a later one of those.
+            let has_it = |(id, range): &&(String, RangeInclusive<Stamp>)| {
+                let is_complete = state.revision < range.end().revision || (count > 1 && !copy.lacks_an_object_of(id));
+                written.contains(id) && (range.start().index..=range.end().index).contains(index) && is_complete
             };
-            let series = catalog.series.iter().filter(has_entry).map(|series| series.id.to_string());
-            restorable.extend(series.filter(|id| written.contains(id)).map(|id| (id, *index, state)));
+            restorable.extend(in_store.iter().find(has_it).map(|(id, _)| (id, *index, state)));
         }
-        let mut restores = Vec::new();
-        while restores.len() < RESTORES && !restorable.is_empty() {
+        let restores = &mut evidence.restores;
+        for _ in 0..count.min(restorable.len()) {
             let (series, index, expected) = restorable.swap_remove(dice.below(restorable.len() as u64) as usize);
             let is_exact = restores.len() % 2 == 1;
             let (point, flag) = match is_exact {
                 true => (Point::Index(index), format!("--to-index={index}")),
                 false => (Point::Revision(expected.revision), format!("--to-revision={}", expected.revision)),
             };
-            let found = match Box::pin(restore(&rt, &series, &flag)).await {
+            let found = match Box::pin(restore(rt, series, &flag)).await {
                 // Simulated members may claim a newer release than the tools have. Then only the new directory is refused.
                 Err(error) if error.contains("Restore it with a newer release") => {
-                    Box::pin(replay(&rt, &series, point)).await
+                    Box::pin(replay(rt, series, point)).await
                 }
                 found => found,
             };
             restores.push(Restore {
-                what: format!("{flag} of series {series}"),
+                what: format!("{flag} of series {series} at {}", copy.at),
                 is_exact,
                 expected: expected.clone(),
                 found,
             });
         }
-        let prunings = std::mem::take(&mut *lock(&self.prunings));
-        ArchiveEvidence {
-            lacking: self.lacking.get().copied(),
-            faults,
-            restores,
-            prunings,
-            abandoned: self.bucket.abandoned(),
-            was_forced: self.cluster.was_forced(),
-            claims: Box::pin(self.claims(&rt, &catalog, &objects)).await,
-        }
+        catalog
     }
 
     /// Compares what the tools say of `catalog` with what the store has. It was read from `objects`.
@@ -242,7 +253,8 @@ impl ArchiveAuditor {
         };
         // Revisions do not identify states of several logs, and the tools then ask for --series.
         let named: Vec<_> = catalog.series.iter().filter(|series| series.is_named()).collect();
-        if self.cluster.was_forced() || named.iter().any(|series| series.cluster != named[0].cluster) {
+        let has_one_log = !self.cluster.was_forced() && named.iter().all(|series| series.cluster == named[0].cluster);
+        if !judges!("archive_claims: runs", has_one_log) {
             return claims;
         }
         let revisions = |(_, range): (String, RangeInclusive<Stamp>)| range.start().revision..=range.end().revision;
@@ -288,13 +300,16 @@ async fn last_revision(rt: &Rt) -> Result<i64, String> {
     .map(|state| state.revision)
 }
 
-/// A member's lag in seconds, and its number of requests.
-fn figures(member: &Member) -> [f64; 2] {
+/// A member's lag in seconds, its number of requests to the store, and the number of requests that it has applied.
+fn figures(member: &Member) -> [f64; 3] {
     let families = member.metrics().registry().gather();
     let named = |name| families.iter().find(|family| family.name() == name).map(|family| &family.get_metric()[0]);
     let lag = named("quorate_archive_lag_seconds").map(|lag| lag.get_gauge().get_value());
     let requests = named("quorate_archive_requests_total").map(|requests| requests.get_counter().get_value());
-    [lag, requests].map(Option::unwrap_or_default)
+    let times = families.iter().filter(|family| family.name() == "etcd_server_apply_duration_seconds");
+    let applies =
+        times.flat_map(|family| family.get_metric()).map(|of| of.get_histogram().get_sample_count() as f64).sum();
+    [lag, requests, Some(applies)].map(Option::unwrap_or_default)
 }
 
 /// The state that `undelete --from` reads.

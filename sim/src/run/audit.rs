@@ -2,7 +2,7 @@
 //! a token must end at its time. Then `quorateutl check` reads every byte of each stopped member's files, and
 //! one member gets an `inspection`.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -13,17 +13,14 @@ use quorate_runtime::Rt;
 use quorate_types::{Error, LogIndex};
 
 use super::{Plan, RECOVERY_LIMIT, by, inspection, tellings};
+pub use crate::checkers::AUDIT;
 use crate::checkers::Violation;
 use crate::history::access::ROOT;
 use crate::world::cluster::{Cluster, MemberMachine};
 use crate::world::disk::Death;
 use crate::world::mishap::Mishap;
-use crate::world::reactors::Reactors;
 use crate::world::runtime::SimRuntime;
 use crate::world::{World, clock};
-
-/// The checker name of the violation that is reported if the audit finds a fault.
-pub const AUDIT: &str = "audit";
 
 /// What the manual allows a database beside 1.7 times its `dbSize`. Where members give back space in small steps, the audit
 /// allows a sixty-fourth of it, and some of the largest values.
@@ -123,18 +120,8 @@ pub fn files(world: &World, cluster: &Cluster) -> Option<Violation> {
 
 fn faults_of(world: &World, machine: &MemberMachine, is_inspected: bool) -> Result<Vec<String>, String> {
     let rt: Rt = Arc::new(SimRuntime {
-        machine: machine.machine,
-        node: world.new_node("audit"),
         clock: Arc::clone(&machine.clock),
-        disk: machine.disk.begin_process(),
-        net: Arc::clone(&world.net),
-        tls: OnceLock::new(),
-        secures_all: false,
-        wakes: Arc::clone(&world.wakes),
-        dice: Arc::new(Mutex::new(world.dice("audit"))),
-        trace: world.trace.clone(),
-        reactors: Reactors::new(1),
-        busy_percent: 0,
+        ..SimRuntime::new(world, machine.machine, "audit", &machine.disk)
     });
     let mut faults =
         quorate_utl::check_on(&rt, machine.data_dir()).now_or_never().expect("only a lock could make it wait");

@@ -7,7 +7,7 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 
 use super::soak::Tally;
-use crate::faults::{lost_data, versions};
+use crate::faults::versions;
 use crate::world::cluster::Depth;
 
 /// The name of every [`mark!`](quorate_runtime::mark!) in the product. A test compares this list with the sources.
@@ -126,18 +126,6 @@ pub const MARKS: &[&str] = &[
     "write_waits_for_its_prefix",
 ];
 
-/// The marks that only members with lost data reach.
-const MARKS_OF_MENDING: [&str; 8] = [
-    "damaged_log_shed",
-    "database_repaired",
-    "founded_with_all",
-    "left_for_a_repair",
-    "old_self_removed",
-    "promoted_itself",
-    "repair_overtakes_the_log",
-    "rollback_noticed_at_the_start",
-];
-
 /// A sweep of at least this many runs must have crashes that lose unsynced bytes, and a torn tail of the log.
 pub const RUNS_FOR_CRASHES: u64 = 20;
 
@@ -150,6 +138,27 @@ const RUNS_FOR_CALLS: u64 = 300;
 
 /// A sweep of at least this many runs must have reached every mark, and combined every fault with every workload.
 pub const RUNS_FOR_ALL: u64 = 2000;
+
+/// Exceptions may leave no less than this percentage of the cases of a condition to be judged.
+const JUDGED_PERCENT_MIN: u64 = 50;
+
+/// The conditions that have an exception, by the names that they give to `judges!`.
+const CONDITIONS: [&str; 14] = [
+    "archive: prunings",
+    "archive: series",
+    "archive_claims: runs",
+    "auto_compaction: compactions",
+    "equal_hashes: members",
+    "leases: expiries",
+    "operators: statuses",
+    "prefix_limits: refusals",
+    "quorum_serves: runs",
+    "quorum_serves: watches",
+    "raft_safety: forced starts",
+    "v2: expiries",
+    "whole_txns: revisions",
+    "whole_txns: rows",
+];
 
 /// The packages of the API whose calls clients make.
 const PACKAGES: [&str; 3] = ["etcdserverpb", "v3lockpb", "v3electionpb"];
@@ -207,6 +216,10 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         unmet.extend(calls.filter(is_missing).map(|path| format!("no call of {path} was answered")));
         let entries = entries(&descriptors).into_iter().filter(is_missing);
         unmet.extend(entries.map(|kind| format!("no entry {kind} was applied")));
+        let fields = tally.missing_fields().filter(|_| tally.by_depth.contains_key(Depth::Full.name()));
+        unmet.extend(fields.map(|field| format!("no request has set {field}")));
+        let rare = tally.shares().into_iter().filter(|(_, (judged, all))| 100 * judged < JUDGED_PERCENT_MIN * all);
+        unmet.extend(rare.map(|(what, (judged, all))| format!("only {judged} of {all} were judged by {what}")));
         // A downgrade may begin and never finish, so the sweep must contain a finished one.
         let downgrades = [versions::MEMBER_DOWNGRADED, versions::CLUSTER_DOWNGRADED];
         let missing = downgrades.into_iter().filter(|strike| !tally.strikes.contains_key(strike));
@@ -214,8 +227,9 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
     }
     if tally.runs >= RUNS_FOR_ALL {
         unmet.extend(tally.missing_pairs().map(|(fault, workload)| format!("{fault} never met {workload}")));
-        let is_ruled_out = |mark| tally.ruled_out.contains(&lost_data::NAME) && MARKS_OF_MENDING.contains(mark);
-        let marks = MARKS.iter().filter(|mark| !tally.marks.contains_key(*mark) && !is_ruled_out(*mark));
+        let unseen = CONDITIONS.iter().filter(|what| !tally.shares().contains_key(*what));
+        unmet.extend(unseen.map(|what| format!("there was no case for {what}")));
+        let marks = MARKS.iter().filter(|mark| !tally.marks.contains_key(*mark));
         unmet.extend(marks.map(|mark| format!("the mark {mark} was never reached")));
     }
     unmet

@@ -2,23 +2,19 @@
 
 use std::sync::Arc;
 
-use quorate_runtime::bug;
-
 use super::observer::Observer;
 use super::{Options, Report, play, recovery, service, thread};
-use crate::checkers::Violation;
+use crate::checkers::{EXAM, Violation};
 use crate::exams;
-
-/// The checker name of the violation that is reported if an exam fails.
-pub const EXAM: &str = "exam";
 
 pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Report {
     let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
     let mut exam = if has_exam { examine(options) } else { Report::default() };
     let is_plain = options.bug.is_none() && !options.membership && !options.unsafe_no_fsync;
-    // Of ten seeds, one also plays a recovery run, one a volumes run, and one a service run.
-    if has_exam && is_plain && exam.is_good() && [4, 7, 9].contains(&(options.seed % 10)) {
+    // Of ten seeds, one also plays a failover run, one a recovery run, one a volumes run, and one a service run.
+    if has_exam && is_plain && exam.is_good() && [2, 4, 7, 9].contains(&(options.seed % 10)) {
         let further = match options.seed % 10 {
+            2 => (super::outages::world(true, |_| {}).0)(options),
             4 => recovery::run(options),
             7 => super::volumes::run(options),
             _ => service::run(options),
@@ -30,7 +26,7 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
         return exam;
     }
     let mut report = thread::run(options, async |options, world, log, deeds| {
-        Box::pin(play(options, world, log, deeds, observer)).await
+        Box::pin(play(options, None, world, log, deeds, observer)).await
     });
     report.took += exam.took;
     report.bug_reached += exam.bug_reached;
@@ -46,12 +42,9 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
 pub fn examine(options: &Options) -> Report {
     thread::run(options, async |options, world: Arc<_>, log, _| {
         let (name, exam) = exams::of_seed(options.seed);
-        bug::switch_to(options.bug);
         let failure =
             exam(&world, &|| log.lines()).await.and_then(|()| exams::check_warnings(name, &log.lines())).err();
         let violation = failure.map(|what| Violation { checker: EXAM, what: format!("in the exam {name}, {what}") });
-        world.shut_down().await;
-        let (hash, story) = (world.trace.hash(), world.story());
-        Report { hash, story, bug_reached: bug::reached(), violations: Vec::from_iter(violation), ..Report::default() }
+        Report { marks: Default::default(), ..Report::of(&world, Vec::from_iter(violation)).await }
     })
 }

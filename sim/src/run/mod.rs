@@ -1,7 +1,7 @@
 //! One run of the simulator, from its seed to its report. `quorate-sim` and the tests in `sim/tests` call it.
 //!
 //! A run has these steps: draw a plan from the seed; start the members; let clients and faults work until enough time
-//! has passed and enough calls were answered; stop the faults and repair everything; wait until every client was
+//! has passed and enough calls were answered; stop the faults; heal a quorum, which must serve; repair everything; wait until every client was
 //! served; read the revisions that no recorded answer explains, and the final state; let the checkers judge. The same
 //! binary, seed and options always give the same [`Report`], with the same trace hash.
 //!
@@ -11,57 +11,58 @@ mod archive;
 pub mod audit;
 pub mod coverage;
 pub mod demands;
+mod ending;
 mod exam;
 mod inspection;
-mod log;
 mod observer;
-pub mod outages;
 pub mod page;
 mod panics;
 mod plan;
-pub mod recovery;
+mod presets;
+mod quorum;
 mod report;
 mod retention;
-pub mod service;
 pub mod shards;
 pub mod shrink;
 pub mod soak;
 mod tellings;
 mod thread;
-#[doc(hidden)]
-pub mod volumes;
 pub mod what_if;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_runtime::{bug, mark, witness};
+use quorate_runtime::{mark, witness};
 use quorate_types::LogIndex;
 
 use self::archive::ArchiveAuditor;
+use self::ending::{hashes, heal, watch_with_leader};
 use self::observer::Observer;
-use crate::checkers::{self, ArchiveEvidence, Evidence, MemberHash, Violation};
+use crate::checkers::{self, ArchiveEvidence, Evidence, Violation};
 use crate::faults::membership::Operator;
-use crate::faults::{Stage, lost_data, membership, versions};
-use crate::history::{KvAnswer, Outcome, Recorder};
+use crate::faults::{Stage, full_disk, membership, versions};
+use crate::history::{Outcome, Recorder};
+use crate::preset::{Script, Setup};
 use crate::scenario::TimelineCaller;
 use crate::scenario::play::Player;
 use crate::thresholds;
 use crate::timeline::DeedLog;
 use crate::workloads::users::{self, UserLogin};
-use crate::workloads::{Knowledge, SimClient, auth, quota, tap};
+use crate::workloads::{Knowledge, SimClient, auth, quota};
 use crate::world::clock::{self, ClockErrors, SimTime};
 use crate::world::cluster::{Cluster, client_machine, client_runtime};
-use crate::world::disk::{Death, DiskCounters, DiskKnobs};
-use crate::world::net::NetKnobs;
+use crate::world::disk::DiskCounters;
 use crate::world::{World, restored};
 
+pub use crate::checkers::{EXAM, EXPECT, NO_PANIC, PROGRESS};
+pub use crate::log::LogCollector;
 pub use crate::world::clock::by;
 pub use crate::world::in_world;
-pub use exam::{EXAM, examine};
-pub use log::LogCollector;
+pub use ending::{audit, farewell};
+pub use exam::examine;
 pub use observer::Observed;
 pub use plan::{Options, OtherWorld, Plan};
+pub use presets::{outages, recovery, service, volumes};
 pub use report::Report;
 
 /// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
@@ -81,6 +82,9 @@ const AUDITING_OPERATOR: u64 = 51;
 /// The number of the machine from which the operator of a scenario works.
 const SCENARIO_OPERATOR: u64 = 52;
 
+/// The clients that a healed quorum must serve have this number plus that of their member's machine.
+const QUORUM_CLIENTS: u64 = 60;
+
 /// A run that still has too few answered calls ends after this many times its planned length.
 const OVERTIME: u64 = 10;
 
@@ -98,16 +102,24 @@ pub fn run_observed(options: &Options) -> (Report, Observed) {
 
 async fn play(
     options: &Options,
+    preset: Option<(Setup, Script)>,
     world: Arc<World>,
     log: &LogCollector,
     deeds: DeedLog,
     observer: Option<Observer>,
 ) -> Report {
-    let plan = Plan::draw(options);
-    let leaves_alarms_to_clients = options.scenario.is_none() && plan.leaves_alarms_to_clients();
+    let has_other_writers = preset.as_ref().is_some_and(|(setup, _)| setup.has_other_writers);
+    let (plan, script) = match preset {
+        Some((setup, script)) => (Plan::of_preset(setup, options.seed), Some(script)),
+        None => (Plan::draw(options), None),
+    };
+    let is_random = options.scenario.is_none() && script.is_none();
+    let leaves_alarms_to_clients = is_random && plan.leaves_alarms_to_clients();
     let promises = audit::Promises::of(&plan);
-    bug::switch_to(options.bug);
     thresholds::switch_to(&plan.thresholds);
+    if plan.has_client_certificates {
+        world.use_client_certificates();
+    }
 
     let cluster = Cluster::new(&world, plan.members, plan.spares, &plan.limits);
     if plan.is_restored {
@@ -126,6 +138,9 @@ async fn play(
         observer.watch(&cluster, &recorder, log);
     }
     let stage = Stage::new(Arc::clone(&world), Arc::clone(&cluster), machines, recorder.clone(), deeds);
+    if script.is_some() {
+        stage.hold_clients();
+    }
     let knowledge = Arc::new(Mutex::new(Knowledge::new(options.flip_value)));
     let client_of = |number, recorder: &Recorder| {
         let rt = client_runtime(&world, number);
@@ -142,8 +157,9 @@ async fn play(
         if !workload.needs_root() && world.dice(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
             client.act_as(UserLogin::shared(users::EVERYONE));
         }
-        let node = world.new_node(&format!("workload {number}"));
+        let (node, stage) = (world.new_node(&format!("workload {number}")), Arc::clone(&stage));
         playing.push(node.spawn(async move {
+            stage.until_clients_are_in().await;
             workload.run(&mut client).await;
             client
         }));
@@ -154,17 +170,13 @@ async fn play(
         node.spawn(async move { auth::found(&mut founder).await })
     });
     let changes_members = plan.faults.iter().any(|fault| fault.name() == membership::NAME);
-    let loses_data = plan.faults.iter().any(|fault| fault.name() == lost_data::NAME);
-    let mut striking = Vec::new();
-    for fault in plan.faults {
-        let (stage, dice) = (Arc::clone(&stage), world.dice(&format!("fault {}", fault.name())));
-        let node = world.new_node(fault.name());
-        striking.push(node.spawn(async move { fault.run(&stage, dice).await }));
-    }
+    let mends = is_random && plan.limits.settings.scrub_interval.is_some_and(|every| every < RECOVERY_LIMIT);
+    let striking = stage.let_strike(plan.faults);
 
-    let (mut unmet_line, mut impact) = (None, None);
-    match &options.scenario {
-        Some(scenario) => {
+    let (mut unmet_line, mut impact, mut found_at_once) = (None, None, Vec::new());
+    match (&options.scenario, script) {
+        (_, Some(script)) => found_at_once = script(Arc::clone(&stage), log.clone()).await,
+        (Some(scenario), None) => {
             let unrecorded = Recorder::new(world.trace.clone());
             let (client, outsider) = (new_client(client_count + 1), client_of(client_count + 2, &unrecorded));
             let caller = TimelineCaller::new(&stage, client_runtime(&world, SCENARIO_OPERATOR), client, outsider);
@@ -177,13 +189,19 @@ async fn play(
                 () = complained(&cluster) => {}
             }
         }
-        None => play_long_enough(options, &stage, &recorder).await,
+        (None, None) => play_long_enough(options, &stage, &recorder).await,
     }
     let acked = recorder.answered();
-    stage.end();
+    // A full quota stops all puts until each member has made room.
+    let judges_a_quorum = is_random && !workloads.contains(&Some(quota::NAME)) && cluster.complaints().is_empty();
+    stage.end_without(if judges_a_quorum { quorum::draw_minority(&stage) } else { Vec::new() });
     for strike in striking {
         strike.await.expect("a fault runs to its end");
     }
+    if judges_a_quorum {
+        found_at_once.extend(Box::pin(quorum::judge(&stage, |machine| new_client(QUORUM_CLIENTS + machine))).await);
+    }
+    stage.minority().iter().for_each(|machine| cluster.machine(*machine).clock.set_rate(0));
     heal(&world, &cluster);
     let healed_at = clock::now();
     if let Some(founding) = founding {
@@ -196,7 +214,10 @@ async fn play(
     let patience = if cluster.complaints().is_empty() { RECOVERY_LIMIT } else { Duration::from_secs(1) };
     let deadline = healed_at.plus(patience);
     let unsettled = changes_members && by(deadline, operator.settle(options.membership)).await.is_none();
-    if loses_data && by(deadline, lost_data::settle(&cluster)).await.is_none() && cluster.complaints().is_empty() {
+    if mends
+        && by(deadline, Box::pin(ending::mended(&mut operator, &cluster))).await.is_none()
+        && cluster.complaints().is_empty()
+    {
         let unsound = cluster.members().into_iter().filter(|machine| !cluster.is_sound(machine));
         let names = Vec::from_iter(unsound.map(|machine| machine.name.clone()));
         cluster.complain(format!("{RECOVERY_LIMIT:?} after the faults these members are not sound voters: {names:?}"));
@@ -275,7 +296,7 @@ async fn play(
         Some(auditor) => Box::pin(auditor.examine()).await,
         None => ArchiveEvidence::default(),
     };
-    let evidence = Evidence {
+    let mut evidence = Evidence {
         archive,
         operations: recorder.operations(),
         watches: recorder.watches(),
@@ -286,7 +307,9 @@ async fn play(
         alarms: recorder.alarms(),
         operators: recorder.operators(),
         auth: recorder.auth(),
-        v2: recorder.v2(),
+        // A scenario's declared loss makes the witness forget all v2 requests.
+        v2: if is_random || recorder.losses().is_empty() { recorder.v2() } else { Vec::new() },
+        v2_called: recorder.v2_called(),
         v2_applied: witness::v2_requests(),
         v2_history_indexes: thresholds::value("v2-history-indexes"),
         accesses: recorder.accesses(),
@@ -296,15 +319,21 @@ async fn play(
             .filter(|machine| workloads.contains(&Some(auth::NAME)) && machine.disk.contains(auth::PASSWORD.as_bytes()))
             .map(|machine| machine.machine)
             .collect(),
+        are_tokens_signed: matches!(plan.limits.settings.tokens, quorate_member::TokenKind::Signed(_)),
         watchers: recorder.watchers(),
         leaders: witness::leaders_since(0),
         installed: cluster.installed(),
-        lost_logs: cluster.lost_logs(),
+        log_losses: cluster.machines.iter().flat_map(|machine| machine.log_losses()).collect(),
+        clock_gains: cluster.machines.iter().flat_map(|machine| machine.clock.gains()).collect(),
+        is_untapped: stage.is_preset(),
         rollbacks: cluster.rollbacks(),
         decisions: log.decisions(),
         removals: cluster.machines.iter().map(|of| (of.machine, log.removals(&of.peer_url))).collect(),
         version_unsettled: version_unsettled.filter(|_| cluster.complaints().is_empty()),
-        leaves_alarms_to_clients,
+        // A lasting fault may have filled a disk, and a member with `--auto-join` may have replaced itself.
+        leaves_alarms_to_clients: leaves_alarms_to_clients
+            && !stage.has_struck(full_disk::NAME)
+            && cluster.machines.iter().all(|of| log.removals(&of.peer_url).is_empty()),
         election_timeout_ms: plan.limits.settings.election_ms,
         committed: witness::requests(),
         states: witness::held(),
@@ -330,8 +359,12 @@ async fn play(
         revisions,
         hashes: hashes.unwrap_or_default(),
         unsettled,
+        ..Evidence::default()
     };
-    let mut violations = checkers::judge(&evidence);
+    if has_other_writers {
+        evidence.adopt_other_writes();
+    }
+    let mut violations = [found_at_once, checkers::judge(&evidence)].concat();
     // A scenario may damage files on purpose.
     if wants_audit && violations.is_empty() {
         violations.extend(broken_promise.into_iter().chain(audit::files(&world, &cluster)));
@@ -355,7 +388,7 @@ async fn play(
         disk += machine.disk.counters();
     }
     drop((clients, auditor, keeper));
-    world.shut_down().await;
+    let report = Report::of(&world, violations).await;
     Report {
         depth: Some(plan.limits.depth),
         seconds: healed_at.as_nanos() as f64 / 1e9,
@@ -370,14 +403,8 @@ async fn play(
         net: world.net.counters(),
         strikes: stage.strike_counts(),
         pairs: coverage::of(&stage.strikes(), evidence.calls(), &workloads),
-        hash: world.trace.hash(),
-        events: world.trace.events(),
-        marks: mark::take(),
-        bug_reached: bug::reached(),
-        violations,
         impact,
-        story: world.story(),
-        ..Report::default()
+        ..report
     }
 }
 
@@ -394,6 +421,8 @@ async fn play_long_enough(options: &Options, stage: &Stage, recorder: &Recorder)
     let wanted = Duration::from_secs(options.seconds);
     loop {
         clock::sleep(Duration::from_secs(1)).await;
+        // The budget knows only of what it has seen.
+        stage.budget.divide(&stage.cluster);
         let played = clock::now().since(SimTime::default());
         let eventful = is_eventful(options, stage) || played >= 2 * wanted;
         let enough = played >= wanted && recorder.answered() >= options.operations && eventful;
@@ -403,103 +432,7 @@ async fn play_long_enough(options: &Options, stage: &Stage, recorder: &Recorder)
     }
 }
 
-/// The checker name of the violation that is reported if a line of a scenario fails.
-pub const EXPECT: &str = "expect";
-
-/// The checker name of the violation that is reported if the run panics, usually in an assertion of the product.
-pub const NO_PANIC: &str = "no_panic";
-
-/// The checker name of the violation that is reported if the simulated time stands still.
-pub const PROGRESS: &str = "progress";
-
 /// True if the events that the options demand have happened.
 fn is_eventful(options: &Options, stage: &Stage) -> bool {
     !options.membership || (mark::count("snapshot_installed") > 0 && stage.has_struck("member_added"))
-}
-
-/// Repairs everything and starts every member.
-fn heal(world: &World, cluster: &Arc<Cluster>) {
-    world.wakes.be_idle();
-    world.net.mend_all();
-    cluster.bucket.iter().for_each(|bucket| bucket.mend());
-    world.net.tune(|knobs| *knobs = NetKnobs::default());
-    for machine in &cluster.machines {
-        machine.disk.tune(|knobs| *knobs = DiskKnobs::default());
-        cluster.resume(machine);
-        if machine.disk.is_fuse_blown() {
-            cluster.kill(machine, Death::PowerFailure);
-        }
-        cluster.start(machine);
-    }
-}
-
-/// The hash of each member once all of them have the same revision. Waits for that without limit.
-async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
-    loop {
-        let views: Vec<_> =
-            cluster.members().iter().map(|machine| Some((machine.name.clone(), machine.member()?.view()))).collect();
-        let revision = views.first().and_then(|first| Some(first.as_ref()?.1.revision()));
-        let (Some(views), Some(revision)) = (views.into_iter().collect::<Option<Vec<_>>>(), revision) else {
-            clock::sleep(Duration::from_millis(100)).await;
-            continue;
-        };
-        if views.iter().all(|(_, view)| view.revision() == revision) {
-            let hash = |(name, view): (String, Arc<quorate_store::View>)| {
-                let hash = view.hash_kv(revision).ok()?;
-                Some(MemberHash {
-                    member: name,
-                    revision: revision.0,
-                    compact_revision: hash.compact_revision.0,
-                    hash: hash.hash,
-                })
-            };
-            return views.into_iter().filter_map(hash).collect();
-        }
-        clock::sleep(Duration::from_millis(100)).await;
-    }
-}
-
-/// Repeats a put and a read until both were answered. The caller must set a time limit.
-pub async fn farewell(client: &mut SimClient) {
-    let (mut wrote, mut read) = (false, false);
-    while !(wrote && read) {
-        let key = client.key();
-        wrote |= matches!(client.put(key.clone()).await, Outcome::Answered(_));
-        read |= matches!(client.read(key, bytes::Bytes::new()).await, Outcome::Answered(_));
-    }
-}
-
-/// Tries to open a watch that requires a leader until it succeeds, without limit.
-async fn watch_with_leader(client: &mut SimClient) {
-    while !client.watches_with_leader().await {
-        clock::sleep(Duration::from_millis(100)).await;
-    }
-}
-
-/// Reads the changes of every revision that no answer claims, and the final state, both linearizably and serializably.
-/// There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only when it has also
-/// explained the newest revision in its own answers. Returns a time before which no newer revision was made.
-pub async fn audit(client: &mut SimClient) -> SimTime {
-    farewell(client).await;
-    let mut explained = 0;
-    loop {
-        let (everything, asked_at) = (bytes::Bytes::from_static(b"\0"), clock::now());
-        let Outcome::Answered(KvAnswer::Range(last)) = client.read(everything.clone(), everything.clone()).await else {
-            continue;
-        };
-        let revision = last.header.map_or(0, |header| header.revision);
-        if revision == explained {
-            return asked_at;
-        }
-        if tap::explain(client, revision).await {
-            explained = revision;
-            let range = quorate_proto::etcdserverpb::RangeRequest {
-                key: everything.clone(),
-                range_end: everything,
-                serializable: true,
-                ..Default::default()
-            };
-            client.call(crate::history::KvRequest::Range(range)).await;
-        }
-    }
 }

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use quorate_report::Role;
 use quorate_runtime::witness;
 
-use super::log::{LogCollector, LogLine};
 use crate::history::Recorder;
 use crate::history::shown::ShownCall;
+use crate::log::{LogCollector, LogLine};
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, MemberMachine, machine_name};
 use crate::world::net::MachineId;

@@ -6,16 +6,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::{AutoCompaction, MemberConfig, TokenKind};
+use quorate_member::{AutoCompaction, AutoRepair, MemberConfig, TokenKind};
 use quorate_store::watch::WatchLimits;
 
 use super::report::Report;
-use crate::faults::{self, Fault, full_disk, lost_data, membership, quorum_lost, tools, versions};
+use crate::faults::{self, Fault, full_disk, lost_data, membership, quorum_lost};
+use crate::preset::Setup;
 use crate::scenario::{self, Scenario};
 use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
 use crate::world::cluster::{Depth, Limits};
 use crate::world::dice::Dice;
+use crate::world::settings;
 
 /// The options of a run. The seed decides everything that they do not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,14 +151,10 @@ impl Options {
         command
     }
 
-    /// The faults that never strike in runs with these options, whatever the seed is. An operator who changes the
-    /// membership step by step would conflict with one who starts a new cluster.
+    /// The faults that never strike in runs with these options.
+    #[deprecated(note = "any fault may meet any other, so there are none")]
     pub fn ruled_out(&self) -> &'static [&'static str] {
-        match (self.membership, self.loses_data) {
-            (true, _) => &[quorum_lost::NAME, lost_data::NAME],
-            (false, true) => &OF_OPERATORS,
-            (false, false) => &[],
-        }
+        &[]
     }
 }
 
@@ -182,6 +180,8 @@ pub struct Plan {
     pub is_restored: bool,
     /// The thresholds of the product that differ from production.
     pub thresholds: Vec<ThresholdOverride>,
+    /// True if clients need a certificate, if there is TLS.
+    pub(super) has_client_certificates: bool,
 }
 
 /// The longest pause between two batches of a compaction in runs in which space must be freed. A batch may be a single
@@ -197,14 +197,14 @@ const LARGE_VALUE_BYTES_MAX: u64 = 600_000;
 /// The percentage of runs without a quota whose clients write values like pods. That is a third of all runs.
 const PODS_PERCENT: u64 = 42;
 
-/// The percentage of runs with authentication.
-const USERS_PERCENT: u64 = 25;
+/// The percentage of runs with authentication, beside those that look like production. So it is for TLS and the archive.
+const USERS_PERCENT: u64 = 15;
 
 /// Among runs with authentication, the percentage with clients that change users and roles.
 const USERS_CHANGE_PERCENT: u64 = 75;
 
 /// The percentage of runs whose members write an archive.
-const ARCHIVE_PERCENT: u64 = 10;
+const ARCHIVE_PERCENT: u64 = 5;
 
 /// The percentage of runs with clients of the v2 API.
 const V2_PERCENT: u64 = 30;
@@ -213,7 +213,7 @@ const V2_PERCENT: u64 = 30;
 const TENANTS_PERCENT: u64 = 20;
 
 /// The percentage of runs in full depth whose connections use TLS.
-const TLS_PERCENT: u64 = 30;
+const TLS_PERCENT: u64 = 15;
 
 /// The percentage of runs with the fast failover.
 const FAST_FAILOVER_PERCENT: u64 = 85;
@@ -221,11 +221,11 @@ const FAST_FAILOVER_PERCENT: u64 = 85;
 /// Among runs with the usual heartbeat, the percentage that leave the election timeout to the members.
 const UNSET_TIMEOUT_PERCENT: u64 = 60;
 
-/// Among runs with several members, the percentage in which members lose data.
-const LOST_DATA_PERCENT: u64 = 15;
+/// The percentage of runs in which members lose data.
+const LOST_DATA_PERCENT: u64 = 30;
 
-/// The faults in which an operator acts. Members that lose data must do without one.
-const OF_OPERATORS: [&str; 4] = [quorum_lost::NAME, membership::NAME, versions::NAME, tools::NAME];
+/// The percentage of runs that look like production: three or five members, TLS, logins and an archive.
+const PRODUCTION_PERCENT: u64 = 25;
 
 /// The number of machines beside those of founders, unless a scenario sets it.
 const SPARE_MACHINES: u64 = 2;
@@ -237,6 +237,7 @@ impl Plan {
         if let Some(scenario) = &options.scenario {
             return Self::of_scenario(scenario, options.seed);
         }
+        let is_production = Dice::new(options.seed, "production").percent(PRODUCTION_PERCENT);
         // The first client always plays `register`, so that every run has writes.
         let mut names = vec![workloads::ALL[0].0];
         let drawn = dice.between(2, 6);
@@ -250,7 +251,7 @@ impl Plan {
         let drawn_clients = names.len() as u64;
         // Users have a stream of random numbers of their own, so that the rest of the plan is the same without them.
         let mut users = Dice::new(options.seed, "users");
-        let has_users = users.percent(USERS_PERCENT);
+        let has_users = users.percent(USERS_PERCENT) || is_production;
         if has_users && users.percent(USERS_CHANGE_PERCENT) && options.clients.is_none() {
             names.extend(std::iter::repeat_n(workloads::auth::NAME, users.between(1, 2) as usize));
         }
@@ -277,17 +278,16 @@ impl Plan {
             writes_pods: Dice::new(options.seed, "pods").percent(PODS_PERCENT) && !has_quota,
         };
         let mut faults: Vec<Box<dyn Fault>> = Vec::new();
-        for (name, make) in faults::ALL.iter().filter(|(name, _)| *name != lost_data::NAME) {
-            // `crash_in_call` is more likely than the others, because every run must have crashes.
-            let wanted = dice.percent(50) || (*name == "crash_in_call" && dice.percent(80));
+        for (name, make) in faults::ALL {
+            let wanted = match *name {
+                lost_data::NAME => options.loses_data || (dice.percent(LOST_DATA_PERCENT) && !options.unsafe_no_fsync),
+                "crash_in_call" => dice.percent(90),
+                _ => dice.percent(50),
+            };
             let drawn = make(&mut dice);
             if wanted || (options.membership && *name == membership::NAME) {
                 faults.push(drawn);
             }
-        }
-        // These two faults conflict; see `Options::ruled_out`.
-        if faults.iter().any(|fault| fault.name() == membership::NAME) {
-            faults.retain(|fault| fault.name() != quorum_lost::NAME);
         }
         if let Some(only) = options.fault {
             faults = faults::ALL.iter().filter(|(name, _)| *name == only).map(|(_, make)| make(&mut dice)).collect();
@@ -296,13 +296,14 @@ impl Plan {
             faults.push(make(&mut dice));
         }
         // The depth has its own stream of random numbers, so that the rest of the plan is the same in both depths.
-        let drawn = *Dice::new(options.seed, "depth").pick(&[Depth::Full, Depth::Core]);
-        let depth = options.depth.unwrap_or(drawn);
+        let drawn = *Dice::new(options.seed, "depth").pick(&[Depth::Full, Depth::Core, Depth::Core]);
+        let depth = options.depth.unwrap_or(if is_production { Depth::Full } else { drawn });
         let mut limits = Limits {
             depth,
             reactors: dice.between(1, 3) as usize,
             busy_percent: *dice.pick(&[0, 0, 0, 0, 1, 10, 10, 30]),
-            has_tls: depth == Depth::Full && Dice::new(options.seed, "tls plan").percent(TLS_PERCENT),
+            has_tls: depth == Depth::Full
+                && (is_production || Dice::new(options.seed, "tls plan").percent(TLS_PERCENT)),
             settings: draw_settings(options, depth, &mut dice),
         };
         if limits.settings.watch_limits.step_rows_max as u64 <= SMALL_STEP_ROWS {
@@ -320,11 +321,12 @@ impl Plan {
             limits.settings.election_ms_is_set = true;
         }
         let has_large_values = Dice::new(options.seed, "large values").percent(LARGE_VALUES_PERCENT);
-        if has_large_values && !has_quota {
+        if has_large_values {
             client_options.padding_bytes_max = LARGE_VALUE_BYTES_MAX;
         }
         if has_quota {
-            limits.settings.quota_bytes = Some(workloads::quota::draw_bytes(&mut dice));
+            limits.settings.quota_bytes =
+                Some(workloads::quota::draw_bytes(&mut dice) * if has_large_values { 8 } else { 1 });
             // Otherwise a compaction may remove only five rows a second. Clients write more than that, so there would
             // not be room again in time.
             limits.settings.compaction_interval =
@@ -332,29 +334,20 @@ impl Plan {
         }
         if has_users {
             let ttl = Duration::from_secs(*users.pick(&[2, 20, 300]));
-            limits.settings.tokens = TokenKind::Simple { ttl };
+            limits.settings.tokens =
+                if users.percent(35) { settings::signed_tokens() } else { TokenKind::Simple { ttl } };
         }
         let mut archive = Dice::new(options.seed, "archive");
-        if archive.percent(ARCHIVE_PERCENT) {
+        if archive.percent(ARCHIVE_PERCENT) || is_production {
             let [every, retention] =
                 [[8, 20, 3600], [10, 30, 86_400]].map(|secs| Duration::from_secs(*archive.pick(&secs)));
             let backlog_bytes = *archive.pick(&[64 << 10, 1 << 20, 64 << 20]);
-            limits.settings.archive = Some(crate::world::settings::archive(every, retention, backlog_bytes));
+            limits.settings.archive = Some(settings::archive(every, retention, backlog_bytes));
         }
-        let members =
-            options.members.unwrap_or(*dice.pick(if options.loses_data { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] }));
-        let mut loss = Dice::new(options.seed, "lost data");
-        let is_free = options.fault.is_none() && !options.membership && !options.unsafe_no_fsync && members >= 3;
-        if is_free && (options.loses_data || loss.percent(LOST_DATA_PERCENT)) {
-            faults.retain(|fault| !OF_OPERATORS.contains(&fault.name()));
-            faults.extend(
-                faults::ALL.iter().filter(|(name, _)| *name == lost_data::NAME).map(|(_, make)| make(&mut loss)),
-            );
-        }
-        if faults.iter().any(|fault| fault.name() == lost_data::NAME) {
-            (limits.settings.auto_join, limits.settings.auto_promote) = (true, true);
-            limits.settings.scrub_interval = Some(Duration::from_secs(*loss.pick(&[2, 5])));
-        }
+        let sizes: &[u64] = if options.loses_data || is_production { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] };
+        let members = options.members.unwrap_or(*dice.pick(sizes));
+        let loses_data = faults.iter().any(|fault| fault.name() == lost_data::NAME);
+        draw_mending(&mut limits.settings, loses_data, &mut Dice::new(options.seed, "mending"));
         Self {
             members,
             clients,
@@ -366,6 +359,7 @@ impl Plan {
             has_users,
             is_restored: Dice::new(options.seed, "restored").percent(20),
             thresholds: thresholds::draw(&mut Dice::new(options.seed, "thresholds")),
+            has_client_certificates: has_users && users.percent(40),
         }
     }
 
@@ -406,7 +400,69 @@ impl Plan {
             has_users: scenario.has_users || load.clients.contains(&Some(workloads::auth::NAME)),
             is_restored: false,
             thresholds: scenario.thresholds.clone(),
+            has_client_certificates: false,
         }
+    }
+
+    pub(super) fn of_preset(setup: Setup, seed: u64) -> Self {
+        let Setup { members, spares, limits, thresholds, has_users, workloads, .. } = setup;
+        let (think, timeout) = (Duration::from_millis(200), Duration::from_secs(8));
+        Self {
+            members,
+            clients: named_clients(seed, workloads.iter().copied().map(Some)),
+            client_options: ClientOptions { think, timeout, keys: 10, padding_bytes_max: 100, writes_pods: false },
+            faults: Vec::new(),
+            limits,
+            spares,
+            starts: true,
+            has_users,
+            is_restored: false,
+            thresholds,
+            has_client_certificates: false,
+        }
+    }
+
+    /// Each feature that plans draw, and whether this one has it.
+    pub(super) fn features(&self) -> Vec<(&'static str, bool)> {
+        let (limits, of) = (&self.limits, &self.limits.settings);
+        let has = |name| self.clients.iter().flatten().any(|workload| workload.name() == name);
+        let has_large_values = self.client_options.padding_bytes_max == LARGE_VALUE_BYTES_MAX;
+        vec![
+            ("production", self.members >= 3 && limits.has_tls && self.has_users && of.archive.is_some()),
+            ("one member", self.members == 1),
+            ("five members", self.members == 5),
+            ("restored founders", self.is_restored),
+            ("TLS", limits.has_tls),
+            ("simple tokens", self.has_users && matches!(of.tokens, TokenKind::Simple { .. })),
+            ("JWT", matches!(of.tokens, TokenKind::Signed(_))),
+            ("certificate logins", limits.has_tls && self.has_client_certificates),
+            ("archive", of.archive.is_some()),
+            ("auto-join", of.auto_join),
+            ("no auto-join", !of.auto_join),
+            ("corruption checks", of.corrupt_check_time.is_some()),
+            ("auto-compaction", of.auto_compaction.is_some()),
+            ("lease checkpoints", of.lease_checkpoint_interval.is_some()),
+            ("v2", has(workloads::v2::NAME)),
+            ("prefix limits", has(workloads::tenants::NAME)),
+            ("large values", has_large_values),
+            ("small quota", has(workloads::quota::NAME)),
+            ("quota, large values", has(workloads::quota::NAME) && has_large_values),
+        ]
+    }
+}
+
+/// Draws how members find damage, and how they mend it.
+fn draw_mending(settings: &mut MemberConfig, loses_data: bool, dice: &mut Dice) {
+    settings.auto_join = dice.percent(if loses_data { 60 } else { 15 });
+    settings.auto_promote = settings.auto_join;
+    if loses_data || settings.auto_join {
+        settings.scrub_interval = Some(Duration::from_secs(*dice.pick(&[2, 5])));
+    }
+    if dice.percent(25) {
+        settings.initial_corrupt_check = dice.percent(50);
+        settings.corrupt_check_time = Some(Duration::from_secs(dice.between(2, 15)));
+        settings.compact_hash_check_time = dice.percent(50).then(|| Duration::from_secs(dice.between(2, 15)));
+        settings.auto_repair = *dice.pick(&[settings.auto_repair, AutoRepair::Diverged]);
     }
 }
 

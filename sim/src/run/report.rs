@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use quorate_runtime::{bug, mark};
+
 use super::coverage::FaultAndWorkload;
 use crate::checkers::Violation;
 use crate::scenario::budget::Impact;
 use crate::timeline::Deed;
+use crate::world::World;
 use crate::world::clock::SimTime;
 use crate::world::cluster::Depth;
 use crate::world::disk::DiskCounters;
@@ -87,6 +90,13 @@ pub(super) fn quoted(word: &str) -> String {
 }
 
 impl Report {
+    /// Shuts the world down, and reports what every kind of run has.
+    pub(super) async fn of(world: &World, violations: Vec<Violation>) -> Self {
+        world.shut_down().await;
+        let (hash, events, story) = (world.trace.hash(), world.trace.events(), world.story());
+        Self { hash, events, story, marks: mark::take(), bug_reached: bug::reached(), violations, ..Self::default() }
+    }
+
     /// The number of recoveries that cut a torn tail off the log.
     pub fn cut_tails(&self) -> u64 {
         self.marks.get(CUT_TAIL).copied().unwrap_or(0)

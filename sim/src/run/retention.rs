@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_archive::names::Stamp;
 
-use crate::checkers::Pruning;
+use crate::checkers::{Pruning, judges};
 use crate::recovery::tools;
 use crate::world::bucket::SimBucket;
 use crate::world::clock::{self, SimTime};
@@ -21,7 +21,7 @@ pub(super) struct Retention {
     reached: Vec<(SimTime, i64)>,
     /// The largest error of a member's date so far. One member may stamp too early, and another one prune too early.
     skew: Duration,
-    restorable: Vec<(String, RangeInclusive<i64>)>,
+    restorable: Vec<(String, RangeInclusive<Stamp>)>,
 }
 
 impl Retention {
@@ -36,27 +36,28 @@ impl Retention {
         bucket: &SimBucket,
         restorable: Vec<(String, RangeInclusive<Stamp>)>,
     ) -> Option<Pruning> {
-        let revisions =
-            |(series, range): (_, RangeInclusive<Stamp>)| (series, range.start().revision..=range.end().revision);
-        let mut gone = std::mem::replace(&mut self.restorable, restorable.into_iter().map(revisions).collect());
+        let mut gone = std::mem::replace(&mut self.restorable, restorable);
         let applied = cluster.machines.iter().filter_map(|machine| Some(machine.member()?.view().revision().0));
-        let known = self.restorable.iter().map(|(_, range)| *range.end()).chain(self.reached.last().map(|last| last.1));
+        let known =
+            self.restorable.iter().map(|(_, range)| range.end().revision).chain(self.reached.last().map(|last| last.1));
         let at = clock::now();
         self.reached.push((at, applied.chain(known).max().unwrap_or(0)));
         let errors_ms = cluster.machines.iter().map(|of| of.clock.wall_now().unix_millis().abs_diff(tools::now_ms()));
         self.skew = errors_ms.map(Duration::from_millis).fold(self.skew, Duration::max);
 
-        let remains = |(series, old): &(String, RangeInclusive<i64>)| {
-            self.restorable.iter().any(|(other, new)| other == series && new.start() == old.start())
+        let remains = |(series, old): &(String, RangeInclusive<Stamp>)| {
+            self.restorable.iter().any(|(other, new)| other == series && new.start().revision == old.start().revision)
         };
-        gone.retain(|old| !remains(old) && !bucket.has_harmed(&old.0) && !bucket.has_harmed_name(&old.0));
-        // After a forced start, revisions do not identify states.
-        if gone.is_empty() || cluster.was_forced() {
+        gone.retain(|old| !remains(old) && !bucket.has_lost_snapshot(&old.0, old.1.start()));
+        // After a forced start, revisions do not identify states. And a later snapshot may have lost what should remain.
+        let is_harmed = || gone.iter().any(|(series, _)| bucket.faithful_for() <= SLACK && bucket.has_harmed(series));
+        if gone.is_empty() || !judges!("archive: prunings", !cluster.was_forced() && !is_harmed()) {
             return None;
         }
         let age = self.promised.saturating_sub(self.skew * 2 + SLACK);
         let then = self.reached.iter().find(|(time, _)| at.since(*time) <= age)?;
-        let [gone, left] = [&gone, &self.restorable].map(|of| of.iter().map(|(_, range)| range.clone()).collect());
+        let [gone, left] = [&gone, &self.restorable]
+            .map(|of| of.iter().map(|(_, range)| range.start().revision..=range.end().revision).collect());
         Some(Pruning { at, promised_after: then.1, gone, left })
     }
 }

@@ -41,8 +41,11 @@ pub struct ShrunkRun {
 /// run, `on_run` is called with the number of lines that are left.
 pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
-    // No scenario can describe an exam. Each run that stands still takes minutes, and leaves a busy thread behind.
-    if failed.violations.first().is_some_and(|first| [super::EXAM, super::PROGRESS].contains(&first.checker))
+    // No scenario can describe an exam, or the faults that last while a quorum is judged. Each run that stands still takes minutes, and leaves a busy thread behind.
+    if failed
+        .violations
+        .first()
+        .is_some_and(|first| [super::EXAM, super::PROGRESS, crate::checkers::QUORUM_SERVES].contains(&first.checker))
         || !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST)
     {
         return None;

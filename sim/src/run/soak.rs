@@ -8,9 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::coverage::{self, FaultAndWorkload};
 use super::{Options, Report, run};
 use crate::faults;
+use crate::workloads::fields;
 use crate::world::cluster::Depth;
 use crate::world::disk::DiskCounters;
 use crate::world::lock;
+
+/// The table names at most so many of the fields that no request has set.
+const FIELDS_SHOWN: usize = 5;
 
 /// The sum of many runs.
 #[derive(Clone, Debug, Default)]
@@ -101,6 +105,23 @@ impl Tally {
         coverage::missing(&self.pairs).into_iter().filter(|(fault, _)| !self.ruled_out.contains(fault))
     }
 
+    /// The fields of requests that no recorded call has set.
+    pub(super) fn missing_fields(&self) -> impl Iterator<Item = &'static String> {
+        fields::ALL.iter().filter(|field| !self.marks.contains_key(field.as_str()))
+    }
+
+    /// For each condition that has an exception: the cases that were judged, and all cases.
+    pub(super) fn shares(&self) -> BTreeMap<&'static str, (u64, u64)> {
+        let mut shares: BTreeMap<_, (u64, u64)> = BTreeMap::new();
+        for (mark, count) in &self.marks {
+            if let Some(what) = mark.strip_prefix(['+', '-']) {
+                let (judged, all) = shares.entry(what).or_default();
+                (*judged, *all) = (*judged + count * u64::from(mark.starts_with('+')), *all + count);
+            }
+        }
+        shares
+    }
+
     /// One number over the trace hashes of all runs. Two soaks over the same seeds must have the same hash.
     pub fn hash(&self) -> u64 {
         let bytes = |(seed, hash): (&u64, &u64)| [seed.to_le_bytes(), hash.to_le_bytes()].concat();
@@ -137,7 +158,15 @@ impl Tally {
         rows.push(("pairs of a fault and a workload".to_owned(), self.pairs.len().to_string()));
         let pairs_all = self.pairs.len() + self.missing_pairs().count();
         rows.push(("pairs that could be".to_owned(), pairs_all.to_string()));
-        rows.extend(self.marks.iter().map(|(mark, count)| (format!("{} {mark}", kind_of(mark)), count.to_string())));
+        let marks =
+            self.marks.iter().filter(|(mark, _)| !mark.starts_with(['+', '-']) && !fields::ALL.contains(**mark));
+        rows.extend(marks.map(|(mark, count)| (format!("{} {mark}", kind_of(mark)), count.to_string())));
+        let set = fields::ALL.len() - self.missing_fields().count();
+        rows.push(("fields of requests that were set".to_owned(), format!("{set} of {}", fields::ALL.len())));
+        rows.extend(self.missing_fields().take(FIELDS_SHOWN).map(|field| (format!("field {field}"), "0".to_owned())));
+        for (what, (judged, all)) in self.shares() {
+            rows.push((format!("judged by {what}"), format!("{} % of {all}", 100 * judged / all)));
+        }
         let loud = self.log_counts.iter().filter(|(text, _)| text.starts_with("ERROR") || text.starts_with("WARN"));
         rows.extend(loud.map(|(text, count)| (format!("log {text}"), count.to_string())));
         rows.push(("hash over the trace hashes".to_owned(), format!("{:016x}", self.hash())));
@@ -188,7 +217,7 @@ pub fn soak(
     options: &Options,
     on_report: impl Fn(&Report) -> ControlFlow<()> + Sync,
 ) -> Tally {
-    let tally = Mutex::new(Tally { ruled_out: options.ruled_out(), ..Tally::default() });
+    let tally = Mutex::new(Tally::default());
     each(seeds, jobs, options, |report| {
         let goes_on = on_report(&report);
         lock(&tally).add(report);

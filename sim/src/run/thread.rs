@@ -43,6 +43,7 @@ fn run_watched(
         let _logging = tracing::subscriber::set_default(thread_log);
         let seed = thread_options.seed;
         panics::collect_here(seed);
+        quorate_runtime::bug::switch_to(thread_options.bug);
         let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
         let world_slot = thread_slot;
         runtime.block_on(async move {

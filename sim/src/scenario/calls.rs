@@ -30,7 +30,7 @@ use crate::faults::Stage;
 use crate::history::access::KeyRange;
 use crate::history::auth::AuthRequest;
 use crate::history::{KvAnswer, KvRequest, Outcome};
-use crate::run::LogCollector;
+use crate::log::LogCollector;
 use crate::workloads::SimClient;
 use crate::workloads::connection::Connection;
 use crate::workloads::users::{self, UserLogin};

@@ -21,7 +21,7 @@ use super::{
     When, options,
 };
 use crate::actions::Action;
-use crate::run::audit::AUDIT;
+use crate::checkers::AUDIT;
 use crate::thresholds::{self, ThresholdOverride};
 use crate::world::cluster::Depth;
 use crate::{bugs, checkers, workloads};

@@ -19,7 +19,7 @@ use super::simulated::Simulated;
 use super::{Deed, MachineSelector, Scenario, TimelineCall, TimelineLine, WantedResult, When, must_wait, swap};
 use crate::actions::Action;
 use crate::faults::Stage;
-use crate::run::LogCollector;
+use crate::log::LogCollector;
 use crate::world::backup::SnapshotRestore;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};

@@ -17,7 +17,7 @@ use super::{Quantity, Setting};
 use crate::actions::Action;
 use crate::faults::Stage;
 use crate::faults::crash_in_call::{FuseOutcome, burn_down};
-use crate::run::LogCollector;
+use crate::log::LogCollector;
 use crate::world::backup::KeptBackup;
 use crate::world::cluster::{MemberMachine, client_runtime};
 use crate::world::dice::Dice;

@@ -7,14 +7,11 @@ use std::time::Duration;
 
 use quorate_client::{Connection, KeepAliveStream};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use tonic::Status;
 
 use super::scene::{Scene, wait};
 use super::{BYSTANDER, LEASE_TIMES};
-use crate::run::by;
-use crate::world::clock::{self, SimTime};
+use crate::world::clock::{self, SimTime, by};
 use crate::world::net::MachineId;
 
 const STEPS: u32 = 8;
@@ -31,7 +28,7 @@ pub fn bound(scene: &Scene, began: SimTime) -> Duration {
 /// Never returns.
 pub async fn call(scene: &Scene, machine: MachineId) {
     let key = bytes::Bytes::from(format!("bystander/{machine}"));
-    let kv = |connection: &Connection| KvClient::with_origin(connection.clone(), connection.origin());
+    let kv = |connection: &Connection| scene.client(connection);
     let put = async |connection: &Connection| {
         let answer = kv(connection).put(pb::PutRequest { key: key.clone(), ..Default::default() }).await?;
         scene
@@ -48,7 +45,7 @@ pub async fn call(scene: &Scene, machine: MachineId) {
     let renew = async |connection: &Connection| {
         let began = clock::now();
         let Some((id, renewed_at)) = held else {
-            let mut leases = LeaseClient::with_origin(connection.clone(), connection.origin());
+            let mut leases = scene.client(connection);
             held = Some((leases.lease_grant(pb::LeaseGrantRequest { ttl, id: 0 }).await?.into_inner().id, began));
             return Ok(());
         };
@@ -63,7 +60,7 @@ pub async fn call(scene: &Scene, machine: MachineId) {
     };
     // Unlike a renewal, this needs a leader that applies.
     let ask = async |connection: &Connection| {
-        let mut leases = LeaseClient::with_origin(connection.clone(), connection.origin());
+        let mut leases = scene.client(connection);
         leases.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 1, keys: false }).await.map(drop)
     };
     quorate_runtime::join!(
@@ -80,7 +77,7 @@ pub async fn hold(scene: &Scene, machine: MachineId) {
     const TTL: Duration = Duration::from_secs(5);
     let connection = scene.connect(machine).await;
     let holding = async {
-        let mut leases = LeaseClient::with_origin(connection.clone(), connection.origin());
+        let mut leases = scene.client(&connection);
         let granted = leases.lease_grant(pb::LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 }).await.ok()?;
         let mut stream = KeepAliveStream::open(&connection).await.ok()?;
         loop {
@@ -113,7 +110,7 @@ async fn repeat(
                 }
             }
         };
-        let mut trying = Box::pin(trying);
+        let (mut trying, mut is_given_up) = (Box::pin(trying), false);
         // The bound may grow while the call waits.
         while by(began.plus(bound(scene, began)), &mut trying).await.is_none() {
             let waited = clock::now().since(began);
@@ -127,10 +124,14 @@ async fn repeat(
                     format!("a {name} at the healthy m{machine} has waited {waited:?}{last_error}"),
                 );
             }
-            trying.as_mut().await;
+            // A machine that has lost its power does not close its connections.
+            is_given_up = true;
             break;
         }
         drop(trying);
+        if is_given_up {
+            connection = scene.connect(machine).await;
+        }
         wait(pause_ms).await;
     }
 }

@@ -12,8 +12,7 @@ use tonic::Status;
 
 use super::plan::Heavy;
 use super::scene::{PODS, SMALL_KEYS, Scene, op, pod, prefix, small_key, wait};
-use crate::run::by;
-use crate::world::clock;
+use crate::world::clock::{self, by};
 use crate::world::dice::Dice;
 use crate::world::net::MachineId;
 
@@ -43,7 +42,7 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
             kv.range(pb::RangeRequest { limit: 10, sort_order, sort_target, ..list }).await?;
         }
         Heavy::StreamedList => {
-            let mut pieces = kv.range_stream(list).await?.into_inner();
+            let mut pieces = kv.kv.range_stream(list).await?.into_inner();
             while pieces.message().await?.is_some() {}
         }
         Heavy::ListInTxn => {

@@ -6,27 +6,21 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_client::{Connection, KeepAliveStream};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_types::LeaseId;
 
 use super::overload::slow_txn;
 use super::scene::{SMALL_KEYS, Scene, steady, wait};
 use super::{BYSTANDER, LEASE_TIMES, bystander};
 use crate::actions::Action;
-use crate::run::by;
-use crate::world::clock;
+use crate::world::clock::{self, by};
 use crate::world::net::MachineId;
 
 /// Many times the connections that a follower has to its leader.
 const FLEET: i64 = 600;
 const FIRST_ID: i64 = 1000;
 
-fn client(connection: &Connection) -> LeaseClient<Connection> {
-    LeaseClient::with_origin(connection.clone(), connection.origin())
-}
-
-async fn grant(connection: &Connection, id: i64, ttl: i64) -> bool {
-    client(connection).lease_grant(pb::LeaseGrantRequest { ttl, id }).await.is_ok()
+async fn grant(scene: &Scene, connection: &Connection, id: i64, ttl: i64) -> bool {
+    scene.client(connection).lease_grant(pb::LeaseGrantRequest { ttl, id }).await.is_ok()
 }
 
 /// The leader, and a voter that follows it.
@@ -39,7 +33,7 @@ fn leader_and_follower(scene: &Scene) -> (MachineId, MachineId) {
 pub async fn renew_a_fleet(scene: &Scene) {
     let connection = scene.connect(leader_and_follower(scene).1).await;
     let ids = FIRST_ID..FIRST_ID + FLEET;
-    join_all(ids.clone().map(|id| grant(&connection, id, 600))).await;
+    join_all(ids.clone().map(|id| grant(scene, &connection, id, 600))).await;
     let renewing = async {
         let mut stream = KeepAliveStream::open(&connection).await.ok()?;
         // The first renewal tells the follower what its leader can do.
@@ -91,7 +85,7 @@ pub async fn grant_an_id_again(scene: &Scene) {
         let (connection, mut kv) = (scene.connect(prompt).await, scene.kv(prompt).await);
         let mut hold_up = async || _ = kv.txn(slow_txn(dice.below(1300), 160)).await;
         let member = |machine| scene.cluster.machine(machine).member().expect("no member stops in a service run");
-        grant(&connection, id, 3).await;
+        grant(scene, &connection, id, 3).await;
         if hands_over {
             hold_up().await;
             _ = member(leader).move_leader(member(follower).id(), None).await;
@@ -101,8 +95,8 @@ pub async fn grant_an_id_again(scene: &Scene) {
             wait(550).await;
             hold_up().await;
         }
-        _ = client(&connection).lease_revoke(pb::LeaseRevokeRequest { id }).await;
-        let is_granted = grant(&connection, id, 600).await;
+        _ = scene.client(&connection).lease_revoke(pb::LeaseRevokeRequest { id }).await;
+        let is_granted = grant(scene, &connection, id, 600).await;
         wait(6000).await;
         if is_granted && !member(prompt).view().lease_exists(LeaseId(id)) {
             scene.violate(LEASE_TIMES, "a lease of 600 s has ended with an earlier lease of the same id".to_owned());

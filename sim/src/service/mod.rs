@@ -1,6 +1,6 @@
 //! Service runs check that nobody waits for somebody else.
 //!
-//! The other runs let faults strike anywhere, so they can demand service only afterwards. Here a healthy majority exists
+//! Random runs let faults strike anywhere, so they can demand service only afterwards. In this preset a healthy majority exists
 //! all the time, and service is checked *during* the troubles. The seed draws the size of the cluster, its distances and
 //! its volumes (`plan`), what heavy clients ask (`heavy`), and what the minority suffers (`troubles`). `bystander`,
 //! `streams` and `watchman` judge. Then comes a trial without a sick minority (`overload`, `leases`). Some runs end with
@@ -9,6 +9,7 @@
 //! All sizes of the members are a sixty-fourth of those in production, so a few megabytes are a large store.
 
 mod bystander;
+mod calls;
 mod heavy;
 mod leases;
 mod overload;
@@ -28,6 +29,8 @@ use futures_util::future::join_all;
 use self::plan::{ServicePlan, Trial};
 use self::scene::Scene;
 use crate::checkers::Violation;
+use crate::faults::Stage;
+use crate::preset::{Script, Setup};
 use crate::world::cluster::Cluster;
 use crate::world::{World, clock};
 
@@ -52,12 +55,28 @@ pub const OVERLOAD: &str = "overload";
 /// The names under which a service run reports violations.
 pub const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
 
-/// Plays the service run of the world's seed. Returns its cluster, in which no member runs any more.
+/// Plays the service run of the world's seed, without logins and the checkers of a run. Returns its cluster, in which no
+/// member runs any more.
 pub async fn play(world: &Arc<World>) -> (Arc<Cluster>, Vec<Violation>) {
+    let plan = ServicePlan { has_users: false, ..ServicePlan::draw(&mut world.dice("service plan")) };
+    let stage = plan.setup().start_alone(world);
+    let mut violations = script(Arc::clone(&stage), plan).await;
+    for machine in &stage.cluster.machines {
+        stage.cluster.stop(machine).await;
+    }
+    violations.extend(stage.cluster.complaints().into_iter().map(|what| Violation { checker: "member_health", what }));
+    (Arc::clone(&stage.cluster), violations)
+}
+
+pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
     let plan = ServicePlan::draw(&mut world.dice("service plan"));
-    world.tell(format!("{plan:?}"));
-    let scene = Scene::new(world, plan);
-    match crate::run::by(clock::now().plus(Duration::from_secs(60)), scene.prepare()).await {
+    (plan.setup(), Box::new(|stage, _| Box::pin(script(stage, plan))))
+}
+
+async fn script(stage: Arc<Stage>, plan: ServicePlan) -> Vec<Violation> {
+    stage.world.tell(format!("{plan:?}"));
+    let scene = Scene::new(&stage, plan);
+    match clock::by(clock::now().plus(Duration::from_secs(60)), scene.prepare()).await {
         Some(()) => Box::pin(serve(&scene)).await,
         None => scene.violate(BYSTANDER, "the cluster did not begin to serve".to_owned()),
     }
@@ -70,11 +89,7 @@ pub async fn play(world: &Arc<World>) -> (Arc<Cluster>, Vec<Violation>) {
     if scene.is_good() && scene.plan.erases {
         Box::pin(secret::check(&scene)).await;
     }
-    for machine in &scene.cluster.machines {
-        scene.cluster.stop(machine).await;
-    }
-    scene.cluster.complaints().into_iter().for_each(|what| scene.violate("member_health", what));
-    (Arc::clone(&scene.cluster), scene.violations())
+    scene.violations()
 }
 
 async fn serve(scene: &Scene) {

@@ -6,16 +6,14 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_client::Connection;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
 
+use super::calls::RecordedClient;
 use super::plan::Load;
-use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
+use super::scene::{SMALL_KEYS, SYNC, Scene, small_key, steady, wait};
 use super::{HAND_OVERS, OVERLOAD, bystander, watchman};
 use crate::actions::Action;
-use crate::run::by;
-use crate::world::clock;
+use crate::world::clock::{self, SimTime, by};
 use crate::world::net::MachineId;
 
 const READ: Duration = Duration::from_millis(5);
@@ -23,6 +21,7 @@ const MEASURES: Duration = Duration::from_secs(4);
 const LASTS: Duration = Duration::from_secs(12);
 /// So long after the load, small calls must be as quick as ever.
 const RECOVERY: Duration = Duration::from_secs(5);
+const STALL: Duration = Duration::from_millis(700);
 const HANG: Duration = Duration::from_millis(2500);
 
 /// What each client of an overload asks for.
@@ -45,9 +44,11 @@ pub async fn overload(scene: &Scene, load: Load) {
         let capacity = answers_per_sec(scene, &calls, patient, MEASURES, MEASURES).await;
         // Each client makes at least one call in a timeout.
         let clients = (3.0 * capacity * timeout.as_secs_f64()).ceil() as u64;
-        let (answered, _) = quorate_runtime::join!(
+        let stall_at = clock::now().plus(Duration::from_millis(dice.between(4000, 7000)));
+        let (answered, ..) = quorate_runtime::join!(
             Box::pin(answers_per_sec(scene, &calls, clients, timeout, LASTS)),
-            by(clock::now().plus(LASTS), Box::pin(call_quietly(scene, &calls, timeout))),
+            by(clock::now().plus(LASTS), Box::pin(call_quietly(scene, &calls, timeout, stall_at))),
+            stall_syncs(scene, stall_at),
         );
         let what = format!(
             "{clients} clients that wait {timeout:?} (stated: {}) got {answered:.1} of {capacity:.1} answers a second",
@@ -72,12 +73,23 @@ pub async fn overload(scene: &Scene, load: Load) {
     }
 }
 
+/// One sync of each member takes long. No entry is committed meanwhile, so all members look idle.
+async fn stall_syncs(scene: &Scene, at: SimTime) {
+    for (at, sync) in [(at, STALL), (at.plus(Duration::from_millis(100)), SYNC)] {
+        clock::sleep_until(at).await;
+        scene.cluster.machines.iter().for_each(|machine| machine.disk.tune(|knobs| knobs.sync = steady(sync)));
+    }
+}
+
 /// A client with connections of its own makes one call at a time at each flooded member. One of them must answer before it
 /// gives up. A member that applies more slowly than the others need not: it falls behind, and does not slow them down.
-async fn call_quietly(scene: &Scene, calls: &Calls, timeout: Duration) {
+async fn call_quietly(scene: &Scene, calls: &Calls, timeout: Duration, stall_at: SimTime) {
     let mut connections = calls.connect(scene).await;
     loop {
         wait(1000).await;
+        // The writes that the stall has held up are still ahead of a call that comes just after it.
+        let meets_the_stall = stall_at.since(clock::now()) < timeout && clock::now().since(stall_at) < 2 * STALL;
+        let timeout = if meets_the_stall { timeout + STALL } else { timeout };
         if !join_all(connections.iter_mut().map(|kv| calls.make(kv, timeout))).await.contains(&Some(true)) {
             scene.violate(OVERLOAD, format!("a quiet client has got no answer in {timeout:?} beside a flood"));
         }
@@ -86,13 +98,13 @@ async fn call_quietly(scene: &Scene, calls: &Calls, timeout: Duration) {
 
 impl Calls {
     /// New connections to the members that get the load.
-    async fn connect(&self, scene: &Scene) -> Vec<KvClient<Connection>> {
+    async fn connect(&self, scene: &Scene) -> Vec<RecordedClient> {
         let machines: Vec<MachineId> = if self.load == Load::Writes { scene.voters().collect() } else { vec![1] };
         join_all(machines.into_iter().map(|machine| scene.kv(machine))).await
     }
 
     /// True if the call succeeds. `None` if the client gives up.
-    async fn make(&self, kv: &mut KvClient<Connection>, timeout: Duration) -> Option<bool> {
+    async fn make(&self, kv: &mut RecordedClient, timeout: Duration) -> Option<bool> {
         let keys = if self.load == Load::Writes { 10 } else { 30 };
         // The calls go round all keys, which no cache holds. So each member has about the same work.
         let first = self.count.replace(self.count.get() + 1) * keys % SMALL_KEYS;

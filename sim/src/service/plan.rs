@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use quorate_member::MemberConfig;
 
+use crate::preset::Setup;
 use crate::thresholds::ThresholdOverride;
+use crate::world::cluster::{Depth, Limits};
 use crate::world::dice::Dice;
 use crate::world::settings;
 
@@ -60,16 +62,22 @@ pub enum Trouble {
     /// Every three seconds the disk of the member that leads then becomes the one with slow syncs.
     SyncsSlowInTurn,
     Freezes,
+    /// The power fails, and returns.
+    Crashes,
+    /// The member reaches no other one.
+    IsCutOff,
 }
 
 impl Trouble {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::VolumeFills,
         Self::VolumeFills,
         Self::DatabaseHangs,
         Self::DatabaseHangs,
         Self::SyncsSlowInTurn,
         Self::Freezes,
+        Self::Crashes,
+        Self::IsCutOff,
     ];
 }
 
@@ -105,6 +113,7 @@ pub struct ServicePlan {
     /// True if the run ends with the erasing of a secret.
     pub erases: bool,
     pub trial: Trial,
+    pub has_users: bool,
 }
 
 impl ServicePlan {
@@ -122,10 +131,18 @@ impl ServicePlan {
             empties: dice.percent(50) && read < Duration::from_millis(1),
             erases: dice.percent(25),
             trial: *dice.pick(&Trial::ALL),
+            has_users: dice.percent(30),
         }
     }
 
-    pub fn settings(&self) -> MemberConfig {
+    pub fn setup(&self) -> Setup {
+        let (reactors, settings) = (self.reactors, self.settings());
+        let limits = Limits { depth: Depth::Full, reactors, busy_percent: 0, has_tls: false, settings };
+        let (spares, has_users) = (self.has_learner.into(), self.has_users);
+        Setup { spares, has_users, thresholds: thresholds(), ..Setup::new(self.voters, limits) }
+    }
+
+    fn settings(&self) -> MemberConfig {
         let usual = settings::defaults();
         let scaled = |bytes: usize| bytes / SCALE as usize;
         MemberConfig {
@@ -139,13 +156,15 @@ impl ServicePlan {
             compaction_batch_rows: if self.empties { 1000 } else { scaled(usual.compaction_batch_rows) },
             flush_interval: Duration::from_millis(250),
             quiet_flush_interval: Duration::from_secs(2),
+            // One login then serves at all members, also after a restart.
+            tokens: settings::signed_tokens(),
             ..usual
         }
     }
 }
 
 /// The thresholds of the product, scaled.
-pub fn thresholds() -> Vec<ThresholdOverride> {
+fn thresholds() -> Vec<ThresholdOverride> {
     let scaled = [
         ("apply-queue-bytes", APPLY_QUEUE_BYTES),
         ("hash-slice-bytes", (4 << 20) / SCALE),

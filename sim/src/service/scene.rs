@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::Connection;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::{self as pb, request_op};
 use quorate_runtime::Rt;
 
-use super::plan::{self, ServicePlan};
+use super::calls::RecordedClient;
+use super::plan::ServicePlan;
 use crate::checkers::Violation;
-use crate::thresholds;
+use crate::faults::Stage;
+use crate::history::Recorder;
+use crate::history::access::ROOT;
+use crate::preset;
 use crate::workloads::values;
 use crate::world::World;
 use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{Cluster, Depth, Limits, client_runtime};
+use crate::world::cluster::{Cluster, client_runtime};
 use crate::world::dice::{Dice, Latency};
 use crate::world::net::MachineId;
 
@@ -35,6 +39,8 @@ pub struct Scene {
     pub world: Arc<World>,
     pub cluster: Arc<Cluster>,
     pub plan: ServicePlan,
+    pub recorder: Recorder,
+    token: RefCell<Option<String>>,
     /// The machine of all clients.
     pub rt: Rt,
     /// The times in which a member may serve badly, recovery included.
@@ -49,6 +55,7 @@ pub struct Scene {
     pub written_bytes: Cell<u64>,
     /// The revision of each acknowledged put of a bystander, with the time of its answer.
     pub acknowledged: RefCell<BTreeMap<i64, SimTime>>,
+    /// The members that can end no stream now.
     pub frozen: RefCell<BTreeSet<MachineId>>,
     violations: RefCell<Vec<Violation>>,
 }
@@ -82,16 +89,16 @@ pub fn op(request: request_op::Request) -> pb::RequestOp {
 }
 
 impl Scene {
-    pub fn new(world: &Arc<World>, plan: ServicePlan) -> Self {
-        thresholds::switch_to(&plan::thresholds());
+    pub fn new(stage: &Stage, plan: ServicePlan) -> Self {
+        let world = &stage.world;
         world.net.tune(|knobs| (knobs.latency.tail_per_million, knobs.window_bytes) = (0, 16 << 20));
-        let (reactors, settings) = (plan.reactors, plan.settings());
-        let limits = Limits { depth: Depth::Full, reactors, busy_percent: 0, has_tls: false, settings };
         Self {
             world: Arc::clone(world),
-            cluster: Cluster::new(world, plan.voters, plan.has_learner.into(), &limits),
+            cluster: Arc::clone(&stage.cluster),
+            recorder: stage.recorder.clone(),
+            token: RefCell::default(),
             plan,
-            rt: client_runtime(world, 0),
+            rt: client_runtime(world, preset::CLIENT),
             sick: RefCell::default(),
             leaders: RefCell::default(),
             slow_syncs: Cell::default(),
@@ -103,9 +110,16 @@ impl Scene {
         }
     }
 
-    /// Starts the members and fills the store. Then the distances and the disks become those of the plan.
+    /// Logs in and fills the store. Then the distances and the disks become those of the plan.
     pub async fn prepare(&self) {
-        self.cluster.machines.iter().for_each(|machine| _ = self.cluster.start(machine));
+        // The run enables authentication.
+        while self.plan.has_users && self.token.borrow().is_none() {
+            wait(500).await;
+            let login = pb::AuthenticateRequest { name: ROOT.into(), password: ROOT.into() };
+            let connection = self.connect(1).await;
+            let answer = AuthClient::with_origin(connection.clone(), connection.origin()).authenticate(login).await;
+            self.token.replace(answer.ok().map(|answer| answer.into_inner().token));
+        }
         let (mut kv, mut dice) = (self.kv(1).await, self.world.dice("first values"));
         let mut puts: Vec<_> = (0..PODS).map(|number| pod(&mut dice, number)).collect();
         for number in 0..SMALL_KEYS {
@@ -174,16 +188,22 @@ impl Scene {
     pub async fn connect(&self, machine: MachineId) -> Connection {
         loop {
             match Connection::connect(&self.rt, self.cluster.machine(machine).client_address()).await {
-                Ok(connection) => return connection,
+                Ok(connection) => match &*self.token.borrow() {
+                    Some(token) => return connection.with_token(token).expect("members make tokens that fit a header"),
+                    None => return connection,
+                },
                 Err(_down) => wait(100).await,
             }
         }
     }
 
-    /// A client of the KV service, on a new connection.
-    pub async fn kv(&self, machine: MachineId) -> KvClient<Connection> {
-        let connection = self.connect(machine).await;
-        KvClient::with_origin(connection.clone(), connection.origin()).max_decoding_message_size(usize::MAX)
+    /// A client on a new connection.
+    pub async fn kv(&self, machine: MachineId) -> RecordedClient {
+        self.client(&self.connect(machine).await)
+    }
+
+    pub fn client(&self, connection: &Connection) -> RecordedClient {
+        RecordedClient::new(connection, &self.recorder)
     }
 
     /// Excuses the member from now on, for `time`.

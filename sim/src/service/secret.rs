@@ -9,8 +9,7 @@ use tonic::{Code, Status};
 
 use super::ERASED;
 use super::scene::{Scene, wait};
-use crate::run::by;
-use crate::world::clock;
+use crate::world::clock::{self, by};
 
 const KEY: &str = "secret";
 const VALUE: &str = "what nobody may read any more";

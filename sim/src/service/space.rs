@@ -11,8 +11,7 @@ use super::SPACE;
 use super::plan::SCALE;
 use super::scene::{SMALL_KEYS, Scene, op, small_key, wait};
 use crate::actions::Action;
-use crate::run::by;
-use crate::world::clock;
+use crate::world::clock::{self, by};
 
 /// 1.3 times `dbSize` and this much. The manual allows more, for data that these runs do not have.
 const BESIDE_BYTES: u64 = 128_000_000 / SCALE;

@@ -6,10 +6,12 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 
 use super::STREAMS;
+use super::plan::Trouble;
 use super::scene::{PODS, Scene, pod, prefix, wait};
 use crate::actions::Action;
-use crate::run::by;
-use crate::world::clock;
+use crate::history::{Recorder, WatchTicket};
+use crate::preset;
+use crate::world::clock::{self, by};
 use crate::world::net::MachineId;
 
 /// The request timeout, and a few ticks.
@@ -26,14 +28,22 @@ pub async fn follow(scene: &Scene, machine: MachineId) {
 /// Returns when the stream ends.
 async fn follow_once(scene: &Scene, machine: MachineId) -> Option<()> {
     let ((key, range_end), connection) = (prefix("bystander"), scene.connect(machine).await);
-    let mut stream = WatchStream::open(&connection, false).await.ok()?;
-    stream.create(pb::WatchCreateRequest { key, range_end, ..Default::default() });
-    let mut seen = stream.next().await.ok()??.header?.revision;
+    // As with etcd, only a stream that requires a leader ends at a member that is cut off.
+    let mut stream = WatchStream::open(&connection, scene.plan.troubles.contains(&Trouble::IsCutOff)).await.ok()?;
+    let (request, process) =
+        (pb::WatchCreateRequest { key, range_end, ..Default::default() }, scene.cluster.machine(machine).starts());
+    stream.create(request.clone());
+    let created = stream.next().await.ok()??;
+    let (ticket, mut seen) = (scene.recorder.begin_watch(preset::CLIENT, machine, request), created.header?.revision);
+    scene.recorder.watched(ticket, created);
+    let _ending = WatchEnd(&scene.recorder, ticket);
     // A frozen process can end nothing, so the time begins anew when it runs again.
     let mut running_since = clock::now();
-    loop {
+    while scene.cluster.machine(machine).starts() == process {
         if let Some(answer) = by(clock::now().plus(Duration::from_millis(100)), stream.next()).await {
-            seen = answer.ok()??.header?.revision;
+            let answer = answer.ok()??;
+            seen = answer.header?.revision;
+            scene.recorder.watched(ticket, answer);
         }
         if scene.frozen.borrow().contains(&machine) {
             running_since = clock::now();
@@ -44,6 +54,16 @@ async fn follow_once(scene: &Scene, machine: MachineId) -> Option<()> {
         {
             scene.violate(STREAMS, format!("a watch at m{machine} is open, and lacks revision {revision} of {at}"));
         }
+    }
+    None
+}
+
+/// Records the end of a watch, also if its client is dropped.
+struct WatchEnd<'a>(&'a Recorder, WatchTicket);
+
+impl Drop for WatchEnd<'_> {
+    fn drop(&mut self) {
+        self.0.end_watch(self.1);
     }
 }
 

@@ -104,12 +104,21 @@ async fn suffer(scene: &Scene, machine: MachineId, trouble: Trouble, mut dice: D
             act(Action::DatabaseHangs(machine, LASTS));
             clock::sleep(LASTS).await;
         }
-        Trouble::Freezes => {
-            act(Action::Pause(machine));
+        Trouble::Freezes | Trouble::Crashes => {
+            let is_pause = trouble == Trouble::Freezes;
+            act(if is_pause { Action::Pause(machine) } else { Action::Crash(machine) });
             scene.frozen.borrow_mut().insert(machine);
             clock::sleep(LASTS).await;
-            act(Action::Resume(machine));
+            act(if is_pause { Action::Resume(machine) } else { Action::Start(machine) });
             scene.frozen.borrow_mut().remove(&machine);
+        }
+        Trouble::IsCutOff => {
+            let others = scene.cluster.machines.iter().map(|other| other.machine).filter(|other| *other != machine);
+            others
+                .flat_map(|other| [(machine, other), (other, machine)])
+                .for_each(|(from, to)| act(Action::Cut { from, to }));
+            clock::sleep(LASTS).await;
+            act(Action::MendAll);
         }
         Trouble::SyncsSlowInTurn => unreachable!("it has no victim of its own"),
     }

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_types::LeaseId;
 
 use super::plan::APPLY_QUEUE_BYTES;
 use super::scene::{Scene, wait};
 use super::{HAND_OVERS, LEASE_TIMES, MEMORY, bystander};
-use crate::run::by;
-use crate::world::clock;
+use crate::world::clock::{self, by};
 use crate::world::net::MachineId;
 
 /// Within any minute, at most this many healthy leaders may hand over.
@@ -75,7 +73,7 @@ pub async fn dead_leases(scene: &Scene, late: Duration) {
         let granting = async {
             let connection = scene.connect(scene.healthy(&mut dice)).await;
             let request = pb::LeaseGrantRequest { ttl: DEAD_TTL.as_secs() as i64, id: 0 };
-            LeaseClient::with_origin(connection.clone(), connection.origin()).lease_grant(request).await
+            scene.client(&connection).lease_grant(request).await
         };
         let Some(Ok(granted)) = by(clock::now().plus(DEAD_TTL), granting).await else {
             wait(500).await;

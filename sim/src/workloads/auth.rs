@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::authpb::permission::Type as PermissionType;
-use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
+use quorate_proto::{authpb, etcdserverpb as pb};
 use quorate_runtime::BoxFuture;
 use quorate_types::Error;
 
-use super::ranges::draw_bounds;
+use super::requests::draw_bounds;
 use super::users::{self, UserLogin};
 use super::watch::{self, Watch};
 use super::{SimClient, Workload};
@@ -316,7 +316,16 @@ impl UsersAndRoles {
             name = client.dice.pick(&self.former).user.to_string();
         }
         let password = self.new_name(client, PASSWORD);
-        if matches!(client.auth(users::add_user(&name, &password)).await, Outcome::Answered(_)) {
+        let (hashed_password, no_password) = (draw_hash(client), client.dice.percent(5));
+        let options = (no_password || client.dice.percent(20)).then_some(authpb::UserAddOptions { no_password });
+        if no_password {
+            let name = self.new_name(client, "certified");
+            client.auth(AuthRequest::UserAdd(pb::AuthUserAddRequest { name, options, ..Default::default() })).await;
+            return;
+        }
+        let request =
+            pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), options, hashed_password };
+        if matches!(client.auth(AuthRequest::UserAdd(request)).await, Outcome::Answered(_)) {
             self.users.push(UserLogin::new(&name, &password));
             let role = client.dice.pick(&self.roles).clone();
             client.auth(users::grant_role(&name, &role)).await;
@@ -332,7 +341,9 @@ impl UsersAndRoles {
     async fn change_password(&mut self, client: &mut SimClient) {
         let login = self.take_user(client);
         let password = self.new_name(client, PASSWORD);
-        if matches!(client.auth(users::change_password(&login.user, &password)).await, Outcome::Answered(_)) {
+        let (name, hashed_password) = (login.user.to_string(), draw_hash(client));
+        let request = pb::AuthUserChangePasswordRequest { name, password: password.clone(), hashed_password };
+        if matches!(client.auth(AuthRequest::ChangePassword(request)).await, Outcome::Answered(_)) {
             self.users.push(UserLogin::new(&login.user, &password));
         }
         self.part_with(login);
@@ -452,4 +463,9 @@ impl UsersAndRoles {
             }
         }
     }
+}
+
+/// Sometimes a hash of the client's own. Beside a password it must have no effect.
+fn draw_hash(client: &mut SimClient) -> String {
+    if client.dice.percent(20) { "Zm9yZ2Vk".to_owned() } else { String::new() }
 }

@@ -13,7 +13,7 @@ use quorate_types::Error;
 use tonic::Code;
 
 use crate::faults::Stage;
-use crate::history::access::{self, Access, KeyRange, Need, Verdict};
+use crate::history::access::{self, Access, Caller, KeyRange, Need, Verdict};
 use crate::history::auth::{AuthAnswer, AuthRequest};
 use crate::history::election::{ElectionAnswer, ElectionRequest, NO_LEADER, NOT_LEADER};
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
@@ -210,6 +210,11 @@ impl SimClient {
     /// False once the stage is over. The stage is the part of a run in which faults strike and workloads run.
     pub fn goes_on(&self) -> bool {
         !self.stage.is_over()
+    }
+
+    /// False if the changes of revisions are not read from the store in this run: see [`super::tap`].
+    pub(super) fn taps(&self) -> bool {
+        !self.stage.is_preset()
     }
 
     /// Pauses for a random time around `options.think`, or until the stage is over.
@@ -415,6 +420,9 @@ impl SimClient {
         let to = Arc::clone(self.dice.pick(&self.stage.cluster.members()));
         let reads_slowly = matches!(request, V2Request::Watch { .. }) && self.dice.percent(20);
         let ticket = self.recorder.begin(self.number, request.clone());
+        let (cluster, applied) = (&self.stage.cluster, |of: &MemberMachine| Some(of.member()?.view().applied()));
+        let is_up_to_date = cluster.leader().is_some_and(|leader| applied(&to) >= applied(cluster.machine(leader)));
+        self.recorder.calls_v2_at(self.number, to.machine, is_up_to_date);
         let (net, from) = (Arc::clone(&self.stage.world.net), client_machine(self.number));
         let calling = v2::call(&net, from, &to, request, limit, reads_slowly);
         let result = within(limit + self.options.timeout, calling).await;
@@ -434,9 +442,15 @@ impl SimClient {
         outcome
     }
 
+    /// The user of the client's token, or else that of its certificate.
+    fn caller(&self) -> Option<Caller> {
+        let certified = || Caller { user: users::ROOT.into(), since: clock::now() };
+        self.login.caller().or_else(|| self.stage.world.is_certified_root(client_machine(self.number)).then(certified))
+    }
+
     /// Notes the user who makes a call now, and the rights that it needs. For `is_local` see [`Access`].
     fn begin_access(&self, needs: Vec<Need>, is_local: bool) -> Access {
-        let (caller, now) = (self.login.caller(), clock::now());
+        let (caller, now) = (self.caller(), clock::now());
         Access { client: self.number, caller, needs, is_local, start: now, end: now, verdict: Verdict::Unknown }
     }
 
@@ -452,7 +466,7 @@ impl SimClient {
 
     /// Records that the watch stream `number`, which the client has just opened, belongs to the client's user.
     pub(super) fn watches_as(&self, number: u64) {
-        if let Some(caller) = self.login.caller() {
+        if let Some(caller) = self.caller() {
             self.recorder.watches_as(number, caller);
         }
     }

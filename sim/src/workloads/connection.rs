@@ -4,11 +4,13 @@
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
+use http_body_util::BodyExt as _;
 use quorate_client::ResponseBody;
 use quorate_runtime::BoxFuture;
 use tonic::Status;
 use tower_service::Service;
 
+use super::fields;
 use crate::world::lock;
 
 /// The token that a client sends with its calls. Clones share it, so open connections use the newest one.
@@ -70,6 +72,16 @@ impl Service<http::Request<tonic::body::Body>> for Connection {
     }
 
     fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
-        self.signed().call(request)
+        let kind = fields::request_of(request.uri().path());
+        let noted = request.map(|body| {
+            tonic::body::Body::new(body.map_frame(move |frame| {
+                // A message has a flag for compression and its length in front.
+                if let Some(message) = frame.data_ref().filter(|data| data.first() == Some(&0) && data.len() > 5) {
+                    fields::note(kind.clone(), message.slice(5..));
+                }
+                frame
+            }))
+        });
+        self.signed().call(noted)
     }
 }

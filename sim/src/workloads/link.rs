@@ -85,7 +85,8 @@ impl MemberLink {
         match to.depth() {
             Depth::Full => {
                 let connection = connect(rt, to.client_address(), ends_late, token).await.ok()?;
-                let kv = KvClient::with_origin(connection.clone(), connection.origin());
+                let kv = KvClient::with_origin(connection.clone(), connection.origin())
+                    .max_decoding_message_size(usize::MAX);
                 Some(Self::Grpc(connection, Box::new(kv)))
             }
             Depth::Core => {

@@ -2,15 +2,12 @@
 //! future ones), limits, orders and filters, ask for keys or counts only, and read some ranges as streams. The checker
 //! `linearizable` judges the answers. `workloads::ALL` lists the workload for plans and scenarios.
 
-use bytes::Bytes;
-use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::BoxFuture;
 
-use super::client::key_name;
+use super::requests::draw_range;
 use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::dice::Dice;
-use crate::world::lock;
 
 /// Reads random ranges.
 pub struct Ranges {
@@ -45,50 +42,5 @@ impl Workload for Ranges {
                 client.think().await;
             }
         })
-    }
-}
-
-/// Draws the start and the end of a range in the key space.
-pub(super) fn draw_bounds(client: &mut SimClient) -> (Bytes, Bytes) {
-    let from = client.key();
-    let to_number = client.dice.below(client.options.keys + 1);
-    match client.dice.below(6) {
-        0 => (from, Bytes::new()),
-        1 => (from, Bytes::from_static(b"\0")),
-        2 => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),
-        3 => ("k0".into(), "k1".into()),
-        // This range may be empty, or end before its start.
-        _ => (from, key_name(to_number)),
-    }
-}
-
-fn draw_range(client: &mut SimClient) -> pb::RangeRequest {
-    let (key, range_end) = draw_bounds(client);
-    let (newest, compacted) = (client.newest_revision().max(1), lock(&client.knowledge).compacted.max(1));
-    let dice = &mut client.dice;
-    let revision = match dice.below(10) {
-        0..5 => 0,
-        5 => newest,
-        // Near the compacted revision, on either side.
-        6 => (compacted - 2 + dice.below(5) as i64).max(1),
-        7 => newest + dice.below(5) as i64,
-        _ => dice.between(1, newest as u64) as i64,
-    };
-    let mut filter = || if dice.percent(5) { dice.between(1, newest as u64) as i64 } else { 0 };
-    let filters = [filter(), filter(), filter(), filter()];
-    pb::RangeRequest {
-        key,
-        range_end,
-        revision,
-        limit: if dice.percent(40) { dice.below(6) as i64 } else { 0 },
-        sort_order: if dice.percent(30) { dice.below(3) as i32 } else { 0 },
-        sort_target: if dice.percent(30) { dice.below(5) as i32 } else { 0 },
-        serializable: dice.percent(20),
-        keys_only: dice.percent(10),
-        count_only: dice.percent(10),
-        min_mod_revision: filters[0],
-        max_mod_revision: filters[1],
-        min_create_revision: filters[2],
-        max_create_revision: filters[3],
     }
 }

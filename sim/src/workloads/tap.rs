@@ -4,6 +4,7 @@
 //!
 //! Such a revision may come from a write whose answer was lost. The difference between the whole store at this revision
 //! and at the one before shows what the write did. The replay of the history needs this to find the place of the write.
+//! The stores of presets are too large for that, so their checkers take such revisions from the committed entries.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,9 @@ use crate::history::{KvAnswer, KvRequest, Outcome, RevisionDiff};
 ///
 /// Revisions that a member has compacted by itself are left out. The checkers know them from the committed entries.
 pub async fn explain(client: &mut SimClient, to: i64) -> bool {
+    if !client.taps() {
+        return true;
+    }
     let losses = client.recorder.losses().len();
     let explained = match explain_since(client, to, losses).await {
         // If a revision is compacted, all revisions before it are hidden as well.

@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::{BoxFuture, select};
 
-use super::{SimClient, Workload};
+use super::{SimClient, Workload, fields};
 use crate::history::WatchTicket;
 use crate::history::watch::is_progress;
 use crate::world::clock;
@@ -178,6 +178,7 @@ impl OpenStream {
     /// Requests a watch, and records it.
     pub(super) fn ask(&mut self, client: &SimClient, request: pb::WatchCreateRequest) {
         let ticket = client.recorder.begin_watch(client.number, self.number, request.clone());
+        fields::note(fields::named(fields::WATCH), &request.encode_to_vec()[..]);
         self.stream.create(request.clone());
         self.requested.push_back(RequestedWatch { ticket, request, cancelled_ids: Vec::new() });
     }

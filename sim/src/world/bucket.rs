@@ -33,6 +33,22 @@ pub struct SimBucket {
     state: Mutex<State>,
 }
 
+/// What the store has at one moment.
+pub(crate) struct StoreCopy {
+    pub at: SimTime,
+    pub objects: BTreeMap<String, Bytes>,
+    /// See [`SimBucket::restorable`].
+    pub restorable: Vec<(String, RangeInclusive<Stamp>)>,
+    /// The objects that it has accepted and lost, or not stored yet.
+    lacking: BTreeSet<String>,
+}
+
+impl StoreCopy {
+    pub fn lacks_an_object_of(&self, series: &str) -> bool {
+        self.lacking.iter().any(|path| path.contains(series))
+    }
+}
+
 struct State {
     dice: Dice,
     objects: BTreeMap<String, Bytes>,
@@ -45,6 +61,8 @@ struct State {
     /// When it last lost or held back an object, and the series that have lost any; for an object outside them, its path.
     harmed_at: Option<SimTime>,
     harmed: BTreeSet<String>,
+    /// The paths of those objects, until they are stored.
+    lacking: BTreeSet<String>,
     /// The most keys that an answer covers.
     page_names: usize,
     trouble: Trouble,
@@ -83,6 +101,7 @@ impl SimBucket {
             hidden: BTreeMap::new(),
             harmed_at: None,
             harmed: BTreeSet::new(),
+            lacking: BTreeSet::new(),
             page_names,
             objects: BTreeMap::new(),
             trouble: Trouble::None,
@@ -154,6 +173,25 @@ impl SimBucket {
         all
     }
 
+    pub(crate) fn copy(&self) -> StoreCopy {
+        let lacking = lock(&self.state).lacking.clone();
+        StoreCopy { at: clock::now(), objects: self.objects(), restorable: self.restorable(), lacking }
+    }
+
+    /// True if the store lacks the name of `series`, or an object of its snapshot at `stamp`.
+    pub(crate) fn has_lost_snapshot(&self, series: &str, stamp: &Stamp) -> bool {
+        let is_needed = |path: &String| match split(path) {
+            Some([of, "snapshots" | "parts", name]) => of == series && name.starts_with(&stamp.to_string()),
+            _ => path.starts_with(&format!("{}/{series}-", names::SERIES)),
+        };
+        lock(&self.state).lacking.iter().any(is_needed)
+    }
+
+    /// Lets the troubles begin again after [`Self::mend`]. The store stays faithful.
+    pub(crate) fn relapse(&self) {
+        lock(&self.state).until = clock::now();
+    }
+
     /// All objects, by their paths.
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
         lock(&self.state).objects.clone()
@@ -186,6 +224,7 @@ impl State {
         }
         let old = self.objects.insert(path.clone(), object.clone());
         assert!(path.ends_with("/head") || old.is_none_or(|old| old == object), "{path} of the archive is changed");
+        self.lacking.remove(&path);
         self.keys.insert(path);
     }
 
@@ -232,6 +271,7 @@ impl State {
 
     fn harm(&mut self, path: &str, time: Duration) {
         self.harmed_at = self.harmed_at.max(Some(clock::now().plus(time)));
+        self.lacking.insert(path.to_owned());
         self.harmed.insert(split(path).map_or(path, |[series, ..]| series).to_owned());
     }
 

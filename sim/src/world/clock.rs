@@ -234,9 +234,34 @@ impl ClockErrors {
     }
 }
 
+/// A time in which a monotonic clock has gained on the true time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockGain {
+    /// Its begin.
+    pub from: SimTime,
+    /// Its end.
+    pub to: SimTime,
+    /// How much too fast the clock ran.
+    pub rate_ppm: u64,
+    /// How far it leapt.
+    pub leap: Duration,
+}
+
+impl ClockGain {
+    /// The longest time that clocks with these gains can have counted between `from` and `to`, also one after the other.
+    pub(crate) fn counted(gains: &[Self], from: SimTime, to: SimTime) -> Duration {
+        let meanwhile = || gains.iter().filter(|gain| gain.from <= to && from <= gain.to);
+        let rate_ppm = meanwhile().map(|gain| gain.rate_ppm).max().unwrap_or(0);
+        let time_ns = (to.since(from).as_nanos() * u128::from(1_000_000 + rate_ppm)).div_ceil(1_000_000);
+        Duration::from_nanos(u64::try_from(time_ns).unwrap_or(u64::MAX))
+            + meanwhile().map(|gain| gain.leap).sum::<Duration>()
+    }
+}
+
 /// The monotonic clock and the wall clock of a machine.
 pub struct MachineClock {
     state: Mutex<ClockState>,
+    gains: Mutex<Vec<ClockGain>>,
 }
 
 #[derive(Clone, Copy)]
@@ -265,6 +290,7 @@ impl MachineClock {
                 wall_minus_mono_ns: EPOCH_UNIX_NS - mono_ns as i64,
                 errors: ClockErrors::default(),
             }),
+            gains: Mutex::default(),
         }
     }
 
@@ -289,6 +315,15 @@ impl MachineClock {
         state.since = at;
         state.rate_ppm = rate_ppm;
         state.errors = state.errors.or(ClockErrors { rate_ppm_max: rate_ppm.unsigned_abs(), leapt: false });
+        let mut gains = lock(&self.gains);
+        gains.iter_mut().for_each(|gain| gain.to = gain.to.min(at));
+        let gain = |rate_ppm| ClockGain { from: at, to: SimTime::NEVER, rate_ppm, leap: Duration::ZERO };
+        gains.extend(u64::try_from(rate_ppm).ok().map(gain));
+    }
+
+    /// The times in which this clock has gained.
+    pub(crate) fn gains(&self) -> Vec<ClockGain> {
+        lock(&self.gains).clone()
     }
 
     /// The largest errors so far.
@@ -306,6 +341,7 @@ impl MachineClock {
         let mut state = lock(&self.state);
         state.mono_ns += by.as_nanos() as u64;
         state.errors.leapt = true;
+        lock(&self.gains).push(ClockGain { from: now(), to: now(), rate_ppm: 0, leap: by });
     }
 
     /// The true time at which the monotonic clock will show `deadline`, if its rate does not change.

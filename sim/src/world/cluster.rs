@@ -124,6 +124,8 @@ pub struct Cluster {
     /// Where founders find each other; `None` if their settings name them.
     discovery_url: OnceLock<String>,
     was_forced: AtomicBool,
+    /// True once an operator keeps `--initial-cluster` up to date.
+    follows_changes: AtomicBool,
     complaints: Mutex<Vec<String>>,
     crashes: Mutex<Vec<SimTime>>,
     installed: Mutex<Vec<Installed>>,
@@ -203,6 +205,8 @@ struct Struck {
     process: u64,
     passes: u64,
     commits: u64,
+    /// When the machine was first seen sound again, and with which member.
+    overcome: Option<(SimTime, Option<MemberId>)>,
 }
 
 /// Whether the member of a machine was made a cluster of its own.
@@ -323,6 +327,7 @@ impl Cluster {
             machines,
             bucket: limits.settings.archive.is_some().then(|| SimBucket::new(world)),
             was_forced: AtomicBool::new(false),
+            follows_changes: AtomicBool::new(false),
             discovery_url: OnceLock::new(),
             complaints: Mutex::default(),
             crashes: Mutex::default(),
@@ -405,6 +410,10 @@ impl Cluster {
     pub fn assign(&self, machine: &MemberMachine, members: Vec<Vec<String>>) {
         assert!(machine.is_among(&members), "{} joins a cluster that it was added to", machine.name);
         self.wipe(machine, Death::Kill);
+        // Until it has its log, such a process cannot tell that its id was never used, and may replace it.
+        if self.joins_by_itself() && self.follows_changes.load(Ordering::Relaxed) {
+            self.strike_files(machine, Mishap::VolumeIsLost);
+        }
         {
             let mut state = lock(&machine.state);
             (state.role, state.has_run) = (MachineRole::Joiner(members), false);
@@ -446,6 +455,7 @@ impl Cluster {
             settings.server_version = state.release;
             state.role.clone()
         };
+        let is_founding = role == MachineRole::Founder && !machine.has_run();
         if let MachineRole::Joiner(told) = role {
             settings.initial_cluster_state = ClusterState::Existing;
             let members = self.newest_membership().filter(|members| machine.is_among(members)).unwrap_or(told);
@@ -457,6 +467,13 @@ impl Cluster {
             let own = members.iter().find(|urls| urls.contains(&machine.peer_url));
             settings.advertise_peer_urls = own.cloned().unwrap_or(settings.advertise_peer_urls);
             settings.initial_cluster = members.into_iter().map(|urls| (name(&urls), urls)).collect();
+        }
+        if settings.auto_join && self.follows_changes.load(Ordering::Relaxed) && !machine.is_spare() && !is_founding {
+            // As the manual says, each start gets the present list. Otherwise removed founders could found a cluster.
+            let own = settings.advertise_peer_urls.clone();
+            let urls =
+                |of: &MemberMachine| if of.name == machine.name { own.clone() } else { vec![of.peer_url.clone()] };
+            settings.initial_cluster = self.members().iter().map(|of| (of.name.clone(), urls(of))).collect();
         }
         flags.iter().for_each(|flag| flag.apply(&mut settings));
         settings
@@ -475,9 +492,10 @@ impl Cluster {
             let state = lock(&machine.state);
             (state.release, state.has_run || state.role == MachineRole::Founder)
         };
-        if has_run {
-            return own;
-        }
+        if has_run { own } else { self.release_for_a_newcomer(machine) }
+    }
+
+    fn release_for_a_newcomer(&self, machine: &MemberMachine) -> &'static str {
         let lowered_to = self.newest_view().and_then(|view| {
             let target = Minor::of(view.downgrade_target()?)?;
             if Minor::of(view.cluster_version()?)? == target { target.release() } else { None }
@@ -485,7 +503,17 @@ impl Cluster {
         let others = self.machines.iter().filter(|other| !other.is_spare() && other.machine != machine.machine);
         lowered_to
             .or_else(|| others.map(|other| other.release()).max_by_key(|release| Minor::of(release)))
-            .unwrap_or(own)
+            .unwrap_or(machine.release())
+    }
+
+    /// True if the members have `--auto-join`.
+    pub(crate) fn joins_by_itself(&self) -> bool {
+        self.machines[0].limits.settings.auto_join
+    }
+
+    /// From now on members with `--auto-join` are started with the list of the present members.
+    pub(crate) fn follow_changes(&self) {
+        self.follows_changes.store(true, Ordering::Relaxed);
     }
 
     /// True if a process was started with `--force-new-cluster`.

@@ -1,5 +1,20 @@
 //! The ways in which a member loses data.
 
+use crate::world::clock::SimTime;
+
+/// The time from a mishap that may cost a member its log and its id, until the machine has a sound member again.
+#[derive(Clone, Debug)]
+pub struct LogLoss {
+    /// The peer URL of the machine.
+    pub peer_url: String,
+    /// The time of the mishap.
+    pub from: SimTime,
+    /// When a member on the machine was first seen sound again.
+    pub to: SimTime,
+    /// The id of that member.
+    pub sound_id: Option<u64>,
+}
+
 /// Something that happens to the files of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {

@@ -60,6 +60,7 @@ pub struct World {
     pub wakes: Arc<WakeOrder>,
     nodes: Mutex<Vec<NodeId>>,
     has_tls: AtomicBool,
+    has_client_certificates: AtomicBool,
 }
 
 impl World {
@@ -77,6 +78,7 @@ impl World {
             nodes: Mutex::new(vec![node.id()]),
             wakes: WakeOrder::new(node),
             has_tls: AtomicBool::new(false),
+            has_client_certificates: AtomicBool::new(false),
         })
     }
 
@@ -89,6 +91,20 @@ impl World {
     /// True if connections to members use TLS.
     pub fn has_tls(&self) -> bool {
         self.has_tls.load(Ordering::Relaxed)
+    }
+
+    /// Makes members demand a certificate of each client, if they use TLS. Call it before there are machines.
+    pub(crate) fn use_client_certificates(&self) {
+        self.has_client_certificates.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_client_certificates(&self) -> bool {
+        self.has_tls() && self.has_client_certificates.load(Ordering::Relaxed)
+    }
+
+    /// True if the certificate of this client's machine names the user `root`. The others name no user.
+    pub(crate) fn is_certified_root(&self, machine: net::MachineId) -> bool {
+        self.has_client_certificates() && machine.is_multiple_of(2)
     }
 
     /// A stream of random numbers that nothing else draws from. The same name gives the same stream.

@@ -27,6 +27,10 @@ pub fn current() -> Option<usize> {
 
 /// Holds up the reactor whose task is polled now.
 pub fn hold_up(time: Duration) {
+    // A member in production makes no reports to the simulator.
+    if quorate_runtime::witness::is_noting() {
+        return;
+    }
     POLLED.set(POLLED.get().map(|(number, spent)| (number, spent + time)));
 }
 

@@ -23,7 +23,7 @@ use quorate_runtime::net::{Address, BoxStream, ListenOptions, Listener, Net, Srv
 use quorate_runtime::random::Random;
 use quorate_runtime::spawn::{Report, Spawn, Worker, yield_once};
 
-use crate::world::clock::{self, MachineClock, Sleep};
+use crate::world::clock::{self, MachineClock, SimTime, Sleep};
 use crate::world::dice::Dice;
 use crate::world::disk::{ProcessDisk, SimDisk};
 use crate::world::lock;
@@ -60,6 +60,26 @@ pub struct SimRuntime {
     pub reactors: Reactors,
     /// How busy its processor is: see [`Limits::busy_percent`](crate::world::cluster::Limits::busy_percent).
     pub busy_percent: u64,
+}
+
+impl SimRuntime {
+    /// Begins a process on `disk`, with a right clock and one idle processor. `name` chooses its random numbers.
+    pub(crate) fn new(world: &super::World, machine: MachineId, name: &str, disk: &Arc<SimDisk>) -> Self {
+        Self {
+            machine,
+            node: world.new_node(name),
+            clock: Arc::new(MachineClock::new(Duration::from_secs(1))),
+            disk: disk.begin_process(),
+            net: Arc::clone(&world.net),
+            tls: OnceLock::new(),
+            secures_all: false,
+            wakes: Arc::clone(&world.wakes),
+            dice: Arc::new(Mutex::new(world.dice(name))),
+            trace: world.trace.clone(),
+            reactors: Reactors::new(1),
+            busy_percent: 0,
+        }
+    }
 }
 
 /// Draws how long other work occupies the processor now.
@@ -121,7 +141,7 @@ impl Spawn for SimRuntime {
         let queue = Arc::new(JobQueue::default());
         let (dice, busy_percent) = (Arc::clone(&self.dice), self.busy_percent);
         self.start(Box::pin(work(Arc::clone(&queue), Arc::clone(self.disk.machine_disk()), dice, busy_percent)));
-        Arc::new(SimWorker { queue })
+        Arc::new(SimWorker { queue, disk: Arc::clone(self.disk.machine_disk()) })
     }
 }
 
@@ -134,19 +154,21 @@ struct JobQueue {
 
 #[derive(Default)]
 struct JobQueueState {
-    jobs: VecDeque<WorkerJob>,
+    /// Each job with the time at which it was submitted. Inside another job, that is later than the true time.
+    jobs: VecDeque<(SimTime, WorkerJob)>,
     waiter: Option<Waker>,
     closed: bool,
 }
 
 struct SimWorker {
     queue: Arc<JobQueue>,
+    disk: Arc<SimDisk>,
 }
 
 impl Worker for SimWorker {
     fn submit(&self, job: WorkerJob) {
-        let mut state = lock(&self.queue.state);
-        state.jobs.push_back(job);
+        let (at, mut state) = (self.disk.time_in_job(), lock(&self.queue.state));
+        state.jobs.push_back((at, job));
         if let Some(waiter) = state.waiter.take() {
             waiter.wake();
         }
@@ -203,7 +225,8 @@ async fn work(queue: Arc<JobQueue>, disk: Arc<SimDisk>, dice: Arc<Mutex<Dice>>, 
                 }
             }
         });
-        let Some(job) = next.await else { return };
+        let Some((submitted_at, job)) = next.await else { return };
+        clock::sleep_until(submitted_at).await;
         disk.begin_job();
         quorate_runtime::work::take();
         let report = job();

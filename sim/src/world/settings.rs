@@ -211,6 +211,18 @@ const ALL: &[(&str, SetField, GetField)] = &[
     ),
     field!(time "compaction-sleep-interval", compaction_interval),
     (
+        "auth-token",
+        |c, v| {
+            c.tokens = match v {
+                "jwt" => signed_tokens(),
+                "simple" => defaults().tokens,
+                _ => return None,
+            };
+            Some(())
+        },
+        |c| if matches!(c.tokens, TokenKind::Signed(_)) { "jwt" } else { "simple" }.to_owned(),
+    ),
+    (
         "auth-token-ttl",
         |c, v| {
             c.tokens = TokenKind::Simple { ttl: Duration::from_nanos(Span::read(v)?.0) };
@@ -218,7 +230,8 @@ const ALL: &[(&str, SetField, GetField)] = &[
         },
         |c| match c.tokens {
             TokenKind::Simple { ttl } => span(ttl),
-            TokenKind::Signed(_) | TokenKind::None => "0s".to_owned(),
+            // This setting would make the tokens simple ones, so it must not differ from its default.
+            TokenKind::Signed(_) | TokenKind::None => span(Duration::from_secs(300)),
         },
     ),
 ];
@@ -269,6 +282,12 @@ pub fn archive(snapshot_interval: Duration, retention: Duration, backlog_bytes: 
         backlog_bytes,
         ..ArchiveSettings::new(Location::Dir("/archive".into()))
     }
+}
+
+/// JSON Web Tokens that live for an hour.
+pub(crate) fn signed_tokens() -> TokenKind {
+    quorate_jwt::token_kind("jwt,sign-method=HS256,priv-key=key,ttl=1h", TokenKind::None, &|_| Ok(vec![7; 32]))
+        .expect("the options are valid")
 }
 
 /// The default settings of a member. Passwords are hashed as fast as bcrypt can, because these hashes protect nothing.

@@ -5,7 +5,7 @@
 //! certificate has a fixed Ed25519 key: an ECDSA signature would draw a random number of its own, and vary in length.
 //!
 //! All members have the same certificate, which is self-signed. Members use it to verify each other, and clients use it
-//! to verify members.
+//! to verify members. In some runs clients must have a certificate: that one, or one that names the user `root`.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -27,6 +27,9 @@ use super::cluster::member_ip;
 use super::dice::Dice;
 
 const CERT_FILE: &str = "/etc/quorate/member.crt";
+const ROOT_FILE: &str = "/etc/quorate/root.crt";
+/// Has both certificates.
+const CLIENTS_FILE: &str = "/etc/quorate/clients.crt";
 const KEY_FILE: &str = "/etc/quorate/member.key";
 
 /// The certificate is valid for the machines of members up to this number.
@@ -45,8 +48,15 @@ pub fn begin(dice: Dice) {
 /// Puts the certificate on the disk of a member that is about to start, and returns its settings. Peers must have a
 /// certificate, and clients need none.
 pub fn of_member(rt: &Rt) -> Result<TlsConfig, String> {
-    install(rt)?;
+    of_member_with(rt, false)
+}
+
+/// As [`of_member`], but clients may need a certificate.
+pub(super) fn of_member_with(rt: &Rt, client_cert_auth: bool) -> Result<TlsConfig, String> {
+    install(rt, client_cert_auth)?;
     let clients = TlsSettings {
+        client_cert_auth,
+        trusted_ca_file: if client_cert_auth { CLIENTS_FILE.to_owned() } else { String::new() },
         cert_file: CERT_FILE.to_owned(),
         key_file: KEY_FILE.to_owned(),
         protocol: protocol(),
@@ -59,22 +69,30 @@ pub fn of_member(rt: &Rt) -> Result<TlsConfig, String> {
 
 /// Lets a client's process verify members. The client has no certificate of its own.
 pub fn prepare_client(rt: &Rt) -> Result<(), String> {
-    install(rt)?;
-    let settings =
+    prepare_client_with(rt, None)
+}
+
+/// As [`prepare_client`]. With `is_root`, the client has a certificate, which names the user `root` or no user.
+pub(super) fn prepare_client_with(rt: &Rt, is_root: Option<bool>) -> Result<(), String> {
+    install(rt, is_root.is_some())?;
+    let mut settings =
         TlsSettings { trusted_ca_file: CERT_FILE.to_owned(), protocol: protocol(), ..TlsSettings::default() };
+    if let Some(is_root) = is_root {
+        (settings.cert_file, settings.key_file) = (if is_root { ROOT_FILE } else { CERT_FILE }.into(), KEY_FILE.into());
+    }
     let dialer = TlsDialer::load(rt, &rt.worker("tls-files"), &Arc::new(settings))?;
     rt.set_tls_client(Arc::new(dialer.for_http2()));
     Ok(())
 }
 
 /// Writes the certificate and the key, unless their files are intact. A crash may have left the files incomplete.
-fn install(rt: &Rt) -> Result<(), String> {
-    static FILES: OnceLock<[(&str, String); 2]> = OnceLock::new();
+fn install(rt: &Rt, for_clients_too: bool) -> Result<(), String> {
+    static FILES: OnceLock<[(&str, String); 4]> = OnceLock::new();
     let files = FILES.get_or_init(|| {
-        let (certificate, key) = certificate();
-        [(CERT_FILE, certificate), (KEY_FILE, key)]
+        let ((member, key), (root, _)) = (certificate(None), certificate(Some("root")));
+        [(CERT_FILE, member.clone()), (KEY_FILE, key), (ROOT_FILE, root.clone()), (CLIENTS_FILE, member + &root)]
     });
-    for (path, content) in files {
+    for (path, content) in &files[..if for_clients_too { 4 } else { 2 }] {
         let path = Path::new(path);
         if read_file(&**rt, path).is_ok_and(|found| found == content.as_bytes()) {
             continue;
@@ -91,7 +109,7 @@ fn install(rt: &Rt) -> Result<(), String> {
 }
 
 /// Makes the certificate and its key, in PEM.
-fn certificate() -> (String, String) {
+fn certificate(user: Option<&str>) -> (String, String) {
     // A private key as in RFC 8410: a DER prefix that names Ed25519, and the 32 bytes of the key.
     let mut der = vec![0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
     der.extend([7; 32]);
@@ -101,6 +119,7 @@ fn certificate() -> (String, String) {
     // Without a common name, a certificate belongs to no user.
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(rcgen::DnType::OrganizationName, "simulator");
+    user.into_iter().for_each(|user| params.distinguished_name.push(rcgen::DnType::CommonName, user));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     (params.self_signed(&key).expect("it can sign").pem(), key.serialize_pem())

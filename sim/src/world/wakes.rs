@@ -85,6 +85,7 @@ enum WakeSource {
 
 thread_local! {
     static WAKES: Cell<WakeSource> = const { Cell::new(WakeSource::Harness) };
+    static DELAY: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
 /// Runs `work` with `wakes` as the source of wakes.
@@ -98,6 +99,11 @@ fn while_wakes_are<T>(wakes: WakeSource, work: impl FnOnce() -> T) -> T {
     }
     let _outer = RestoreSource(WAKES.replace(wakes));
     work()
+}
+
+/// Lets the task that is polled now wait for `time` after this poll.
+pub(crate) fn delay_this_task(time: Duration) {
+    DELAY.set(Some(time));
 }
 
 /// Wakes a task for a timer.
@@ -157,9 +163,7 @@ impl WakeOrder {
         if is_unlucky {
             odds = odds.max(UNLUCKY_PER_MILLION_MAX.min(odds * UNLUCKY_TIMES));
         }
-        let stall = dice.per_million(odds).then(|| lost(dice, STALL_MAX))?;
-        state.stalled.insert(task);
-        Some(stall)
+        dice.per_million(odds).then(|| lost(dice, STALL_MAX))
     }
 
     /// Wakes a task, at once or after its wait.
@@ -168,6 +172,11 @@ impl WakeOrder {
             return;
         }
         let Some(stall) = self.stalls(task) else { return waker.wake() };
+        self.wake_after(stall, task, waker);
+    }
+
+    fn wake_after(self: &Arc<Self>, stall: Duration, task: u64, waker: Waker) {
+        lock(&self.state).stalled.insert(task);
         let order = Arc::clone(self);
         self.node.spawn(async move {
             clock::sleep(stall).await;
@@ -251,8 +260,11 @@ impl Future for OrderedTask {
             }
         }
         let ordered = &mut *self;
-        let mut context = Context::from_waker(&ordered.waker);
-        let polled = while_wakes_are(WakeSource::Task, || ordered.task.as_mut().poll(&mut context));
+        let mut own = Context::from_waker(&ordered.waker);
+        let polled = while_wakes_are(WakeSource::Task, || ordered.task.as_mut().poll(&mut own));
+        if let Some(delay) = DELAY.take().filter(|_| polled.is_pending()) {
+            ordered.task_waker.order.wake_after(delay, ordered.task_waker.number, context.waker().clone());
+        }
         ordered.task_waker.order.pass_all_on();
         polled
     }

@@ -2,8 +2,8 @@
 //! are compared with the replayed history (see [`Replay`]).
 //!
 //! - *Not too early.* Unless a client asked to revoke the lease, it ends no earlier than its TTL after the start of its
-//!   grant, and of each keep-alive that was answered. The TTL is shortened by the largest error of a member's clock. If
-//!   a clock has leapt forward, this is not demanded.
+//!   grant, and of each keep-alive that was answered. The TTL is shortened by what members' clocks have gained
+//!   in that time.
 //! - *Not too late.* When all faults are over, a lease that is not renewed ends within its TTL and the recovery limit.
 //!   This time starts no earlier than the moment by which there must be a leader, because a new leader restarts the
 //!   TTL.
@@ -29,7 +29,7 @@ use quorate_types::Error;
 
 use super::case::Truth;
 use super::replay::{Replay, RevisionMaker};
-use super::{Case, Checker, Evidence};
+use super::{Case, Checker, Evidence, judges};
 use crate::history::lease::{LeaseAnswer, LeaseCall, LeaseRequest, attached_to};
 use crate::history::{KvAnswer, Operation, Outcome, is_filled, revision_of};
 use crate::world::clock::SimTime;
@@ -188,7 +188,7 @@ impl LeaseJudge<'_> {
         let Some(life) = call.lease().and_then(|lease| self.lives.get(&lease)) else { return Ok(()) };
         let mut before = life.grants.iter().filter(|other| other.answer().is_some() && other.end < call.start);
         let in_use = before.find(|other| {
-            let ended = self.not_before(life, other.start).is_none_or(|end| end <= call.end);
+            let ended = self.may_have_expired(life, other.start, call.end);
             !ended && life.revokes.iter().all(|revoke| revoke.start > call.end)
         });
         match in_use {
@@ -199,10 +199,9 @@ impl LeaseJudge<'_> {
         }
     }
 
-    /// The earliest end of a TTL that started at `from` or later. Unknown if a clock has leapt.
-    fn not_before(&self, life: &LeaseLife, from: SimTime) -> Option<SimTime> {
-        let clocks = self.evidence.clocks;
-        (!clocks.leapt).then(|| from.plus_nanos(life.ttl_ns(clocks.rate_ppm_max as i64)))
+    /// True if a TTL that started at `from` or later may be over at `to`.
+    fn may_have_expired(&self, life: &LeaseLife, from: SimTime, to: SimTime) -> bool {
+        self.evidence.counted(from, to).as_nanos() >= u128::from(life.ttl_ns(0))
     }
 
     /// False if the lease must have existed all the time between `from` and `to`.
@@ -212,8 +211,7 @@ impl LeaseJudge<'_> {
         };
         let renewals = life.renewals.iter().filter(|renewal| renewal.end < from);
         let refreshed = renewals.map(|renewal| renewal.start).max().map_or(grant.start, |at| at.max(grant.start));
-        let may_have_expired = self.not_before(life, refreshed).is_none_or(|end| end <= to);
-        may_have_expired || life.revokes.iter().any(|revoke| revoke.start <= to)
+        self.may_have_expired(life, refreshed, to) || life.revokes.iter().any(|revoke| revoke.start <= to)
     }
 
     /// If the lease had certainly ended before `from`, describes the proof for a report.
@@ -272,15 +270,17 @@ impl LeaseJudge<'_> {
     }
 
     fn check_not_early(&self, life: &LeaseLife) -> Result<(), String> {
-        let (Some(grant), Some(end)) = (life.only_grant(), life.end) else { return Ok(()) };
+        let Some(end) = life.end else { return Ok(()) };
         let gone_by = self.truth.existence.by(end);
-        if life.revokes.iter().any(|revoke| revoke.start <= gone_by) {
+        if life.revokes.iter().any(|revoke| revoke.start <= gone_by)
+            || !judges!("leases: expiries", life.only_grant().is_some())
+        {
             return Ok(());
         }
-        for refresh in life.renewals.iter().chain([&grant]) {
-            if let Some(not_before) = self.not_before(life, refresh.start).filter(|&not_before| gone_by < not_before) {
+        for refresh in life.renewals.iter().chain(&life.grants) {
+            if !self.may_have_expired(life, refresh.start, gone_by) {
                 return Err(format!(
-                    "lease {} ended early, at revision {end}, which was there at {gone_by} and not to end before {not_before}: {}",
+                    "lease {} ended early, at revision {end}, which was there at {gone_by}: {}",
                     life.lease,
                     refresh.describe()
                 ));

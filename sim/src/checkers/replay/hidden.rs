@@ -17,7 +17,8 @@ pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<
     let unread = || format!("no answer claims revision {revision}, and it was not read before it was compacted");
     // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision
     // itself hides them, too.
-    let may_be_hidden = evidence.auto_compactions.iter().any(|compaction| compaction.revision >= revision);
+    let may_be_hidden =
+        evidence.is_untapped || evidence.auto_compactions.iter().any(|compaction| compaction.revision >= revision);
     let encoded = evidence.committed.get(&revision).filter(|_| may_be_hidden).ok_or_else(unread)?;
     let committed = InternalRaftRequest::decode(&encoded[..])
         .map_err(|error| format!("the request that made revision {revision} does not decode: {error}"))?;
@@ -25,12 +26,13 @@ pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<
         let keys = model.keys_of_lease(revocation.id, revision - 1);
         return Ok(keys.into_iter().map(|key| (key, None)).collect());
     }
-    let request = match (committed.put, committed.delete_range, committed.txn) {
-        (Some(put), _, _) => KvRequest::Put(put),
-        (_, Some(delete), _) => KvRequest::Delete(delete),
-        (_, _, Some(txn)) => KvRequest::Txn(txn),
-        _ => return Err(format!("revision {revision} was made by a request that changes nothing")),
-    };
+    let request =
+        write_of(committed).ok_or_else(|| format!("revision {revision} was made by a request that changes nothing"))?;
     let (_, changes) = model.try_at(&request, revision - 1);
     Ok(model.effect(revision - 1, &changes))
+}
+
+/// The call of the KV service that an entry carries, if it can make a revision.
+pub(in crate::checkers) fn write_of(entry: InternalRaftRequest) -> Option<KvRequest> {
+    entry.put.map(KvRequest::Put).or(entry.delete_range.map(KvRequest::Delete)).or(entry.txn.map(KvRequest::Txn))
 }

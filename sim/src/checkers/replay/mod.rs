@@ -24,6 +24,7 @@ use prost::{DecodeError, Message};
 use quorate_proto::mvccpb::KeyValue;
 
 pub(super) use self::existence::RevisionTimes;
+pub(super) use self::hidden::write_of;
 use self::order::ChangeOrder;
 use super::Evidence;
 use crate::history::election::ElectionCall;
@@ -132,7 +133,8 @@ impl<'a> Replay<'a> {
                 return Err(format!("two writes at one revision: {} and {}", other.describe(), operation.describe()));
             }
         }
-        let last_tapped = evidence.taps.keys().next_back().copied().unwrap_or(0);
+        let last_logged = evidence.committed.keys().next_back().filter(|_| evidence.is_untapped);
+        let last_tapped = evidence.taps.keys().next_back().max(last_logged).copied().unwrap_or(0);
         let last = claimed.keys().next_back().copied().unwrap_or(0).max(last_tapped);
         let mut model = Model::with_leases(lease::granted(&evidence.leases));
         let mut claims: Vec<Option<(&Operation, KeyChanges)>> = Vec::new();
@@ -370,7 +372,9 @@ impl<'a> UnclaimedRevisions<'a> {
         taken: &mut BTreeMap<MakerCandidate, usize>,
         tried: &mut BTreeSet<MakerCandidate>,
     ) -> bool {
-        for &maker in &self.gaps[gap].candidates {
+        // Many equal writes would otherwise displace each other in long chains.
+        let free = self.gaps[gap].candidates.iter().find(|maker| !taken.contains_key(maker)).copied();
+        for &maker in free.iter().chain(&self.gaps[gap].candidates) {
             if !tried.insert(maker) {
                 continue;
             }

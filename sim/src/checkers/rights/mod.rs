@@ -156,7 +156,8 @@ impl RightsJudge<'_> {
     fn withdrawal(&self, caller: &Caller, by: SimTime) -> Option<&AuthCall> {
         self.evidence.auth.iter().find(|call| {
             let withdraws = match &call.request {
-                AuthRequest::Disable => true,
+                // As in etcd, no member keeps a list of signed tokens that it could clear.
+                AuthRequest::Disable => !self.evidence.are_tokens_signed,
                 AuthRequest::UserDelete(asked) => *asked.name == *caller.user,
                 AuthRequest::ChangePassword(asked) => *asked.name == *caller.user,
                 _ => false,
@@ -246,12 +247,12 @@ impl RightsJudge<'_> {
 
     /// Checks the user and the auth revision that each write carried in the log.
     fn check_writes(&self) -> Result<(), String> {
-        let (Some(truth), []) = (self.truth, &self.evidence.losses[..]) else { return Ok(()) };
+        let Some(truth) = self.truth else { return Ok(()) };
         let mut newest = 0;
         for (&revision, encoded) in &self.evidence.committed {
             let Ok(request) = InternalRaftRequest::decode(&encoded[..]) else { continue };
-            // Members end leases by themselves.
-            if request.lease_revoke.is_some() {
+            // Members end leases by themselves. And a revision that was lost may never have been made anew.
+            if request.lease_revoke.is_some() || revision > truth.replay.last() {
                 continue;
             }
             let header = request.header.unwrap_or_default();
@@ -362,9 +363,6 @@ impl RightsJudge<'_> {
 
     /// Checks that the auth revision rises by one with each change, and never without one.
     fn check_auth_revisions(&self) -> Result<(), String> {
-        if !self.evidence.losses.is_empty() {
-            return Ok(());
-        }
         let status = |call: &'_ AuthCall| match call.answer() {
             Some(AuthAnswer::Status { revision, .. }) => Some(*revision),
             _ => None,

@@ -43,7 +43,7 @@ impl Checker for V2Checker {
 
     fn check(&self, case: &Case) -> Result<(), String> {
         let evidence = case.evidence;
-        if evidence.v2.is_empty() || !evidence.losses.is_empty() {
+        if evidence.v2.is_empty() {
             return Ok(());
         }
         let changes = replay(evidence)?;

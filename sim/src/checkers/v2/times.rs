@@ -2,15 +2,15 @@
 //! by the leader's monotonic clock.
 //!
 //! The member that gets a request knows the leader's time only from the log, so small deviations are allowed. A member
-//! that has just started knows that time less exactly. So only periods in which no process was started are judged.
+//! that has just started knows that time less exactly. So the keys that it writes then may expire early.
 
 use std::time::Duration;
 
 use quorate_store::v2::Event;
 
 use super::{Changes, Evidence, Sightings, is_expiry, told};
+use crate::checkers::judges;
 use crate::history::v2::{V2Call, V2Request, V2Told};
-use crate::world::clock::SimTime;
 
 /// The largest allowed deviation from a time to live, in addition to the error of the clocks.
 const TOLERANCE: Duration = Duration::from_secs(2);
@@ -23,9 +23,6 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
 /// Checks that keys do not expire too early, and in quiet runs also not too late.
 pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sightings) -> Result<(), String> {
-    if evidence.clocks.leapt {
-        return Ok(());
-    }
     let error = |time: Duration| time.mul_f64(2.0 * evidence.clocks.rate_ppm_max as f64 / 1e6) + TOLERANCE;
     let writes: std::collections::BTreeMap<u64, (&V2Call, Duration)> = evidence.v2.iter().filter_map(written).collect();
     for (index, change) in changes.iter().filter(|(_, change)| is_expiry(change)) {
@@ -33,7 +30,10 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
         let Some((call, ttl)) = before.and_then(|before| writes.get(&before.modified)) else { continue };
         let Some(seen) = sightings.first(*index) else { continue };
         let lived = seen.since(call.start);
-        if lived + error(*ttl) < *ttl && !has_started_in(evidence, call.start, seen) {
+        // A member's clock for v2 keys keeps what it has gained, so earlier leaps count too.
+        let leapt: Duration = evidence.clock_gains.iter().filter(|gain| gain.from <= seen).map(|gain| gain.leap).sum();
+        let is_judged = judges!("v2: expiries", !has_just_started(evidence, call));
+        if is_judged && lived + leapt + error(*ttl) < *ttl {
             return Err(format!("{} has expired after {lived:?}: {}", change.key, call.describe()));
         }
     }
@@ -54,7 +54,8 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             let change = changes.range(..=index).rev().find(|(_, change)| change.key == node.key);
             let Some((write, ttl)) = change.and_then(|(index, _)| writes.get(index)) else { continue };
             let age = call.start.since(write.end);
-            if age > *ttl + error(*ttl) + without_leader {
+            let leapt: Duration = evidence.clock_gains.iter().map(|gain| gain.leap).sum();
+            if age > *ttl + error(*ttl) + without_leader + leapt {
                 return Err(format!("{} still exists after {age:?}: {}", node.key, write.describe()));
             }
         }
@@ -69,9 +70,13 @@ fn written(call: &V2Call) -> Option<(u64, (&V2Call, Duration))> {
     Some((event.node.modified_index, (call, Duration::from_secs(*ttl_secs))))
 }
 
-/// True if a process was started in this time, or shortly before.
-fn has_started_in(evidence: &Evidence, from: SimTime, until: SimTime) -> bool {
-    evidence.installed.iter().any(|start| start.at <= until && from <= start.at.plus(SETTLES_WITHIN))
+/// True if the member that got `call` was started meanwhile, or shortly before and was not up to date yet.
+fn has_just_started(evidence: &Evidence, call: &V2Call) -> bool {
+    let called = evidence.v2_called.get(&(call.client, call.start));
+    let settles = if called.is_some_and(|(_, is_up_to_date)| *is_up_to_date) { Duration::ZERO } else { SETTLES_WITHIN };
+    let mut starts =
+        evidence.installed.iter().filter(|start| called.is_none_or(|(called, _)| *called == start.machine));
+    starts.any(|start| start.at <= call.end && call.start <= start.at.plus(settles))
 }
 
 /// True if each member was started once, and no member came later.

@@ -37,6 +37,7 @@ const HEADLINES: &[(&str, &str)] = &[
     ("members", "A list of members lacked an acknowledged change."),
     ("operators", "A member gave an operator a wrong answer."),
     ("prefix_limits", "A prefix exceeded its limit, or a write was refused without a cause."),
+    ("quorum_serves", "A healthy quorum did not serve while a minority was broken."),
     ("raft_safety", "A member broke a rule of Raft."),
     ("revisions", "A revision or a term went back, or was used twice."),
     ("rights", "A user could do too much or too little."),

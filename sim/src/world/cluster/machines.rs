@@ -2,15 +2,12 @@
 //! `run`, the operator of `faults::membership` and the tests in `sim/tests` make the machines of clients.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use quorate_runtime::Rt;
 
-use crate::world::clock::MachineClock;
 use crate::world::disk::SimDisk;
 use crate::world::net::MachineId;
-use crate::world::reactors::Reactors;
 use crate::world::runtime::SimRuntime;
 use crate::world::{World, tls};
 
@@ -22,22 +19,10 @@ pub fn client_runtime(world: &Arc<World>, client: u64) -> Rt {
     let address = IpAddr::V4(Ipv4Addr::new(10, 0, 1, client as u8));
     world.net.add_machine(machine, &name, address);
     let disk = SimDisk::new(machine, world.dice(&format!("disk of {name}")), world.trace.clone());
-    let rt: Rt = Arc::new(SimRuntime {
-        machine,
-        node: world.new_node(&name),
-        clock: Arc::new(MachineClock::new(Duration::from_secs(1))),
-        disk: disk.begin_process(),
-        net: Arc::clone(&world.net),
-        tls: OnceLock::new(),
-        secures_all: world.has_tls(),
-        wakes: Arc::clone(&world.wakes),
-        dice: Arc::new(Mutex::new(world.dice(&name))),
-        trace: world.trace.clone(),
-        reactors: Reactors::new(1),
-        busy_percent: 0,
-    });
+    let rt: Rt = Arc::new(SimRuntime { secures_all: world.has_tls(), ..SimRuntime::new(world, machine, &name, &disk) });
     if world.has_tls() {
-        tls::prepare_client(&rt).expect("a healthy disk");
+        let is_root = world.has_client_certificates().then(|| world.is_certified_root(machine));
+        tls::prepare_client_with(&rt, is_root).expect("a healthy disk");
     }
     rt
 }

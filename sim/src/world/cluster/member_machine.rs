@@ -83,6 +83,10 @@ impl MemberMachine {
         lock(&self.state).process.is_some()
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        lock(&self.state).process.as_ref().is_some_and(|process| process.paused_since.is_some())
+    }
+
     /// True if the simulator has injected a disk error into the running process or cut its power by a fuse. Then the
     /// process may refuse to start, or stop.
     pub fn is_excused(&self) -> bool {

@@ -1,14 +1,19 @@
 //! Lets the files of members meet mishaps, and tells when a member is sound again.
 
+use std::sync::Arc;
+
+use quorate_member::offline::StoppedMember;
 use quorate_runtime::disk::Disk as _;
-use quorate_runtime::witness;
+use quorate_runtime::{Rt, witness};
 
 use super::{Cluster, MemberMachine, Struck};
 use crate::world::clock::{self, SimTime};
-use crate::world::disk::Death;
-use crate::world::lock;
-use crate::world::mishap::Mishap;
+use crate::world::disk::{Death, SimDisk};
+use crate::world::mishap::{LogLoss, Mishap};
 use crate::world::net::MachineId;
+use crate::world::runtime::SimRuntime;
+use crate::world::trace::Trace;
+use crate::world::{World, lock};
 
 impl Cluster {
     /// False if the machine has no such files, or no image.
@@ -51,7 +56,7 @@ impl Cluster {
             let passes = machine.member().map_or(0, |member| member.metrics().mending.passes());
             let commits = machine.commits();
             let mut state = lock(&machine.state);
-            let struck = Struck { at: clock::now(), mishap, process: state.starts, passes, commits };
+            let struck = Struck { at: clock::now(), mishap, process: state.starts, passes, commits, overcome: None };
             state.mishaps.push(struck);
             state.is_restored = false;
         }
@@ -68,7 +73,7 @@ impl Cluster {
         let last = lock(&machine.state).mishaps.last().copied();
         // The pass that was under way may have missed it.
         let passes = last.map_or(0, |last| if last.process == process { last.passes + 2 } else { 1 });
-        let mut serving = self.machines.iter().filter(|other| other.server().is_some()).filter_map(|of| of.member());
+        let mut serving = self.members().into_iter().filter(|of| of.server().is_some()).filter_map(|of| of.member());
         let is_voter = |other: quorate_member::Member| {
             other.view().members().iter().any(|known| known.id == member.id() && !known.is_learner)
         };
@@ -99,6 +104,31 @@ impl Cluster {
 }
 
 impl MemberMachine {
+    /// Notes that the member has overcome all mishaps so far.
+    pub(crate) fn note_sound(&self) {
+        let (now, mut state) = ((clock::now(), self.last_member()), lock(&self.state));
+        state.mishaps.iter_mut().for_each(|struck| _ = struck.overcome.get_or_insert(now));
+    }
+
+    /// The times in which this machine's member had to fear for its log.
+    pub(crate) fn log_losses(&self) -> Vec<LogLoss> {
+        let loss = |struck: &Struck| {
+            let (to, kept) = struck.overcome.unwrap_or((SimTime::NEVER, None));
+            LogLoss { peer_url: self.peer_url.clone(), from: struck.at, to, sound_id: kept.map(|id| id.0) }
+        };
+        lock(&self.state).mishaps.iter().filter(|struck| struck.mishap.costs_the_log()).map(loss).collect()
+    }
+
+    /// The last entry that the files of the stopped member prove committed, and its term. They are read from a copy, so
+    /// the member finds them as they are.
+    pub(crate) fn committed_on_disk(&self, world: &World) -> Result<(u64, u64), String> {
+        let copy = SimDisk::new(self.machine, world.dice("copy of a disk"), Trace::default());
+        copy.put_back(self.disk.image());
+        let rt: Rt = Arc::new(SimRuntime::new(world, self.machine, "reader of a copy", &copy));
+        let found = StoppedMember::open(&rt, &self.limits.settings).map_err(|error| error.to_string())?;
+        Ok((found.hard_state.commit().max(found.store.applied().0.0), found.hard_state.term()))
+    }
+
     /// True until the database is written after it has rotted. No scrub reads redb's own tables: a commit either writes
     /// them anew from the cache, or fails.
     pub fn may_hide_rot(&self) -> bool {

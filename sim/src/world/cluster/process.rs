@@ -46,7 +46,7 @@ pub(super) async fn live(
     if let Some(Err(error)) = backup.map(|backup| backup.restore(&rt, &settings)) {
         return cluster.exited(&machine, number, format!("cannot use the backup: {error}")).await;
     }
-    let is_restored = lock(&machine.state).is_restored;
+    let is_restored = !machine.has_run() && lock(&machine.state).is_restored;
     if is_restored
         && settings.initial_cluster_state == ClusterState::New
         && let Err(error) = restored::prepare(&rt, &settings)
@@ -56,7 +56,7 @@ pub(super) async fn live(
     let url = |address| Url::parse(&format!("{}://{address}", machine.limits.scheme())).expect("it is valid");
     let mut config = ServerConfig::new(settings, url(machine.peer_address), url(machine.address));
     config.discovery = cluster.discovery_url.get().map(|url| Discovery::Url { url: url.clone(), proxy: String::new() });
-    match machine.limits.has_tls.then(|| tls::of_member(&rt)) {
+    match machine.limits.has_tls.then(|| tls::of_member_with(&rt, cluster.world.has_client_certificates())) {
         Some(Ok(tls)) => config.tls = tls,
         Some(Err(error)) => return cluster.ended(&machine, number, &format!("cannot use TLS: {error}"), true).await,
         None => {}
@@ -64,6 +64,11 @@ pub(super) async fn live(
     let net = &cluster.world.net;
     let frames = (machine.depth() == Depth::Core).then(|| FrameNet::open(net, machine.machine));
     let joins_by_itself = config.member.auto_join;
+    // A process tells its release also while it repairs its files.
+    if !machine.mishaps().is_empty() && !machine.is_spare() {
+        let release = Some(config.member.server_version);
+        lock(&cluster.installed).push(Installed { at: clock::now(), machine: machine.machine, release });
+    }
     net.set_starting(machine.machine, true);
     let started = async {
         let listening = Listening::open(&rt, config).await?;
@@ -114,6 +119,9 @@ pub(super) async fn live(
         _ if member.starts_again() && !machine.mishaps().is_empty() => {
             cluster.ended(&machine, number, "starts again, to mend itself", true).await;
         }
+        StopReason::Failed(reason) if reason.contains("invalid downgrade") && upgrades(&cluster, &machine) => {
+            cluster.ended(&machine, number, reason, true).await;
+        }
         StopReason::Failed(reason) => cluster.exited(&machine, number, format!("stopped by itself: {reason}")).await,
         StopReason::Removed => cluster.removed(&machine, number, "stopped: it was removed from the cluster").await,
         StopReason::Asked => {}
@@ -124,6 +132,11 @@ pub(super) async fn live(
 /// Reports a start that has failed.
 async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u64, failure: StartFailure) {
     let how = format!("cannot start: {failure}");
+    let is_too_old =
+        matches!(failure, StartFailure::Member(StartError::Incompatible)) || how.contains("invalid downgrade");
+    if is_too_old {
+        upgrades(cluster, machine);
+    }
     match failure {
         // The member was killed before it learned of its removal.
         StartFailure::Member(StartError::Removed { .. }) => cluster.removed(machine, number, &how).await,
@@ -146,4 +159,14 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
         StartFailure::Tls(_) => cluster.ended(machine, number, &how, true).await,
         _ => cluster.exited(machine, number, how).await,
     }
+}
+
+/// The cluster's version may rise while a member that has lost its volume is no member. Then its operator installs the
+/// cluster's release. False for a member that has no such excuse.
+fn upgrades(cluster: &Cluster, machine: &MemberMachine) -> bool {
+    let was_away = machine.log_losses().iter().any(|loss| loss.to == clock::SimTime::NEVER);
+    if was_away {
+        machine.install(cluster.release_for_a_newcomer(machine));
+    }
+    was_away
 }

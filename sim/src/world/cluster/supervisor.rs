@@ -1,6 +1,6 @@
 //! Starts, pauses and ends the processes of members, and starts one again whose end was excused.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use madsim::runtime::Handle;
@@ -48,21 +48,17 @@ impl Cluster {
         self.world.tell(format!("{} starts{with} (process {number})", machine.name));
         self.world.trace.note(TraceEvent::Fault, &[machine.machine, number], b"start");
         self.world.net.power_returned(machine.machine);
-        let node = self.world.new_node(&format!("{}.{number}", machine.name));
         let errors_before = machine.disk.counters().errors;
         let runtime = Arc::new(SimRuntime {
-            machine: machine.machine,
-            node: node.clone(),
             clock: Arc::clone(&machine.clock),
-            disk: machine.disk.begin_process(),
-            net: Arc::clone(&self.world.net),
-            tls: OnceLock::new(),
-            secures_all: false,
-            wakes: Arc::clone(&self.world.wakes),
-            dice: Arc::new(Mutex::new(self.world.dice(&format!("{} process {number}", machine.name)))),
-            trace: self.world.trace.clone(),
             reactors: Reactors::new(machine.limits.reactors),
             busy_percent: machine.limits.busy_percent,
+            ..SimRuntime::new(
+                &self.world,
+                machine.machine,
+                &format!("{} process {number}", machine.name),
+                &machine.disk,
+            )
         });
         runtime.spawn(Box::pin(process::live(
             Arc::clone(self),
@@ -73,7 +69,7 @@ impl Cluster {
         )));
         state.process = Some(MemberProcess {
             number,
-            node,
+            node: runtime.node.clone(),
             member: None,
             signal: None,
             end: None,

@@ -69,6 +69,8 @@ pub struct DiskKnobs {
     pub log_capacity_bytes: Option<u64>,
     /// No call ends before this time, except those for the log's files.
     pub database_hangs_until: SimTime,
+    /// Until this time the kernel's cache has nothing for a read that must not wait.
+    pub misses_until: SimTime,
 }
 
 impl Default for DiskKnobs {
@@ -87,6 +89,7 @@ impl Default for DiskKnobs {
             capacity_bytes: None,
             log_capacity_bytes: None,
             database_hangs_until: SimTime::default(),
+            misses_until: SimTime::default(),
         }
     }
 }
@@ -309,6 +312,11 @@ impl SimDisk {
     /// Begins a job: the calls that follow belong to it.
     pub fn begin_job(&self) {
         self.state().cursor = Some(clock::now());
+    }
+
+    /// When the last call of the running job ends. Zero outside a job.
+    pub(crate) fn time_in_job(&self) -> SimTime {
+        self.state().cursor.unwrap_or_default()
     }
 
     /// Ends the job, and returns how long its calls take together.

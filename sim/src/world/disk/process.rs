@@ -299,7 +299,7 @@ impl File for OpenFile {
 
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut state = self.owner.enter()?;
-        let is_cached = state.dice.percent(CACHED_PERCENT);
+        let is_cached = state.dice.percent(CACHED_PERCENT) && state.knobs.misses_until <= crate::world::clock::now();
         let image = state.file(self.node)?.cache();
         if !is_cached || offset + buffer.len() as u64 > image.len_bytes() {
             return Err(io::ErrorKind::WouldBlock.into());

@@ -185,6 +185,15 @@ impl SimNet {
         state.names.insert(name.to_owned(), address);
     }
 
+    pub(crate) fn has_machine(&self, machine: MachineId) -> bool {
+        self.state().machines.contains_key(&machine)
+    }
+
+    /// True if the link in either direction is cut.
+    pub(crate) fn is_cut(&self, one: MachineId, other: MachineId) -> bool {
+        [(one, other), (other, one)].iter().any(|link| self.state().cut.contains_key(link))
+    }
+
     /// Changes how the network behaves.
     pub fn tune(&self, change: impl FnOnce(&mut NetKnobs)) {
         change(&mut self.state().knobs);

@@ -85,7 +85,9 @@ pub fn force(
     let mut membership = store.membership();
     let mut commit = store.durable_index().0.min(known_commit);
     for entry in log.entries.iter().skip_while(|entry| entry.index() <= store.durable_index().0) {
-        if entry.index() > known_commit && !is_only_voter(&membership, own) {
+        if (entry.index() > known_commit || bug!("forced-start-drops-committed-entries"))
+            && !is_only_voter(&membership, own)
+        {
             break;
         }
         if let Some(change) = conf_change(entry) {

@@ -42,7 +42,7 @@ struct CollectorState {
 
 /// A line of a member's log.
 #[derive(Clone, Debug)]
-pub(super) struct LogLine {
+pub(crate) struct LogLine {
     pub at: SimTime,
     pub machine: Option<MachineId>,
     pub is_warning: bool,
@@ -63,11 +63,11 @@ const DECISIONS: [&str; 2] =
 
 impl LogCollector {
     /// From now on keeps every line for [`Self::take_all`].
-    pub(super) fn keep_all(&self) {
+    pub(crate) fn keep_all(&self) {
         lock(&self.state).all = Some(Vec::new());
     }
 
-    pub(super) fn take_all(&self) -> Vec<LogLine> {
+    pub(crate) fn take_all(&self) -> Vec<LogLine> {
         lock(&self.state).all.take().unwrap_or_default()
     }
 

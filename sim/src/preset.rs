@@ -1,0 +1,50 @@
+//! A preset is a run whose cluster and faults are not drawn from all that is possible, because its script checks exact
+//! times or answers. Otherwise it is a run like any other: it heals, is audited, and meets all checkers.
+
+use std::sync::Arc;
+
+use futures_util::future::LocalBoxFuture;
+
+use crate::checkers::Violation;
+use crate::faults::Stage;
+use crate::history::Recorder;
+use crate::log::LogCollector;
+use crate::thresholds::{self, ThresholdOverride};
+use crate::timeline::DeedLog;
+use crate::world::World;
+use crate::world::cluster::{Cluster, Limits};
+
+/// The number of the client whose machine a script uses. No client of the run has it, or the next one.
+pub(crate) const CLIENT: u64 = 40;
+
+/// Plays on a stage whose founders were just started, and returns what its own checks have found.
+pub(crate) type Script = Box<dyn FnOnce(Arc<Stage>, LogCollector) -> LocalBoxFuture<'static, Vec<Violation>>>;
+
+/// What a preset decides of its plan.
+pub(crate) struct Setup {
+    pub members: u64,
+    pub spares: u64,
+    pub limits: Limits,
+    pub thresholds: Vec<ThresholdOverride>,
+    pub has_users: bool,
+    /// These clients wait until the script calls [`Stage::let_clients_in`].
+    pub workloads: &'static [&'static str],
+    /// True if tools or other protocols write, whose calls are not recorded. The checkers get these writes from the log.
+    pub has_other_writers: bool,
+}
+
+impl Setup {
+    /// A cluster of `members`, without clients and users.
+    pub fn new(members: u64, limits: Limits) -> Self {
+        let thresholds = Vec::new();
+        Self { members, spares: 0, limits, thresholds, has_users: false, workloads: &[], has_other_writers: false }
+    }
+
+    /// Starts the founders outside of a run, so that no checker judges them.
+    pub fn start_alone(&self, world: &Arc<World>) -> Arc<Stage> {
+        thresholds::switch_to(&self.thresholds);
+        let cluster = Cluster::new(world, self.members, self.spares, &self.limits);
+        cluster.machines.iter().for_each(|machine| _ = cluster.start(machine));
+        Stage::new(Arc::clone(world), cluster, Vec::new(), Recorder::new(world.trace.clone()), DeedLog::default())
+    }
+}

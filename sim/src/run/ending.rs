@@ -1,0 +1,113 @@
+//! The steps at the end of a run: it heals the world, lets each client call once more, and reads the final state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::checkers::MemberHash;
+use crate::faults::membership::Operator;
+use crate::faults::{lost_data, versions};
+use crate::history::{KvAnswer, Outcome};
+use crate::workloads::{SimClient, tap};
+use crate::world::World;
+use crate::world::clock::{self, SimTime};
+use crate::world::cluster::{Cluster, MemberMachine};
+use crate::world::disk::{Death, DiskKnobs};
+use crate::world::net::NetKnobs;
+
+/// Repairs everything and starts every member.
+pub(super) fn heal(world: &World, cluster: &Arc<Cluster>) {
+    world.net.mend_all();
+    cluster.bucket.iter().for_each(|bucket| bucket.mend());
+    heal_machines(world, cluster, &cluster.machines);
+}
+
+/// Repairs these machines and the network, but no cut link.
+pub(super) fn heal_machines(world: &World, cluster: &Arc<Cluster>, machines: &[Arc<MemberMachine>]) {
+    world.wakes.be_idle();
+    world.net.tune(|knobs| *knobs = NetKnobs::default());
+    for machine in machines {
+        machine.disk.tune(|knobs| *knobs = DiskKnobs::default());
+        cluster.resume(machine);
+        if machine.disk.is_fuse_blown() {
+            cluster.kill(machine, Death::PowerFailure);
+        }
+        cluster.start(machine);
+    }
+}
+
+/// Waits without limit until all members are sound. A downgrade that is under way may keep one from joining.
+pub(super) async fn mended(operator: &mut Operator, cluster: &Cluster) {
+    versions::settle(operator).await;
+    lost_data::settle(cluster).await;
+}
+
+/// The hash of each member once all of them have the same revision. Waits for that without limit.
+pub(super) async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
+    loop {
+        let views: Vec<_> =
+            cluster.members().iter().map(|machine| Some((machine.name.clone(), machine.member()?.view()))).collect();
+        let revision = views.first().and_then(|first| Some(first.as_ref()?.1.revision()));
+        let (Some(views), Some(revision)) = (views.into_iter().collect::<Option<Vec<_>>>(), revision) else {
+            clock::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        if views.iter().all(|(_, view)| view.revision() == revision) {
+            let hash = |(name, view): (String, Arc<quorate_store::View>)| {
+                let hash = view.hash_kv(revision).ok()?;
+                Some(MemberHash {
+                    member: name,
+                    revision: revision.0,
+                    compact_revision: hash.compact_revision.0,
+                    hash: hash.hash,
+                })
+            };
+            return views.into_iter().filter_map(hash).collect();
+        }
+        clock::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Repeats a put and a read until both were answered. The caller must set a time limit.
+pub async fn farewell(client: &mut SimClient) {
+    let (mut wrote, mut read) = (false, false);
+    while !(wrote && read) {
+        let key = client.key();
+        wrote |= matches!(client.put(key.clone()).await, Outcome::Answered(_));
+        read |= matches!(client.read(key, bytes::Bytes::new()).await, Outcome::Answered(_));
+    }
+}
+
+/// Tries to open a watch that requires a leader until it succeeds, without limit.
+pub(super) async fn watch_with_leader(client: &mut SimClient) {
+    while !client.watches_with_leader().await {
+        clock::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Reads the changes of every revision that no answer claims, and the final state, both linearizably and serializably.
+/// There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only when it has also
+/// explained the newest revision in its own answers. Returns a time before which no newer revision was made.
+pub async fn audit(client: &mut SimClient) -> SimTime {
+    farewell(client).await;
+    let mut explained = 0;
+    loop {
+        let (everything, asked_at) = (bytes::Bytes::from_static(b"\0"), clock::now());
+        let Outcome::Answered(KvAnswer::Range(last)) = client.read(everything.clone(), everything.clone()).await else {
+            continue;
+        };
+        let revision = last.header.map_or(0, |header| header.revision);
+        if revision == explained {
+            return asked_at;
+        }
+        if tap::explain(client, revision).await {
+            explained = revision;
+            let range = quorate_proto::etcdserverpb::RangeRequest {
+                key: everything.clone(),
+                range_end: everything,
+                serializable: true,
+                ..Default::default()
+            };
+            client.call(crate::history::KvRequest::Range(range)).await;
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Clients of the KV service and the lease service whose calls are recorded for the checkers. Unlike the client of a
+//! workload they have no timeout and never change their member, and their clones call at the same time.
+
+use quorate_client::Connection;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use tonic::{IntoRequest, Response, Status};
+
+use crate::history::lease::{LeaseAnswer, LeaseRequest};
+use crate::history::{KvAnswer, KvRequest, Outcome, Recorder};
+use crate::preset;
+
+#[derive(Clone)]
+pub struct RecordedClient {
+    pub kv: KvClient<Connection>,
+    leases: LeaseClient<Connection>,
+    recorder: Recorder,
+}
+
+/// Defines each `$method` as that of `$client`. A call that fails or is dropped keeps its unknown outcome.
+macro_rules! recorded {
+    ($client:ident, $request:ident, $answer:ident: $($method:ident($kind:ident, $asked:ident) -> $told:ident;)+) => {$(
+        pub async fn $method(&mut self, request: impl IntoRequest<pb::$asked>) -> Result<Response<pb::$told>, Status> {
+            let request = request.into_request();
+            let ticket = self.recorder.begin(preset::CLIENT, $request::$kind(Clone::clone(request.get_ref())));
+            let answer = self.$client.$method(request).await?;
+            self.recorder.end(ticket, Outcome::Answered($answer::$kind(Clone::clone(answer.get_ref()))));
+            Ok(answer)
+        }
+    )+};
+}
+
+impl RecordedClient {
+    pub fn new(connection: &Connection, recorder: &Recorder) -> Self {
+        Self {
+            kv: KvClient::with_origin(connection.clone(), connection.origin()).max_decoding_message_size(usize::MAX),
+            leases: LeaseClient::with_origin(connection.clone(), connection.origin()),
+            recorder: recorder.clone(),
+        }
+    }
+
+    recorded! { kv, KvRequest, KvAnswer:
+        range(Range, RangeRequest) -> RangeResponse;
+        put(Put, PutRequest) -> PutResponse;
+        delete_range(Delete, DeleteRangeRequest) -> DeleteRangeResponse;
+        txn(Txn, TxnRequest) -> TxnResponse;
+        compact(Compact, CompactionRequest) -> CompactionResponse;
+    }
+
+    recorded! { leases, LeaseRequest, LeaseAnswer:
+        lease_grant(Grant, LeaseGrantRequest) -> LeaseGrantResponse;
+        lease_revoke(Revoke, LeaseRevokeRequest) -> LeaseRevokeResponse;
+        lease_time_to_live(TimeToLive, LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse;
+    }
+}
