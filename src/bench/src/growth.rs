@@ -271,7 +271,12 @@ fn catch_up(trial: &mut Trial<'_>, key: &str, step: &mut Step<'_>) -> anyhow::Re
     let both = ServerSetup { members: 2, ..setup.clone() };
     let (leader, learner) = (server.addresses[0], both.addresses(kind)[1]);
     let request = MemberAddRequest { peer_ur_ls: vec![peer_url(learner)], is_learner: true };
-    let added: MemberAddResponse = calls::call(leader, Rpc::MemberAdd, &request, calls::SHORT)?;
+    let add = || calls::call(leader, Rpc::MemberAdd, &request, calls::SHORT);
+    // An id comes from the URL and the present second, so it may be that of the learner which was just removed.
+    let added: MemberAddResponse = add().or_else(|_| {
+        std::thread::sleep(Duration::from_secs(1));
+        add()
+    })?;
     let id = added.member.context("the answer lacks the new member")?.id;
     server.start_added_member(&both)?;
     let pids = server.pids();
