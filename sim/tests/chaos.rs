@@ -10,6 +10,7 @@ use std::process::Command;
 
 use quorate_sim::run::soak::{Tally, soak};
 use quorate_sim::run::{Options, Report, demands, run};
+use quorate_sim::world::cluster::Depth;
 
 fn number(name: &str) -> Option<u64> {
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
@@ -102,21 +103,16 @@ fn another_seed_or_one_flipped_bit_gives_another_trace() {
 /// writes are missing.
 #[test]
 fn members_that_do_not_sync_are_reported() {
-    let options = Options { unsafe_no_fsync: true, ..Options::new(0) };
-    let mut reports = (0..100).map(|seed| run(&Options { seed, ..options.clone() }));
+    // A single member cannot be repaired, and its runs are short.
+    let (fault, members, depth) = (Some("crash_in_call"), Some(1), Some(Depth::Core));
+    let options =
+        Options { unsafe_no_fsync: true, fault, members, depth, seconds: 20, operations: 0, ..Options::new(0) };
+    let mut reports = (0..500).map(|seed| run(&Options { seed, ..options.clone() }));
     let loss = reports.find_map(|report| {
         // A single power failure may lose only bytes that no promise depends on, such as a commit index.
-        // A loss after which a member has repaired itself from a majority was found, too.
-        let repairs = report.marks.get("database_repaired").copied().unwrap_or(0);
-        assert!(
-            !report.is_good() || report.disk.crashes_with_loss <= 1 + repairs,
-            "lost bytes and found nothing:\n{report}"
-        );
+        assert!(!report.is_good() || report.disk.crashes_with_loss <= 1, "lost bytes and found nothing:\n{report}");
         let found = |checker| report.violations.iter().any(|violation| violation.checker == checker);
         (found("durable_acks") && found("linearizable")).then_some(report)
     });
-    println!(
-        "{}",
-        loss.expect("a hundred runs without fsync lost no acknowledged write, so the simulator finds nothing")
-    );
+    println!("{}", loss.expect("500 runs without fsync lost no acknowledged write, so the simulator finds nothing"));
 }

@@ -1,10 +1,12 @@
 //! True histories of leases, each falsified in one way.
 
+use std::time::Duration;
+
 use super::*;
 use crate::checkers::doctored::*;
 use crate::checkers::{self, Violation};
 use crate::history::KvRequest;
-use crate::world::clock::ClockErrors;
+use crate::world::clock::{ClockErrors, ClockGain};
 
 const ONE: i64 = LEASES[0];
 const OTHER: i64 = LEASES[1];
@@ -50,20 +52,23 @@ fn a_true_history_passes_every_checker() {
 
 #[test]
 fn a_lease_that_ends_early_is_reported_unless_a_clock_excuses_it() {
-    let early = |waited_ms: u64, clocks: ClockErrors| {
+    let early = |waited_ms: u64, gain: ClockGain| {
         let mut history = DoctoredHistory::default();
         history.grant(ONE, 10).put_with_lease("a", ONE).wait_ms(6000).keep_alive(ONE, 10);
         history.wait_ms(waited_ms).end_lease(ONE).read_all();
-        verdict(&Evidence { clocks, ..history.evidence() })
+        verdict(&Evidence { clock_gains: vec![gain], ..history.evidence() })
     };
-    let right = ClockErrors::default();
+    let right = ClockGain::default();
     assert_eq!(early(10_000, right), Ok(()));
     assert!(early(9_000, right).unwrap_err().contains("ended early"));
     assert!(early(100, right).unwrap_err().contains("ended early"), "before the first TTL is over, too");
-    let fast = ClockErrors { rate_ppm_max: 200_000, leapt: false };
+    let fast = ClockGain { to: SimTime::NEVER, rate_ppm: 200_000, ..right };
     assert_eq!(early(9_000, fast), Ok(()));
     assert!(early(8_000, fast).unwrap_err().contains("ended early"));
-    assert_eq!(early(0, ClockErrors { leapt: true, ..right }), Ok(()));
+    let leap = |at_ms, secs| ClockGain { from: ms(at_ms), to: ms(at_ms), rate_ppm: 0, leap: Duration::from_secs(secs) };
+    assert_eq!(early(5_000, leap(7_000, 5)), Ok(()));
+    assert!(early(5_000, leap(7_000, 1)).unwrap_err().contains("ended early"), "a leap excuses only its length");
+    assert!(early(5_000, leap(1_000, 60)).unwrap_err().contains("ended early"), "it came before the renewal");
 }
 
 #[test]
