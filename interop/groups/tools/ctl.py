@@ -252,7 +252,10 @@ def check_authority(report: Report, options: argparse.Namespace, work: Path, new
             for endpoint, wanted in [(f"http://{name}", name), (f"unix://{socket}", socket.name), (f"unix:{socket.name}", socket.name)]:
                 known = len(server.log_text())
                 subprocess.run([program, "--endpoints", endpoint, "put", "a", "1"], capture_output=True, check=True, cwd=work)
-                sent = set(re.findall(r'":authority" = "(.*)"', server.log_text()[known:]))
+                # The server writes its log on another thread, so the line may come after the answer.
+                deadline = time.monotonic() + 10
+                while not (sent := set(re.findall(r'":authority" = "(.*)"', server.log_text()[known:]))) and time.monotonic() < deadline:
+                    time.sleep(0.05)
                 report.check(f"{program.name} sends {wanted} as :authority of {endpoint}", sent == {wanted}, sent)
 
 
