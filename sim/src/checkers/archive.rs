@@ -1,6 +1,6 @@
 //! The checker `archive`: a restore to a revision has the keys and the hash that the cluster had then, and a restore to an
-//! entry also has its leases, users and alarms. `archive verify` finds no fault in a series of which the store has lost
-//! nothing. Members remove no revision that is younger than the retention. The healed cluster archives its last revision.
+//! entry also has its leases, users and alarms. `archive verify` calls exactly those entries whole that can be restored.
+//! Members remove no revision that is younger than the retention. The healed cluster archives its last revision.
 //! A failed call leaves no needless name of an empty series, over which tools would refuse. `run::archive` collects the evidence.
 
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use crate::world::clock::SimTime;
 pub struct ArchiveEvidence {
     /// A revision that the healed cluster has not made restorable in time.
     pub lacking: Option<i64>,
-    /// The output of each `archive verify` that has failed.
+    /// Each wrong answer of `archive verify`.
     pub faults: Vec<String>,
     /// The restores.
     pub restores: Vec<Restore>,
@@ -104,7 +104,7 @@ impl Checker for ArchiveChecker {
             }
         }
         if let Some(fault) = faults.iter().find(|fault| !is_excused(fault)) {
-            return Err(format!("archive verify fails: {fault}"));
+            return Err(format!("archive verify is wrong {fault}"));
         }
         if let Some(name) = abandoned.first() {
             return Err(format!("a member gave up {name} after a failed call, which may have stored it"));

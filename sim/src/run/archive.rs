@@ -2,7 +2,7 @@
 //! and compares each member's lag with what the store has.
 //! Afterwards it runs the real `quorateutl` on two copies of the archive: of a random moment, and of the end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_runtime::Rt;
 use quorate_store::View;
 use quorate_utl::ArchivedPast;
+use serde_json::Value;
 
 use super::by;
 use super::retention::Retention;
@@ -187,21 +188,23 @@ impl ArchiveAuditor {
             ..ArchiveEvidence::default()
         };
         if let Some(midway) = midway {
-            Box::pin(self.examine_copy(&rt, &midway, 1, &mut evidence)).await;
+            Box::pin(self.examine_copy(&rt, &midway, false, &mut evidence)).await;
         }
-        let catalog = Box::pin(self.examine_copy(&rt, &now, RESTORES - 1, &mut evidence)).await;
+        let catalog = Box::pin(self.examine_copy(&rt, &now, true, &mut evidence)).await;
         ArchiveEvidence { claims: Box::pin(self.claims(&rt, &catalog, &now.objects)).await, ..evidence }
     }
 
-    /// Verifies the newest series of which the store has all objects, and restores `count` noted states.
-    async fn examine_copy(&self, rt: &Rt, copy: &StoreCopy, count: usize, evidence: &mut ArchiveEvidence) -> Catalog {
+    /// Verifies the newest series, and restores noted states. `is_last` is false for a copy that members were still writing.
+    async fn examine_copy(&self, rt: &Rt, copy: &StoreCopy, is_last: bool, evidence: &mut ArchiveEvidence) -> Catalog {
         let catalog = Catalog::read(&tools::copy(rt, &copy.objects).await).await.expect("a healthy disk");
         let mut dice = self.world.dice(&format!("restores at {}", copy.at));
         let named = catalog.series.iter().rev().filter(|series| series.span().is_some() && series.is_named());
-        let ids = named.map(|series| series.id.to_string());
-        for id in ids.filter(|id| judges!("archive: series", !copy.lacks_an_object_of(id))).take(RESTORES) {
-            let output = quorate_utl::output_on(rt, &["archive", "verify", ARCHIVE, "--series", &id]).await;
-            evidence.faults.extend(output.err().map(|said| format!("at {}: {said}", copy.at)));
+        for id in named.map(|series| series.id.to_string()).take(RESTORES) {
+            let output =
+                quorate_utl::output_on(rt, &["archive", "verify", ARCHIVE, "--series", &id, "-w", "json"]).await;
+            evidence
+                .faults
+                .extend(judge_verify(copy, &id, &output).map(|what| format!("at {}, {what}: {output:?}", copy.at)));
         }
         let noted = lock(&self.noted).clone();
         let (mut restorable, in_store) = (Vec::new(), &copy.restorable);
@@ -209,13 +212,13 @@ impl ArchiveAuditor {
             let written = self.bucket.series_of(*process);
             // A restore to a revision goes on to its last entry, and the store may lack a later one of those.
             let has_it = |(id, range): &&(String, RangeInclusive<Stamp>)| {
-                let is_complete = state.revision < range.end().revision || (count > 1 && !copy.lacks_an_object_of(id));
+                let is_complete = state.revision < range.end().revision || (is_last && !copy.lacks_an_object_of(id));
                 written.contains(id) && (range.start().index..=range.end().index).contains(index) && is_complete
             };
             restorable.extend(in_store.iter().find(has_it).map(|(id, _)| (id, *index, state)));
         }
         let restores = &mut evidence.restores;
-        for _ in 0..count.min(restorable.len()) {
+        for _ in 0..restorable.len().min(if is_last { RESTORES - 1 } else { 1 }) {
             let (series, index, expected) = restorable.swap_remove(dice.below(restorable.len() as u64) as usize);
             let is_exact = restores.len() % 2 == 1;
             let (point, flag) = match is_exact {
@@ -280,6 +283,30 @@ impl ArchiveAuditor {
             claims.last = Some((*revision, Box::pin(last_revision(rt)).await)).filter(|(_, found)| !is_open(found));
         }
         claims
+    }
+}
+
+/// What is wrong with the `output` of `archive verify` for one series. It must call exactly those entries whole that the store's
+/// objects can restore. It must fail over a gap, and may fail only over objects that the store lacks.
+fn judge_verify(copy: &StoreCopy, id: &str, output: &Result<String, String>) -> Option<&'static str> {
+    let (Ok(text) | Err(text)) = output;
+    let Some(Ok(said)) = serde_json::Deserializer::from_str(text).into_iter::<Value>().next() else {
+        return Some("it gives no answer");
+    };
+    let list = |name: &str| said["series"][0][name].as_array().into_iter().flatten();
+    let index = |moment: &Value| moment["index"].as_u64().unwrap_or(0);
+    let whole = BTreeSet::from_iter(list("whole").flat_map(|stretch| index(&stretch["from"])..=index(&stretch["to"])));
+    let ranges = copy.restorable.iter().filter(|(series, _)| series == id).map(|(_, range)| range);
+    let restorable = BTreeSet::from_iter(ranges.flat_map(|range| range.start().index..=range.end().index));
+    let has_gap = restorable.iter().rev().skip(1).any(|index| !restorable.contains(&(index + 1)));
+    let only_misses = list("faults").all(|fault| fault.as_str().is_some_and(|fault| fault.contains("is missing")));
+    match output {
+        _ if whole != restorable => Some("it calls other entries whole than the store can restore"),
+        Ok(_) if has_gap => Some("it passes over a gap"),
+        Err(_) if !(only_misses && copy.lacks_an_object_of(id)) => {
+            Some("it finds a fault that the store has not caused")
+        }
+        _ => None,
     }
 }
 

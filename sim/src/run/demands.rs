@@ -143,9 +143,8 @@ pub const RUNS_FOR_ALL: u64 = 2000;
 const JUDGED_PERCENT_MIN: u64 = 50;
 
 /// The conditions that have an exception, by the names that they give to `judges!`.
-const CONDITIONS: [&str; 14] = [
+const CONDITIONS: [&str; 13] = [
     "archive: prunings",
-    "archive: series",
     "archive_claims: runs",
     "auto_compaction: compactions",
     "equal_hashes: members",
