@@ -17,7 +17,7 @@ use crate::world::cluster::{Cluster, Limits};
 /// The number of the client whose machine a script uses. No client of the run has it, or the next one.
 pub(crate) const CLIENT: u64 = 40;
 
-/// Plays on a stage whose founders were just started, and returns what its own checks have found.
+/// Plays on a stage that was just built, and returns what its own checks have found.
 pub(crate) type Script = Box<dyn FnOnce(Arc<Stage>, LogCollector) -> LocalBoxFuture<'static, Vec<Violation>>>;
 
 /// What a preset decides of its plan.
@@ -27,6 +27,8 @@ pub(crate) struct Setup {
     pub limits: Limits,
     pub thresholds: Vec<ThresholdOverride>,
     pub has_users: bool,
+    /// False if the script starts the founders.
+    pub starts: bool,
     /// These clients wait until the script calls [`Stage::let_clients_in`].
     pub workloads: &'static [&'static str],
     /// True if tools or other protocols write, whose calls are not recorded. The checkers get these writes from the log.
@@ -37,7 +39,16 @@ impl Setup {
     /// A cluster of `members`, without clients and users.
     pub fn new(members: u64, limits: Limits) -> Self {
         let thresholds = Vec::new();
-        Self { members, spares: 0, limits, thresholds, has_users: false, workloads: &[], has_other_writers: false }
+        Self {
+            members,
+            spares: 0,
+            limits,
+            thresholds,
+            has_users: false,
+            starts: true,
+            workloads: &[],
+            has_other_writers: false,
+        }
     }
 
     /// Starts the founders outside of a run, so that no checker judges them.

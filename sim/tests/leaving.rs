@@ -1,5 +1,4 @@
-//! Removals at bad moments. A leader that must leave waits until another member can take over, and is asked to stop
-//! meanwhile. Or a member forwards a removal to a leader that does not receive it.
+//! A leader that must leave waits until another member can take over, and is asked to stop meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,6 @@ use quorate_sim::world::clock;
 use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine, client_runtime};
 use quorate_sim::world::disk::Death;
 use quorate_sim::world::settings::defaults;
-use quorate_types::Error;
 
 /// Waits up to ten simulated seconds until `is_true`. Returns false if that does not happen.
 async fn comes(mut is_true: impl FnMut() -> bool) -> bool {
@@ -121,20 +119,4 @@ async fn stop_while_waiting(world: Arc<World>) -> bool {
     drop(cluster);
     world.shut_down().await;
     true
-}
-
-/// The refusal guesses the cause as that of a write does, and as etcd's `configure` does.
-#[test]
-fn a_removal_that_does_not_reach_the_leader_ends_with_the_reason_of_its_timeout() {
-    in_world(1, async |world| {
-        let (cluster, machines) = founded(&world).await;
-        let [leader, asked, other] = &machines;
-        let connection = connect(&client_runtime(&world, 0), asked).await;
-        world.net.cut(asked.machine, leader.machine);
-        let mut members = ClusterClient::with_origin(connection.clone(), connection.origin());
-        let refusal = members.member_remove(MemberRemoveRequest { id: started(other).id().0 }).await.unwrap_err();
-        assert_eq!(refusal.message(), Error::TimeoutDueToConnectionLost.message());
-        drop(cluster);
-        world.shut_down().await;
-    });
 }

@@ -32,9 +32,10 @@ pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) 
     })
 }
 
-/// Hunts as [`hunt`] does, but any checker or exam may catch the bug, in a run that has reached it.
+/// Hunts with the runs of a plain soak, which know nothing of the bug. Any checker or exam may catch it, in a run that has
+/// reached it.
 pub fn hunt_at_random(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
-    hunt_with(&options_for(bug), seeds_max, jobs, |report| {
+    hunt_with(&Options { bug: Some(bug.name), ..Options::new(0) }, seeds_max, jobs, |report| {
         on_report(report);
         // A run that has panicked has lost its count.
         !report.is_good() && (report.bug_reached > 0 || [NO_PANIC, PROGRESS].contains(&report.violations[0].checker))

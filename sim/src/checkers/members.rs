@@ -1,6 +1,7 @@
 //! The checker `members`: a linearizable list of members contains every change that was answered before the call began.
 //! An added member is in it, a removed one is not, a promoted learner votes, and each member has the URLs that it was
-//! given last. Only a member whose log has met a mishap may go without a call, until its machine has a sound one again.
+//! given last. A learner becomes a voter only by a promotion, and no member stops as removed unless it is. Only a member
+//! whose log has met a mishap may go without a call, until its machine has a sound one again.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -22,6 +23,8 @@ pub struct MembersChecker;
 struct MemberCalls<'a> {
     /// The first call whose answer lists this member.
     seen: Option<&'a OperatorCall>,
+    /// The first call whose answer lists it as a learner, unless learners promote themselves.
+    learned: Option<&'a OperatorCall>,
     /// When it has lost its log.
     forgot_at: Option<SimTime>,
     removed: Vec<&'a OperatorCall>,
@@ -47,7 +50,9 @@ impl Checker for MembersChecker {
                 _ => {}
             }
             for member in listed(call) {
-                let MemberCalls { seen, forgot_at, .. } = changes.entry(member.id).or_default();
+                let MemberCalls { seen, learned, forgot_at, .. } = changes.entry(member.id).or_default();
+                *learned =
+                    learned.or((member.is_learner && !case.evidence.learners_promote_themselves).then_some(call));
                 let first = *seen.insert(seen.filter(|seen| seen.end <= call.end).unwrap_or(call));
                 let is_struck = |loss: &&LogLoss| {
                     member.peer_ur_ls.contains(&loss.peer_url)
@@ -55,6 +60,14 @@ impl Checker for MembersChecker {
                         && loss.sound_id != Some(member.id)
                 };
                 *forgot_at = case.evidence.log_losses.iter().find(is_struck).map(|loss| loss.from);
+            }
+        }
+        for (peer_url, id, at) in &case.evidence.stops_as_removed {
+            let is_asked = changes.get(id).is_some_and(|calls| calls.removed.iter().any(|call| call.start <= *at));
+            let is_struck =
+                |loss: &LogLoss| loss.peer_url == *peer_url && loss.from <= *at && loss.sound_id != Some(*id);
+            if !is_asked && !case.evidence.log_losses.iter().any(is_struck) {
+                return Err(format!("at {at} member {id:x} stops as removed, and no call has removed it"));
             }
         }
         for call in calls {
@@ -96,6 +109,10 @@ impl MemberCalls<'_> {
         }
         if let Some(promotion) = self.promoted.iter().copied().find(was_before).filter(|_| member.is_learner) {
             return Err(format!("it was promoted in {}", promotion.describe()));
+        }
+        let may_vote = self.promoted.iter().any(|promotion| promotion.start <= call.end);
+        if let Some(learned) = self.learned.filter(was_before).filter(|_| !member.is_learner && !may_vote) {
+            return Err(format!("it was a learner in {}, and no call has promoted it", learned.describe()));
         }
         let is_told = |urls: &[String]| urls == member.peer_ur_ls;
         // The last update that was answered before the call began. The list may also show the URLs of any update that
@@ -177,5 +194,8 @@ mod tests {
         let told = |is_learner| Some(vec![member(2, "b", is_learner)]);
         let said = judged(vec![(list(), told(true)), (promote, told(false)), (list(), told(true))]).unwrap_err();
         assert!(said.contains("it was promoted"), "{said}");
+        assert!(
+            judged(vec![(list(), told(true)), (list(), told(false))]).unwrap_err().contains("no call has promoted")
+        );
     }
 }

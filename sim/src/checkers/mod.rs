@@ -43,7 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_proto::etcdserverpb::InternalRaftRequest;
+use quorate_proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::witness::{StateReport, V2Applied};
 
@@ -56,7 +56,7 @@ use crate::history::alarm::AlarmCall;
 use crate::history::auth::AuthCall;
 use crate::history::compaction::{self, MemberCompaction, PossibleCompaction};
 use crate::history::election::{ElectionCall, Observation};
-use crate::history::lease::LeaseCall;
+use crate::history::lease::{self, LeaseCall, LeaseRequest};
 use crate::history::lock::LockCall;
 use crate::history::operator::OperatorCall;
 use crate::history::v2::V2Call;
@@ -110,6 +110,10 @@ pub struct Evidence {
     pub log_losses: Vec<LogLoss>,
     /// The times in which clocks of members have gained.
     pub clock_gains: Vec<ClockGain>,
+    /// The peer URL and id of each member that stopped as removed, with the time. Empty unless all removals are recorded.
+    pub stops_as_removed: Vec<(String, u64, SimTime)>,
+    /// True if learners become voters without a recorded call.
+    pub learners_promote_themselves: bool,
     /// True if each revision that no answer claims is taken from [`Self::committed`].
     pub is_untapped: bool,
     #[doc(hidden)]
@@ -226,14 +230,22 @@ impl Evidence {
         ClockGain::counted(&self.clock_gains, from, to)
     }
 
-    /// Adds a call with an unknown outcome for each committed write that no recorded call explains.
+    /// Adds a call with an unknown outcome for each committed write that no recorded call explains, and a grant and a
+    /// revocation for each unknown lease that these writes use.
     pub(crate) fn adopt_other_writes(&mut self) {
+        fn unknown<R, A>(request: R) -> Operation<R, A> {
+            let start = SimTime::default();
+            Operation { client: OTHER_WRITER, start, end: start, request, outcome: Outcome::Unknown }
+        }
         let claimed: BTreeSet<i64> = self.operations.iter().filter_map(Operation::written_revision).collect();
         let others = self.committed.iter().filter(|(revision, _)| !claimed.contains(revision));
         let requests = others.filter_map(|(_, entry)| replay::write_of(InternalRaftRequest::decode(&entry[..]).ok()?));
-        let (client, start) = (OTHER_WRITER, SimTime::default());
-        let calls = requests.map(|request| Operation { client, start, end: start, request, outcome: Outcome::Unknown });
-        self.operations.splice(0..0, Vec::from_iter(calls));
+        let requests = Vec::from_iter(requests);
+        for id in &BTreeSet::from_iter(requests.iter().flat_map(lease::attached_to)) - &lease::granted(&self.leases) {
+            self.leases.push(unknown(LeaseRequest::Grant(LeaseGrantRequest { id, ttl: i64::MAX >> 32 })));
+            self.leases.push(unknown(LeaseRequest::Revoke(LeaseRevokeRequest { id })));
+        }
+        self.operations.splice(0..0, requests.into_iter().map(unknown));
     }
 
     /// Each revision that a client saw in an answer, an observation or an event, with the time at which it saw it.
@@ -343,8 +355,17 @@ pub fn judge(evidence: &Evidence) -> Vec<Violation> {
     }
     count_calls!("linearizable: calls" operations, "leases: calls" leases, "locks: calls" locks, "v2: calls" v2);
     count_calls!("elections: calls" elections, "alarms: calls" alarms, "operators: calls" operators, "rights: calls" auth);
+    judge_by(all(), evidence)
+}
+
+/// The violations in what members have reported to `quorate_runtime::witness`.
+pub(crate) fn judge_reports(evidence: &Evidence) -> Vec<Violation> {
+    judge_by(vec![Box::new(raft_safety::RaftSafetyChecker), Box::new(equal_states::EqualStatesChecker)], evidence)
+}
+
+fn judge_by(checkers: Vec<Box<dyn Checker>>, evidence: &Evidence) -> Vec<Violation> {
     let case = Case::of(evidence);
-    let judged = all().into_iter().map(|checker| (checker.name(), checker.check(&case)));
+    let judged = checkers.into_iter().map(|checker| (checker.name(), checker.check(&case)));
     judged.filter_map(|(checker, verdict)| verdict.err().map(|what| Violation { checker, what })).collect()
 }
 

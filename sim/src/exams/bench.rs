@@ -1,42 +1,38 @@
-//! The cluster of an exam. Its members are servers of the product, each with all kinds of listeners.
+//! The cluster of an exam. The exam starts its members by hand, each with all kinds of listeners.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use quorate_api::{ApiOptions, Method, Traffic};
+use quorate_api::{Method, Traffic};
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
-use quorate_runtime::disk::Disk as _;
-use quorate_runtime::net::{Address, ListenOptions};
-use quorate_runtime::sync::watch;
-use quorate_server::{Listening, ServerConfig};
+use quorate_server::ServerConfig;
 use quorate_types::Url;
 use serde_json::json;
 
 use super::verdict::{Verdict, demand, patiently, same, wait};
 use super::wire::Examiner;
-use crate::world::cluster::{CLIENT_PORT, client_runtime, machine_name, member_ip};
+use crate::preset;
+use crate::world::World;
+pub(super) use crate::world::cluster::PEER_PORT;
+use crate::world::cluster::{
+    CLIENT_PORT, Cluster, Depth, Limits, MemberMachine, StopOutcome, client_runtime, member_ip,
+};
 use crate::world::dice::Dice;
-use crate::world::disk::Death;
-use crate::world::net::SimNet;
-use crate::world::service::ServiceMachine;
-use crate::world::{World, clock};
+use crate::world::disk::{Death, SimDisk, VolumeImage};
+use crate::world::mishap::Mishap;
 
-pub const PEER_PORT: u16 = 2380;
 /// The ports of the listeners that answer only some requests.
 pub const METRICS_PORT: u16 = 2381;
 pub const GRPC_PORT: u16 = 2382;
 pub const HTTP_PORT: u16 = 2383;
 
-/// The name of each host's process. It also chooses the random numbers of the process.
-const NAMES: [&str; 4] = ["member m1", "member m2", "member m3", "member m4"];
-
 /// The machines of an exam.
 pub struct Bench {
     pub world: Arc<World>,
+    pub cluster: Arc<Cluster>,
     pub dice: Dice,
     /// The machine of the examiner.
     pub rt: Rt,
@@ -45,27 +41,8 @@ pub struct Bench {
 
 /// A machine for a member, with the settings for its next start.
 pub struct Host {
-    pub machine: ServiceMachine,
-    pub settings: Settings,
-    stop: watch::Sender<bool>,
-    life: watch::Receiver<Life>,
-}
-
-#[derive(Clone)]
-pub struct Settings {
-    pub config: MemberConfig,
-    pub api: ApiOptions,
-    pub peer_port: u16,
-    /// Counts the connections to [`PEER_PORT`] if the member has moved away from it.
-    pub strays: Arc<AtomicU64>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Life {
-    Starting,
-    Serving,
-    /// The process has ended for this reason.
-    Ended(String),
+    pub machine: Arc<MemberMachine>,
+    pub settings: ServerConfig,
 }
 
 /// The URL of a port of host number `host`.
@@ -73,49 +50,42 @@ pub fn url(host: usize, port: u16) -> String {
     format!("http://{}:{port}", member_ip(host as u64 + 1))
 }
 
-impl Host {
-    /// True if the member has become ready, and has not ended since.
-    pub fn is_serving(&self) -> bool {
-        *self.life.borrow() == Life::Serving
-    }
+/// The listener at a port of host number `host`.
+pub fn listen_at(host: usize, port: u16) -> Vec<Url> {
+    vec![Url::parse(&url(host, port)).expect("it is valid")]
+}
 
-    /// Sends SIGTERM.
-    pub fn ask_to_stop(&self) {
-        self.stop.send_replace(true);
-    }
-
-    /// Why the process has ended by itself, if it has.
-    pub fn last_words(&self) -> Option<String> {
-        if let Life::Ended(reason) = &*self.life.borrow() { Some(reason.clone()) } else { None }
-    }
+/// The surroundings and settings with which the members of an exam begin.
+pub fn limits() -> Limits {
+    let usual = MemberConfig::single("m1", Path::new("/"), &url(0, PEER_PORT), &url(0, CLIENT_PORT));
+    let settings = MemberConfig { wal_segment_bytes: 256 << 10, bcrypt_cost: 4, ..usual };
+    Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings }
 }
 
 impl Bench {
     /// Makes machines for `founders` and for one more member. None runs yet.
     pub fn new(world: &Arc<World>, founders: usize) -> Self {
+        Self::on(world, Cluster::new(world, founders as u64, 1, &limits()))
+    }
+
+    /// Uses the machines of `cluster`, whose last one is spare.
+    pub fn on(world: &Arc<World>, cluster: Arc<Cluster>) -> Self {
         // Exams measure times, so no packet is late. And requests arrive whole: a server that refuses half a request
         // resets the connection, and the reset may overtake the refusal.
         world.net.tune(|knobs| (knobs.latency.tail_per_million, knobs.partial_percent) = (0, 0));
-        let name = |host: usize| machine_name(host as u64 + 1);
-        let host = |host: usize| {
-            let data_dir = Path::new("/var/lib/member.etcd");
-            let config = MemberConfig {
-                initial_cluster: (0..founders.max(host + 1))
-                    .map(|host| (name(host), vec![url(host, PEER_PORT)]))
-                    .collect(),
-                wal_segment_bytes: 256 << 10,
-                bcrypt_cost: 4,
-                ..MemberConfig::single(&name(host), data_dir, &url(host, PEER_PORT), &url(host, CLIENT_PORT))
-            };
-            Host {
-                machine: ServiceMachine::new(world, host as u64 + 1, NAMES[host]),
-                settings: Settings { config, api: ApiOptions::default(), peer_port: PEER_PORT, strays: Arc::default() },
-                stop: watch::Sender::new(false),
-                life: watch::channel(Life::Starting).1,
-            }
+        let host = |(host, machine): (usize, &Arc<MemberMachine>)| {
+            let (mut member, at) = (cluster.settings(machine, &[]), |port| listen_at(host, port));
+            member
+                .initial_cluster
+                .extend(machine.is_spare().then(|| (member.name.clone(), vec![url(host, PEER_PORT)])));
+            let mut settings = ServerConfig::new(member, at(PEER_PORT).remove(0), at(CLIENT_PORT).remove(0));
+            settings.listen_metrics = at(METRICS_PORT);
+            settings.listen_clients.extend([(Traffic::Grpc, at(GRPC_PORT)), (Traffic::Http, at(HTTP_PORT))]);
+            Host { machine: Arc::clone(machine), settings }
         };
-        let hosts = (0..=founders).map(host).collect();
-        Self { world: Arc::clone(world), dice: world.dice("exam"), rt: client_runtime(world, 0), hosts }
+        let (hosts, rt) =
+            (cluster.machines.iter().enumerate().map(host).collect(), client_runtime(world, preset::CLIENT));
+        Self { world: Arc::clone(world), cluster, dice: world.dice("exam"), rt, hosts }
     }
 
     pub fn founders(&self) -> std::ops::Range<usize> {
@@ -123,7 +93,7 @@ impl Bench {
     }
 
     /// Changes the settings of all hosts.
-    pub fn configure(&mut self, change: impl Fn(&mut Settings)) {
+    pub fn configure(&mut self, change: impl Fn(&mut ServerConfig)) {
         self.hosts.iter_mut().for_each(|host| change(&mut host.settings));
     }
 
@@ -133,7 +103,7 @@ impl Bench {
     }
 
     /// Starts the founders, and waits until each knows all others and the cluster's version.
-    pub async fn found(&mut self) -> Verdict {
+    pub async fn found(&self) -> Verdict {
         self.founders().for_each(|host| self.launch(host));
         for host in self.founders() {
             self.serves(host).await?;
@@ -152,65 +122,77 @@ impl Bench {
     }
 
     /// Starts the process on `host`.
-    pub fn launch(&mut self, host: usize) {
-        let Host { machine, settings, stop, life } = &mut self.hosts[host];
-        let (settings, net, number) = (settings.clone(), Arc::clone(&self.world.net), machine.machine());
-        let (tell, asked);
-        (tell, *life) = watch::channel(Life::Starting);
-        (*stop, asked) = watch::channel(false);
-        machine.start(move |rt| {
-            Box::pin(async move {
-                let reason = live(rt, &net, number, settings, asked, &tell).await;
-                tell.send_replace(Life::Ended(reason.unwrap_or_else(|error| error)));
-                std::future::pending().await
-            })
-        });
+    pub fn launch(&self, host: usize) {
+        self.cluster.start_by_hand(&self.hosts[host].machine, self.hosts[host].settings.clone());
     }
 
     /// Waits until the member on `host` serves clients.
-    pub async fn serves(&mut self, host: usize) -> Verdict {
-        let life = self.reaches(host, |life| *life != Life::Starting).await?;
-        same("the member", life, Life::Serving)
+    pub async fn serves(&self, host: usize) -> Verdict {
+        self.reaches(host, |machine| machine.server().is_some() || machine.last_words().is_some()).await?;
+        same("the end of a starting member", self.hosts[host].machine.last_words(), None)
     }
 
     /// Starts the member on `host`, and waits until it serves clients.
-    pub async fn start(&mut self, host: usize) -> Verdict {
+    pub async fn start(&self, host: usize) -> Verdict {
         self.launch(host);
         self.serves(host).await
     }
 
     /// Starts the member on `host`, which must fail with an error that contains `words`.
-    pub async fn refuses_to_start(&mut self, host: usize, words: &str) -> Verdict {
+    pub async fn refuses_to_start(&self, host: usize, words: &str) -> Verdict {
         self.launch(host);
         let error = self.ends(host).await?;
         demand(error.contains(words), &format!("the start should fail with {words:?}, and fails with {error:?}"))
     }
 
     /// Sends SIGTERM to the member on `host`, and waits for its end.
-    pub async fn stop(&mut self, host: usize) -> Verdict {
-        self.hosts[host].ask_to_stop();
-        same("the reason of the stop", self.ends(host).await?, "Asked")
+    pub async fn stop(&self, host: usize) -> Verdict {
+        let end = self.cluster.stop_within(&self.hosts[host].machine, Duration::from_secs(30)).await;
+        same("the stop", end, StopOutcome::Clean)
     }
 
-    /// Waits until the process on `host` ends, and returns the reason.
-    pub async fn ends(&mut self, host: usize) -> Verdict<String> {
-        let life = self.reaches(host, |life| matches!(life, Life::Ended(_))).await?;
-        self.hosts[host].machine.end(Death::Exit);
-        Ok(if let Life::Ended(reason) = life { reason } else { String::new() })
+    /// Waits until the process on `host` ends by itself, and returns its last words.
+    pub async fn ends(&self, host: usize) -> Verdict<String> {
+        self.reaches(host, |machine| machine.last_words().is_some()).await?;
+        self.end(host, Death::Exit);
+        Ok(self.hosts[host].machine.last_words().unwrap_or_default())
     }
 
-    async fn reaches(&mut self, host: usize, is_reached: fn(&Life) -> bool) -> Verdict<Life> {
-        let life = patiently(self.hosts[host].life.wait_for(is_reached)).await?;
-        Ok(life.map_err(|_| "the process has died")?.clone())
+    async fn reaches(&self, host: usize, is_reached: fn(&MemberMachine) -> bool) -> Verdict {
+        patiently(async {
+            while !is_reached(&self.hosts[host].machine) {
+                wait(2).await;
+            }
+        })
+        .await
     }
 
-    /// Kills the member on `host`, and deletes its database.
-    pub fn delete_database(&self, host: usize) -> Verdict {
-        let Host { machine, settings, .. } = &self.hosts[host];
-        machine.end(Death::Kill);
-        let removed = machine.disk().begin_process().remove_file(&settings.config.database_path());
-        machine.disk().end_process(Death::Exit, clock::now());
-        removed.map_err(|error| format!("the examiner cannot use the disk: {error}"))
+    /// Ends the process on `host`, if there is one.
+    pub fn end(&self, host: usize, death: Death) {
+        self.cluster.kill(&self.hosts[host].machine, death);
+    }
+
+    pub fn disk(&self, host: usize) -> &Arc<SimDisk> {
+        &self.hosts[host].machine.disk
+    }
+
+    /// Kills the member on `host`, and copies its volume.
+    pub fn image(&self, host: usize) -> VolumeImage {
+        self.end(host, Death::Kill);
+        self.disk(host).image()
+    }
+
+    /// Lets the files on `host` meet `mishap`.
+    pub fn strike(&self, host: usize, mishap: Mishap) -> Verdict {
+        demand(self.cluster.strike_files(&self.hosts[host].machine, mishap), "the member lacks files")
+    }
+
+    /// Cuts the links between `host` and `others` in both directions.
+    pub fn cut(&self, host: usize, others: impl IntoIterator<Item = usize>) {
+        for other in others.into_iter().filter(|other| *other != host) {
+            self.world.net.cut(host as u64 + 1, other as u64 + 1);
+            self.world.net.cut(other as u64 + 1, host as u64 + 1);
+        }
     }
 
     /// The status of the member on `host`.
@@ -244,35 +226,4 @@ pub async fn until(what: &str, holds: impl AsyncFn() -> Verdict<bool>) -> Verdic
         wait(200).await;
     }
     Err(format!("it never came true that {what}"))
-}
-
-/// Runs a member until it is `asked` to stop, or stops by itself. Returns the reason.
-async fn live(
-    rt: Rt,
-    net: &SimNet,
-    machine: u64,
-    Settings { config, api, peer_port, strays }: Settings,
-    mut asked: watch::Receiver<bool>,
-    life: &watch::Sender<Life>,
-) -> Verdict<String> {
-    if peer_port != PEER_PORT {
-        let old = rt.listen(Address::Tcp(SocketAddr::new(member_ip(machine), PEER_PORT)), ListenOptions::default());
-        let mut old = old.await.map_err(|error| error.to_string())?;
-        rt.spawn(Box::pin(async move {
-            while old.accept().await.is_ok() {
-                strays.fetch_add(1, Ordering::Relaxed);
-            }
-        }));
-    }
-    let at = |port| Url::http(&member_ip(machine).to_string(), &format!("{port}"));
-    let mut config = ServerConfig {
-        api,
-        listen_metrics: vec![at(METRICS_PORT)],
-        ..ServerConfig::new(config, at(peer_port), at(CLIENT_PORT))
-    };
-    config.listen_clients.extend([(Traffic::Grpc, vec![at(GRPC_PORT)]), (Traffic::Http, vec![at(HTTP_PORT)])]);
-    let started = async { Listening::open(&rt, config).await?.start(None, || net.free_descriptors(machine)).await };
-    let server = Box::pin(started).await.map_err(|error| error.to_string())?;
-    let asked = async { drop(asked.wait_for(|asked| *asked).await) };
-    Ok(format!("{:?}", server.serve(asked, || drop(life.send_replace(Life::Serving))).await))
 }

@@ -2,21 +2,22 @@
 //! must find one that was given the data of another cluster with the same ids. It is repaired only if that is allowed,
 //! and no other member is repaired as long as it is needed for a majority.
 
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
 
 use quorate_api::Method;
 use quorate_member::AutoRepair;
 use quorate_proto::etcdserverpb as pb;
-use quorate_runtime::disk::Disk as _;
+use quorate_runtime::disk::Disk;
+use quorate_runtime::witness;
 use quorate_types::Error;
 use serde_json::json;
 
 use super::bench::{Bench, until};
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::base64;
-use crate::world::World;
 use crate::world::disk::Death;
+use crate::world::mishap::Mishap;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -36,17 +37,18 @@ enum Check {
     AtCompactions,
 }
 
-pub async fn sit(world: &Arc<World>) -> Verdict {
-    let mut bench = Bench::new(world, 3);
-    let check = *bench.dice.pick(&[Check::AtStart, Check::Periodic, Check::AtCompactions]);
-    let odd = make_history(&mut bench, "odd").await?;
+pub async fn sit(mut bench: Bench) -> Verdict {
+    let check = *bench.dice.pick(&[Check::AtStart, Check::Periodic, Check::AtCompactions, Check::AtCompactions]);
+    let own_dir = bench.hosts[ODD].settings.member.data_dir.clone();
+    let odd = make_history(&mut bench, "odd", "/odd".as_ref()).await?;
+    same("the contradictions in the first cluster", witness::take(), [""; 0])?;
     bench.configure(|settings| {
-        settings.config.initial_corrupt_check = check == Check::AtStart;
-        settings.config.corrupt_check_time = (check == Check::Periodic).then_some(INTERVAL);
-        settings.config.compact_hash_check_time = (check == Check::AtCompactions).then_some(INTERVAL);
+        settings.member.initial_corrupt_check = check == Check::AtStart;
+        settings.member.corrupt_check_time = (check == Check::Periodic).then_some(INTERVAL);
+        settings.member.compact_hash_check_time = (check == Check::AtCompactions).then_some(INTERVAL);
     });
     // After a split vote the logs have different terms, and Raft itself would notice the odd one.
-    if make_history(&mut bench, "even").await? != odd {
+    if make_history(&mut bench, "even", &own_dir).await? != odd {
         return Ok(());
     }
     bench.launch(0);
@@ -64,44 +66,79 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     same("the alarms of a healthy cluster", alarms().await?, [])?;
 
     // The odd data is as old as a backup, which only a new leader can bring up to date.
-    bench.founders().for_each(|host| bench.hosts[host].machine.end(Death::Kill));
+    bench.founders().for_each(|host| bench.end(host, Death::Kill));
     // Only the database: peers would refuse a whole directory of another history.
-    let disk = bench.hosts[ODD].machine.disk();
-    let files = disk.begin_process();
-    let moved = ["quorate.redb", "db"].iter().try_for_each(|name| {
-        files.rename(format!("/odd/member/snap/{name}").as_ref(), format!("/even/member/snap/{name}").as_ref())
-    });
-    disk.end_process(Death::Exit, crate::world::clock::now());
-    moved.map_err(|error| format!("the examiner cannot use the disk: {error}"))?;
+    on_names(&bench, |files, name| files.rename(&Path::new("/odd").join(name), &own_dir.join(name)))?;
+    witness::set_apart(id);
     bench.launch(0);
     bench.start(1).await?;
     bench.serves(0).await?;
     let examiner = bench.examiner(0);
     if check == Check::AtStart {
-        return bench.refuses_to_start(ODD, "found data inconsistency with peers").await;
+        bench.refuses_to_start(ODD, "found data inconsistency with peers").await?;
+        return cure(&bench).await;
+    }
+    let twist = if check == Check::AtCompactions { bench.dice.below(4) } else { 0 };
+    let (compact, is_even) = (json!({"revision": 4, "physical": true}), twist == 1);
+    if twist == 2 {
+        // A member that is away at the first comparison must be compared later.
+        examiner.ask(Method::Compact, &compact).await?;
+        wait(CHECKED_MS).await;
     }
     bench.start(ODD).await?;
-    if check == Check::AtCompactions {
-        examiner.ask(Method::Compact, &json!({"revision": 4, "physical": true})).await?;
+    if is_even {
+        // Of two members that differ, neither has a majority. Then the alarm names no member.
+        bench.stop(1).await?;
+    } else if twist == 3 {
+        // The majority is right, and not the leader.
+        bench.examiner(bench.by_rank().await?[0]).ask(Method::MoveLeader, &json!({"targetID": id})).await?;
+    }
+    if check == Check::AtCompactions && twist != 2 {
+        examiner.ask(Method::Compact, &compact).await?;
     }
     wait(CHECKED_MS).await;
     let raised: pb::AlarmResponse = examiner.call(Method::Alarm, &json!({})).await?;
-    same("the alarms", raised.alarms, [pb::AlarmMember { member_id: id, alarm: pb::AlarmType::Corrupt.into() }])?;
+    let member_id = if is_even { 0 } else { id };
+    same("the alarms", raised.alarms, [pb::AlarmMember { member_id, alarm: pb::AlarmType::Corrupt.into() }])?;
     examiner.refuses(Method::Put, &json!({"key": base64("a")}), Error::Corrupt).await?;
-    if check == Check::Periodic { no_majority_repairs(&mut bench).await } else { odd_one_is_repaired(&mut bench).await }
+    match check {
+        Check::Periodic => no_majority_repairs(&bench).await?,
+        _ if is_even => bench.start(1).await?,
+        _ => return odd_one_is_repaired(&mut bench).await,
+    }
+    cure(&bench).await?;
+    examiner.ask(Method::Alarm, &json!({"action": "DEACTIVATE", "memberID": member_id, "alarm": "CORRUPT"})).await
+}
+
+/// Does `work` with both names of the odd member's database. The member must not run.
+fn on_names(bench: &Bench, work: impl Fn(&dyn Disk, &str) -> std::io::Result<()>) -> Verdict {
+    let files = bench.disk(ODD).begin_process();
+    let result = ["member/snap/quorate.redb", "member/snap/db"].iter().try_for_each(|name| work(&files, name));
+    bench.disk(ODD).end_process(Death::Exit, crate::world::clock::now());
+    result.map_err(|error| format!("the examiner cannot use the disk: {error}"))
+}
+
+/// The operator deletes the odd database, and its member gets that of the majority.
+async fn cure(bench: &Bench) -> Verdict {
+    bench.end(ODD, Death::Kill);
+    on_names(bench, |files, name| files.remove_file(&bench.hosts[ODD].settings.member.data_dir.join(name)))?;
+    bench.start(ODD).await
 }
 
 /// The two others have different data, so the third member gets neither.
-async fn no_majority_repairs(bench: &mut Bench) -> Verdict {
-    bench.delete_database(1)?;
+async fn no_majority_repairs(bench: &Bench) -> Verdict {
+    let whole = bench.image(1);
+    bench.strike(1, Mishap::DatabaseVanishes)?;
     bench.launch(1);
     wait(PATIENCE_MS).await;
     let end = bench.ends(1).await.map_err(|_| "a member was repaired although no majority has the same data")?;
-    demand(end.contains("quorate.redb is missing"), &format!("the member ends with {end:?}"))
+    demand(end.contains("quorate.redb is missing"), &format!("the member ends with {end:?}"))?;
+    bench.disk(1).put_back(whole);
+    bench.start(1).await
 }
 
 async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
-    bench.configure(|settings| settings.config.auto_repair = AutoRepair::Diverged);
+    bench.configure(|settings| settings.member.auto_repair = AutoRepair::Diverged);
     for host in bench.founders() {
         bench.stop(host).await?;
         bench.start(host).await?;
@@ -115,12 +152,12 @@ async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
     demand(format!("{read:?}").contains("even"), "the repaired member has its old value")
 }
 
-/// Founds a cluster in the directory `name`, writes that name, and kills all members. Returns the last term and index.
-async fn make_history(bench: &mut Bench, name: &str) -> Verdict<(u64, u64)> {
+/// Founds a cluster in `data_dir`, writes `name`, and kills all members. Returns the last term and index.
+async fn make_history(bench: &mut Bench, name: &str, data_dir: &Path) -> Verdict<(u64, u64)> {
     const LAST_INDEX: u64 = 20;
-    bench.configure(|settings| settings.config.data_dir = format!("/{name}").into());
+    bench.configure(|settings| settings.member.data_dir = data_dir.to_owned());
     // A start compares no request before the WAL's snapshot record, so only the hashes can tell the databases apart.
-    bench.configure(|settings| settings.config.snapshot_count = LAST_INDEX);
+    bench.configure(|settings| settings.member.snapshot_count = LAST_INDEX);
     bench.found().await?;
     let examiner = bench.examiner(ODD);
     for (key, value) in [("a", "same"), ("b", "same"), ("c", name)] {
@@ -134,6 +171,6 @@ async fn make_history(bench: &mut Bench, name: &str) -> Verdict<(u64, u64)> {
     }
     // Long enough for a flush.
     wait(6000).await;
-    bench.founders().for_each(|host| bench.hosts[host].machine.end(Death::Kill));
+    bench.founders().for_each(|host| bench.end(host, Death::Kill));
     Ok((status.raft_term, status.raft_index))
 }

@@ -23,7 +23,7 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     // An answer of 256 KiB takes turns as one of 32 MiB does in production.
     thresholds::switch_to(&[ThresholdOverride { name: "turn-bytes", values: vec![Some(16 << 10)] }]);
     let mut bench = Bench::new(world, 1);
-    bench.configure(|settings| (settings.config.inflight_bytes_max, settings.config.cache_bytes) = (4 << 20, 64 << 10));
+    bench.configure(|settings| (settings.member.inflight_bytes_max, settings.member.cache_bytes) = (4 << 20, 64 << 10));
     bench.found().await?;
     match bench.dice.below(7) {
         0 => read_slowly(&mut bench).await,
@@ -56,7 +56,7 @@ async fn fill(bench: &mut Bench, keys: usize, value_bytes: usize) -> Verdict<Vec
 
 fn slow_down_reads(bench: &Bench) {
     let read = Latency { base_ns: 1_000_000, spread_ns: 0, tail_per_million: 0, tail_ns: 0 };
-    bench.hosts[0].machine.disk().tune(|knobs| knobs.read = read);
+    bench.disk(0).tune(|knobs| knobs.read = read);
 }
 
 /// Begins so many lists whose clients do not read.

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use quorate_api::Method;
 use quorate_member::offline::{NO_DATABASE, UNFINISHED};
@@ -17,8 +16,8 @@ use super::bench::Bench;
 use super::logs::has;
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::base64;
+use crate::world::clock;
 use crate::world::disk::Death;
-use crate::world::{World, clock};
 
 const KEYS: i64 = 30;
 const VALUE: [u8; 1000] = [b'v'; 1000];
@@ -31,14 +30,14 @@ type Mishap<'a> = (&'a dyn Fn(&mut Files), &'a str);
 
 /// Does `work` on the disk of the stopped member.
 fn on_disk<T>(bench: &Bench, work: impl FnOnce(&dyn Disk) -> io::Result<T>) -> Verdict<T> {
-    let disk = bench.hosts[0].machine.disk();
+    let disk = bench.disk(0);
     let result = work(&disk.begin_process());
     disk.end_process(Death::Exit, clock::now());
     result.map_err(|error| format!("the examiner cannot use the disk: {error}"))
 }
 
 fn read_all(bench: &Bench) -> Verdict<Files> {
-    let config = &bench.hosts[0].settings.config;
+    let config = &bench.hosts[0].settings.member;
     on_disk(bench, |disk| {
         let mut files = Files::new();
         for dir in [config.data_dir.clone(), config.member_dir(), config.snap_dir(), config.wal_path()] {
@@ -63,16 +62,15 @@ fn write_all(bench: &Bench, files: &Files) -> Verdict {
     })
 }
 
-pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
-    let mut bench = Bench::new(world, 1);
-    bench.configure(|settings| settings.config.wal_segment_bytes = 8 << 10);
+pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
+    bench.configure(|settings| settings.member.wal_segment_bytes = 8 << 10);
     bench.found().await?;
     let examiner = bench.examiner(0);
     for key in 0..KEYS {
         examiner.ask(Method::Put, &json!({"key": base64(format!("k{key}")), "value": base64(VALUE)})).await?;
     }
     bench.stop(0).await?;
-    let config = bench.hosts[0].settings.config.clone();
+    let config = bench.hosts[0].settings.member.clone();
     let (database, etcd_db) = (config.database_path(), config.snap_dir().join("db"));
     let is_linked = |files: &Files| {
         [&files[&database][..], NO_DATABASE.as_bytes()].map(Some).contains(&files.get(&etcd_db).map(|db| &db[..]))

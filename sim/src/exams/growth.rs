@@ -3,7 +3,6 @@
 //! have exactly the data of a model, and its metrics and its log must tell of that step.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_api::Method;
@@ -16,7 +15,6 @@ use super::bench::{Bench, until};
 use super::logs::{has, has_some};
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::{Ask, Examiner, base64, decoded, encoded};
-use crate::world::World;
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 
@@ -49,11 +47,10 @@ fn key(number: u64) -> Bytes {
     format!("k{number:04}{}", "-".repeat(number as usize % 7 * 9)).into()
 }
 
-pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
-    let mut bench = Bench::new(world, 3);
+pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     bench.configure(|settings| {
-        (settings.config.snapshot_count, settings.config.snapshot_catchup_entries) = (10, 5);
-        settings.config.wal_segment_bytes = 8 << 10;
+        (settings.member.snapshot_count, settings.member.snapshot_catchup_entries) = (10, 5);
+        settings.member.wal_segment_bytes = 8 << 10;
     });
     bench.found().await?;
     let ranked = bench.by_rank().await?;
@@ -64,10 +61,10 @@ pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
     // The table of v2 keys is read from the next flush on, and a quiet member waits with it.
     wait(5000 + SETTLED_MS).await;
     let idle_reads = examiner.metrics().await?.get(OPEN_READS);
-    bench.hosts[host].machine.end(Death::Kill);
+    bench.end(host, Death::Kill);
     // The leader must give the follower up before the data comes.
     wait(3000).await;
-    let (dice, keys, leases) = (world.dice("session"), BTreeMap::new(), Vec::new());
+    let (dice, keys, leases) = (bench.world.dice("session"), BTreeMap::new(), Vec::new());
     let mut session = Session { dice, examiner, keys, leases, revision: 1, rows: 0, v2_keys: Value::Null, idle_reads };
     session.grow().await?;
     session.compact(log, 2).await?;

@@ -31,7 +31,7 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
         1 => fall_behind(world).await,
         _ => {
             let mut bench = Bench::new(world, 1);
-            bench.configure(|settings| settings.config.inflight_bytes_max = BUDGET_BYTES);
+            bench.configure(|settings| settings.member.inflight_bytes_max = BUDGET_BYTES);
             bench.found().await?;
             stop_in_a_request(&bench.examiner(0)).await?;
             stop_in_an_answer(&bench.examiner(0)).await?;
@@ -44,8 +44,8 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
 async fn take_all_descriptors(world: &Arc<World>) -> Verdict {
     let mut bench = Bench::new(world, 3);
     let limit = bench.dice.between(151, 300) as usize;
-    bench.configure(|settings| settings.config.wal_segment_bytes = 32 << 10);
-    bench.hosts.iter().for_each(|host| world.net.limit_descriptors(host.machine.machine(), limit));
+    bench.configure(|settings| settings.member.wal_segment_bytes = 32 << 10);
+    bench.hosts.iter().for_each(|host| world.net.limit_descriptors(host.machine.machine, limit));
     bench.found().await?;
     let ranked = bench.by_rank().await?;
     let (examiner, mut crowd) = (bench.examiner(ranked[0]), Vec::new());
@@ -53,7 +53,7 @@ async fn take_all_descriptors(world: &Arc<World>) -> Verdict {
     for _ in 0..limit + 10 {
         crowd.push(examiner.dial().await?);
     }
-    bench.hosts[ranked[2]].machine.end(Death::Kill);
+    bench.end(ranked[2], Death::Kill);
     for _ in 0..5 {
         examiner.answer(Method::Put, put("a", 20 << 10)).await?;
     }
@@ -73,7 +73,7 @@ async fn fall_behind(world: &Arc<World>) -> Verdict {
     const KEYS: usize = 5;
     let mut bench = Bench::new(world, 1);
     // Current events reach a stream in answers of any size. Here old ones do.
-    bench.configure(|host| host.config.watch_limits.answer_bytes_max = 16 << 20);
+    bench.configure(|host| host.member.watch_limits.answer_bytes_max = 16 << 20);
     bench.found().await?;
     let examiner = bench.examiner(0);
     for key in 0..KEYS {

@@ -42,7 +42,7 @@ pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
         has(log, 0, &[noise])?;
     }
 
-    let disk = Arc::clone(bench.hosts[0].machine.disk());
+    let disk = Arc::clone(bench.disk(0));
     disk.tune(|knobs| knobs.sync.base_ns = SLOW_SYNC_NS);
     let compare = json!({"key": base64("k"), "result": "GREATER", "version": 7});
     let failure = json!([{"request_put": put}, {"request_range": {"key": base64("k"), "keys_only": true}}]);
@@ -78,7 +78,7 @@ pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
         ),
     ] {
         examiner.ask(method, &request).await?;
-        has(log, 1, &["WARN request stats", method.path(), "remote=\"10.0.1.0:", counts, content])?;
+        has(log, 1, &["WARN request stats", method.path(), "remote=\"10.0.1.40:", counts, content])?;
         has(log, 1, &["INFO trace", trace, "process raft request", "step_count=1"])?;
     }
     let hasty = examiner.through(Door::Grpc).with("grpc-timeout", "350m");

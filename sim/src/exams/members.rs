@@ -2,20 +2,23 @@
 //! must show in all lists, and must have its consequence.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use prost::Message as _;
 use quorate_api::Method;
 use quorate_member::ClusterState;
-use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{etcdserverpb as pb, raftpb};
+use quorate_runtime::net::{Address, ListenOptions};
 use quorate_types::Error;
 use serde_json::{Value, json};
 
-use super::bench::{Bench, PEER_PORT, until, url};
+use super::bench::{Bench, PEER_PORT, listen_at, until, url};
 use super::times::{queued, to_wait};
-use super::verdict::{Verdict, demand, same, wait};
+use super::verdict::{Verdict, demand, same, took, wait, within};
 use super::wire::{Ask, Examiner, base64};
-use crate::world::cluster::CLIENT_PORT;
+use crate::world::cluster::{CLIENT_PORT, REMOVED, member_ip};
 use crate::world::{World, clock};
 
 /// The host of the member that joins.
@@ -47,7 +50,7 @@ fn in_v2(member: &pb::Member) -> Value {
 }
 
 pub async fn sit(world: &Arc<World>) -> Verdict {
-    let mut bench = Bench::new(world, 3);
+    let bench = Bench::new(world, 3);
     bench.found().await?;
     let (ranked, mut ids) = (bench.by_rank().await?, Vec::new());
     for host in bench.founders() {
@@ -66,8 +69,11 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     session.check_lists().await?;
     session.check_statistics().await?;
     session.make_mistakes().await?;
-    match session.bench.dice.below(5) {
+    match session.bench.dice.below(8) {
         0..3 => Box::pin(session.add_and_remove()).await,
+        3 => Box::pin(session.endanger_the_quorum()).await,
+        4 => Box::pin(session.change_at_once()).await,
+        5 => Box::pin(session.remove_the_leader()).await,
         _ => Box::pin(session.move_a_member()).await,
     }
 }
@@ -155,6 +161,8 @@ impl Session {
         for (method, request, error) in [
             (Method::MemberAdd, json!({}), Error::MemberBadUrls),
             (Method::MemberAdd, json!({"peerURLs": ["http://no-port"]}), Error::MemberBadUrls),
+            (Method::MemberAdd, json!({"peerURLs": ["http://a:1/path"]}), Error::MemberBadUrls),
+            (Method::MemberAdd, json!({"peerURLs": ["ftp://a:1"]}), Error::MemberBadUrls),
             (Method::MemberAdd, taken.clone(), Error::PeerUrlExist),
             (Method::MemberUpdate, json!({"ID": id, "peerURLs": taken["peerURLs"]}), Error::PeerUrlExist),
             (Method::MemberPromote, json!({"ID": id}), Error::MemberNotLearner),
@@ -172,9 +180,9 @@ impl Session {
             let page = self.examiner.page(&Ask::new(&line).json(&taken.to_string())).await?;
             page.is(status, &json!({"message": message}).to_string())?;
         }
-        let right = self.bench.hosts[NEW].settings.config.clone();
+        let right = self.bench.hosts[NEW].settings.member.clone();
         let mistake = self.bench.dice.below(5);
-        let config = &mut self.bench.hosts[NEW].settings.config;
+        let config = &mut self.bench.hosts[NEW].settings.member;
         config.data_dir.push("mistake");
         let words = match mistake {
             0 => {
@@ -201,7 +209,7 @@ impl Session {
             }
         };
         self.bench.refuses_to_start(NEW, words).await?;
-        self.bench.hosts[NEW].settings.config = right;
+        self.bench.hosts[NEW].settings.member = right;
         self.check_lists().await
     }
 
@@ -220,11 +228,21 @@ impl Session {
         self.check_lists().await?;
         if is_learner {
             self.examiner.refuses(Method::MemberPromote, &json!({"ID": id}), Error::LearnerNotReady).await?;
+            for (id, why) in [
+                (self.ids[0], "membership: can only promote a learner member\n"),
+                (id, "etcdserver: can only promote a learner member which is in sync with leader\n"),
+            ] {
+                self.examiner
+                    .at_port(PEER_PORT)
+                    .page(&Ask::new(&format!("POST /members/promote/{id}")))
+                    .await?
+                    .is(412, why)?;
+            }
             let second = json!({"peerURLs": [url(NEW, NEW_PEER_PORT)], "isLearner": true});
             self.examiner.refuses(Method::MemberAdd, &second, Error::TooManyLearners).await?;
         }
         wait(200).await;
-        self.bench.hosts[NEW].settings.config.initial_cluster_state = ClusterState::Existing;
+        self.bench.hosts[NEW].settings.member.initial_cluster_state = ClusterState::Existing;
         self.bench.start(NEW).await?;
         self.members.insert(id, pb::Member { is_learner, ..started(NEW, id) });
         self.check_lists().await?;
@@ -243,7 +261,7 @@ impl Session {
         self.members.remove(&id);
         same("the answer to a waiter", waiter.next().await, Err(Error::Stopped.into()))?;
         same("the keys in the queue", queued(&self.examiner).await?, 1)?;
-        same("the reason of the stop", self.bench.ends(NEW).await?, "Removed")?;
+        same("the reason of the stop", self.bench.ends(NEW).await?, REMOVED)?;
         self.examiner
             .page(&removal)
             .await?
@@ -280,7 +298,7 @@ impl Session {
         metrics.is("etcd_server_learner_promote_successes", 1)?;
         metrics.is(
             &format!(r#"etcd_server_learner_promote_failures{{Reason="{}"}}"#, Error::LearnerNotReady.message()),
-            1,
+            2,
         )?;
         until("the promoted member is ready", async || Ok(learner.get("/readyz").await?.status == 200)).await?;
         // Otherwise its removal would count as a danger to the quorum.
@@ -306,15 +324,97 @@ impl Session {
         // Long enough for them to dial in vain.
         wait(1200).await;
         let settings = &mut self.bench.hosts[host].settings;
-        (settings.peer_port, settings.config.advertise_peer_urls) = (NEW_PEER_PORT, urls);
+        (settings.listen_peer, settings.member.advertise_peer_urls) = (listen_at(host, NEW_PEER_PORT), urls);
         self.bench.start(host).await?;
+        let old = Address::Tcp(SocketAddr::new(member_ip(host as u64 + 1), PEER_PORT));
+        let rt = self.bench.hosts[host].machine.server().ok_or("the member does not serve")?.rt;
+        let mut old = rt.listen(old, ListenOptions::default()).await.map_err(|error| error.to_string())?;
         self.bench.examiner(self.ranked[0]).ask(Method::MoveLeader, &json!({"targetID": id})).await?;
         wait(300).await;
         // A follower asks the leader's peer port about a lease.
         self.examiner.ask(Method::LeaseGrant, &json!({"ID": 1, "TTL": 60})).await?;
         self.examiner.ask(Method::LeaseTimeToLive, &json!({"ID": 1})).await?;
-        wait(HEALTHY_MS).await;
-        same("the connections to the old URL", self.bench.hosts[host].settings.strays.load(Ordering::Relaxed), 0)?;
+        demand(within(Duration::from_millis(HEALTHY_MS), old.accept()).await.is_none(), "the old URL is dialled")?;
         self.check_lists().await
+    }
+
+    /// Members that never start count as voters. Three running members are a quorum of five, but not of six.
+    async fn endanger_the_quorum(&self) -> Verdict {
+        let (leader, add) = (self.bench.examiner(self.ranked[0]), |url| json!({"peerURLs": [url]}));
+        let mut added = Vec::new();
+        for url in ["http://c:1", "http://d:1"] {
+            added.push(
+                leader.call::<pb::MemberAddResponse>(Method::MemberAdd, &add(url)).await?.member.unwrap_or_default().id,
+            );
+        }
+        leader.refuses(Method::MemberAdd, &add("http://e:1"), Error::MemberNotEnoughStarted).await?;
+        let follower = json!({"ID": self.ids[self.ranked[1]]});
+        leader.refuses(Method::MemberRemove, &follower, Error::MemberNotEnoughStarted).await?;
+        for id in added {
+            leader.ask(Method::MemberRemove, &json!({"ID": id})).await?;
+            leader.refuses(Method::MemberRemove, &json!({"ID": id}), Error::MemberNotFound).await?;
+        }
+        self.check_lists().await?;
+        // As in etcd, the refusal guesses why a forwarded change has timed out.
+        self.bench.world.net.cut(self.ranked[2] as u64 + 1, self.ranked[0] as u64 + 1);
+        let update = json!({"ID": self.ids[0], "peerURLs": [url(0, PEER_PORT)]});
+        self.examiner.refuses(Method::MemberUpdate, &update, Error::TimeoutDueToConnectionLost).await
+    }
+
+    /// Changes that are made at once, through different members, all take effect. The WAL has them as etcd writes them.
+    async fn change_at_once(&self) -> Verdict {
+        let (other, leader) = (self.bench.examiner(self.ranked[1]), &self.bench.hosts[self.ranked[0]]);
+        let (id, urls) = (self.ids[0], json!([url(0, PEER_PORT), "http://a:1"]));
+        let (update, add) =
+            (json!({"ID": id, "peerURLs": urls}), json!({"peerURLs": ["http://c:1"], "isLearner": true}));
+        let (updated, added) = quorate_runtime::join!(
+            other.ask(Method::MemberUpdate, &update),
+            self.examiner.call::<pb::MemberAddResponse>(Method::MemberAdd, &add)
+        );
+        let learner = updated.and(added.map_err(String::from))?.member.unwrap_or_default().id;
+        self.examiner.ask(Method::MemberRemove, &json!({"ID": learner})).await?;
+        let server = leader.machine.server().ok_or("the leader does not serve")?;
+        let is_gone = async || Ok(leader.machine.member().is_some_and(|member| member.transport().status().len() == 2));
+        until("the removed member is no peer any more", is_gone).await?;
+        let log =
+            quorate_raft::wal::read_all(&server.rt, &leader.machine.wal_path()).map_err(|error| error.to_string())?;
+        let changes = log.entries.iter().rev().filter(|entry| entry.r#type() == raftpb::EntryType::EntryConfChange);
+        let shown = |change: raftpb::ConfChange| {
+            let context = change.context.as_ref().map(|context| String::from_utf8_lossy(context).into_owned());
+            (change.r#type() as i32, change.node_id(), change.id() >> 48, context)
+        };
+        let mut changes =
+            Vec::from_iter(changes.filter_map(|entry| raftpb::ConfChange::decode(entry.data()).ok().map(shown)));
+        changes.truncate(3);
+        changes.sort();
+        let [of_other, of_own] = [1, 2].map(|rank| self.ids[self.ranked[rank]] & 0xffff);
+        let wanted = [
+            (1, learner, of_own, None),
+            (2, id, of_other, Some(format!(r#"{{"id":{id},"peerURLs":{urls}}}"#))),
+            (3, learner, of_own, Some(format!(r#"{{"id":{learner},"peerURLs":["http://c:1"],"isLearner":true}}"#))),
+        ];
+        same("the changes in the WAL", changes, wanted)
+    }
+
+    /// A leader that removes itself still answers, and hands over. So no client waits for an election.
+    async fn remove_the_leader(&self) -> Verdict {
+        let (host, began) = (self.ranked[0], clock::now());
+        self.bench.examiner(host).ask(Method::MemberRemove, &json!({"ID": self.ids[host]})).await?;
+        for _ in 0..20 {
+            self.examiner.ask(Method::Put, &json!({"key": base64("a")})).await?;
+        }
+        took("the removal and the next puts", began, 0..=900)?;
+        same("the reason of the stop", self.bench.ends(host).await?, REMOVED)?;
+        took("the end of the removed leader", began, 0..=3000)?;
+        // A leader that stops passes the times of leases on.
+        let (ranked, lease) = (self.bench.status(self.ranked[1]).await?.leader, json!({"ID": 7, "TTL": 60}));
+        let (new, other) = if ranked == self.ids[self.ranked[1]] { (1, 2) } else { (2, 1) };
+        self.examiner.ask(Method::LeaseGrant, &lease).await?;
+        wait(10_000).await;
+        self.bench.stop(self.ranked[new]).await?;
+        self.bench.start(self.ranked[new]).await?;
+        let left: pb::LeaseTimeToLiveResponse =
+            self.bench.examiner(self.ranked[other]).call(Method::LeaseTimeToLive, &json!({"ID": 7})).await?;
+        demand((45..=50).contains(&left.ttl), &format!("after a hand-over a lease has {} s left", left.ttl))
     }
 }

@@ -1,7 +1,5 @@
 //! The exam `mending`: what members with `--auto-join` must do, and above all what they must refuse.
 
-use std::sync::Arc;
-
 use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
 use serde_json::json;
@@ -11,8 +9,9 @@ use super::bench::{Bench, METRICS_PORT, until};
 use super::logs::{has, has_some};
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::base64;
-use crate::world::World;
+use crate::world::cluster::REMOVED;
 use crate::world::disk::Death;
+use crate::world::mishap::Mishap;
 
 /// The host that is no founder.
 const SPARE: usize = 3;
@@ -20,9 +19,8 @@ const SPARE: usize = 3;
 /// Longer than a member waits for a majority.
 const LONG_MS: u64 = 35_000;
 
-pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
-    let mut bench = Bench::new(world, 3);
-    bench.configure(|settings| (settings.config.auto_join, settings.config.auto_promote) = (true, true));
+pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
+    bench.configure(|settings| (settings.member.auto_join, settings.member.auto_promote) = (true, true));
     // A majority of the founders is not enough.
     (0..2).for_each(|host| bench.launch(host));
     wait(6000).await;
@@ -34,9 +32,10 @@ pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
     has(log, 3, &["founding the cluster"])?;
     bench.examiner(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
     wait(6000).await;
-    match bench.dice.below(3) {
+    match bench.dice.below(4) {
         0 => two_volumes_are_lost(&mut bench, log).await,
         1 => names_come_and_go(&mut bench).await,
+        2 => a_volume_goes_back(&bench).await,
         _ => a_disk_keeps_failing(&mut bench, log).await,
     }
 }
@@ -54,40 +53,68 @@ async fn members(bench: &Bench) -> Verdict<Vec<pb::Member>> {
     Ok(bench.examiner(0).call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await?.members)
 }
 
-fn lose_volume(bench: &Bench, host: usize) {
-    bench.hosts[host].machine.end(Death::Kill);
-    bench.hosts[host].machine.disk().replace();
-}
-
 async fn two_volumes_are_lost(bench: &mut Bench, log: Log<'_>) -> Verdict {
     // The survivor may be unreachable, too.
     if bench.dice.percent(50) {
-        bench.hosts[0].machine.end(Death::Kill);
+        bench.end(0, Death::Kill);
     }
-    (1..3).for_each(|host| lose_volume(bench, host));
-    bench.hosts[1].settings.config.force_new_cluster = true;
+    let volumes = [1, 2].map(|host| (host, bench.image(host)));
+    (1..3).for_each(|host| bench.disk(host).replace());
+    bench.hosts[1].settings.member.force_new_cluster = true;
     bench.refuses_to_start(1, "--force-new-cluster needs the data").await?;
-    bench.hosts[1].settings.config.force_new_cluster = false;
+    bench.hosts[1].settings.member.force_new_cluster = false;
     (1..3).for_each(|host| bench.launch(host));
     wait(LONG_MS).await;
     is_waiting(bench, 1).await?;
     is_waiting(bench, 2).await?;
+    // They were only late.
+    for (host, volume) in volumes {
+        bench.end(host, Death::Kill);
+        bench.disk(host).put_back(volume);
+    }
     has(log, 3, &["founding the cluster"])
+}
+
+/// A volume goes back at the worst time: only its member and the leader have the last write. With the third member it would
+/// be a majority that lacks this write.
+async fn a_volume_goes_back(bench: &Bench) -> Verdict {
+    let (ranked, last) = (bench.by_rank().await?, json!({"key": base64("last")}));
+    let (leader, host, third, id) = (ranked[0], ranked[1], ranked[2], bench.id(ranked[1]).await?);
+    bench.strike(host, Mishap::ImageIsTaken)?;
+    bench.start(host).await?;
+    bench.cut(leader, [third]);
+    bench.examiner(leader).ask(Method::Put, &last).await?;
+    bench.strike(host, Mishap::ImageIsPutBack)?;
+    bench.launch(host);
+    // It restarts in place as soon as it knows.
+    bench.ends(host).await?;
+    bench.launch(host);
+    wait(8000).await;
+    demand(
+        bench.examiner(third).ask(Method::Put, &last).await.is_err(),
+        "a member that has gone back helps to commit",
+    )?;
+    bench.world.net.mend_all();
+    bench.serves(host).await?;
+    demand(bench.id(host).await? != id, "a member that has forgotten its promises keeps its id")?;
+    let votes = async || Ok(!bench.status(host).await?.is_learner);
+    until("the new member votes", votes).await?;
+    same("the keys", bench.examiner(third).call::<pb::RangeResponse>(Method::Range, &last).await?.count, 1)
 }
 
 async fn names_come_and_go(bench: &mut Bench) -> Verdict {
     let before = members(bench).await?;
-    let own_name = std::mem::replace(&mut bench.hosts[SPARE].settings.config.name, "m2".to_owned());
+    let own_name = std::mem::replace(&mut bench.hosts[SPARE].settings.member.name, "m2".to_owned());
     bench.refuses_to_start(SPARE, "has this name").await?;
     // A process that claims the URL of a living member is not the one that answers there.
-    let others = bench.hosts[1].settings.config.advertise_peer_urls.clone();
-    let own_urls = std::mem::replace(&mut bench.hosts[SPARE].settings.config.advertise_peer_urls, others);
+    let others = bench.hosts[1].settings.member.advertise_peer_urls.clone();
+    let own_urls = std::mem::replace(&mut bench.hosts[SPARE].settings.member.advertise_peer_urls, others);
     bench.launch(SPARE);
     wait(6000).await;
-    bench.hosts[SPARE].machine.end(Death::Kill);
+    bench.end(SPARE, Death::Kill);
     same("the members", members(bench).await?, before)?;
 
-    let config = &mut bench.hosts[SPARE].settings.config;
+    let config = &mut bench.hosts[SPARE].settings.member;
     (config.name, config.advertise_peer_urls) = (own_name, own_urls);
     bench.start(SPARE).await?;
     let votes = async || Ok(members(bench).await?.iter().filter(|member| !member.is_learner).count() == 4);
@@ -97,24 +124,29 @@ async fn names_come_and_go(bench: &mut Bench) -> Verdict {
     wait(6000).await;
     let id = bench.id(SPARE).await?;
     bench.examiner(0).ask(Method::MemberRemove, &json!({"ID": id.to_string()})).await?;
-    same("the reason of the stop", bench.ends(SPARE).await?, "Removed")?;
+    same("the reason of the stop", bench.ends(SPARE).await?, REMOVED)?;
     bench.refuses_to_start(SPARE, "permanently removed").await?;
     same("the number of members", members(bench).await?.len(), 3)?;
-    bench.hosts[SPARE].settings.config.auto_join_instance = "another pod".to_owned();
+    bench.hosts[SPARE].settings.member.auto_join_instance = "another pod".to_owned();
     bench.start(SPARE).await?;
-    demand(bench.id(SPARE).await? != id, "a removed id is back")
+    let new_id = bench.id(SPARE).await?;
+    demand(new_id != id, "a removed id is back")?;
+    wait(6000).await;
+    bench.examiner(0).ask(Method::MemberRemove, &json!({"ID": new_id.to_string()})).await
 }
 
 async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     let id = bench.id(1).await?;
     for _ in 0..3 {
-        bench.delete_database(1)?;
+        bench.strike(1, Mishap::DatabaseVanishes)?;
         bench.start(1).await?;
         same("the id", bench.id(1).await?, id)?;
         let kept = json!({"key": base64("kept"), "serializable": true});
         same("the keys", bench.examiner(1).call::<pb::RangeResponse>(Method::Range, &kept).await?.count, 1)?;
     }
-    bench.delete_database(1)?;
+    let whole = bench.image(1);
+    bench.strike(1, Mishap::DatabaseVanishes)?;
     bench.refuses_to_start(1, "quorate.redb is missing").await?;
+    bench.disk(1).put_back(whole);
     has_some(log, &["mended 3 times within a day"])
 }

@@ -2,12 +2,15 @@
 //!
 //! Among faults and other clients many outcomes are possible, so checkers must accept them all. Here there is only one:
 //! the exact refusal, the exact count in a metric, the exact time. Each seed chooses one exam, and its requests.
+//!
+//! An exam that injects faults is played as a preset of the run: afterwards its cluster heals, and meets all checkers.
 
 mod bench;
 mod corruption;
 mod crowds;
 mod damage;
 pub mod failover;
+mod full_disk;
 mod growth;
 mod limits;
 mod logs;
@@ -30,7 +33,12 @@ use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
 
-pub(crate) use self::warnings::check as check_warnings;
+use self::bench::Bench;
+use self::verdict::Verdict;
+use crate::checkers::{EXAM, Violation};
+use crate::faults::Stage;
+use crate::log::LogCollector;
+use crate::preset::{Script, Setup};
 use crate::world::World;
 
 /// Returns the lines that members have logged so far.
@@ -51,17 +59,62 @@ pub static ALL: &[(&str, Exam)] = &[
     ("accounts", |world, _| Box::pin(v3::sit(world, v3::Topic::Accounts))),
     ("protocols", |world, _| Box::pin(protocols::sit(world))),
     ("limits", |world, _| Box::pin(limits::sit(world))),
-    ("outage", |world, _| Box::pin(outage::sit(world))),
+    ("outage", |world, log| Box::pin(alone(world, log, "outage"))),
     ("failover", |world, log| Box::pin(failover::sit(world, log))),
-    ("corruption", |world, _| Box::pin(corruption::sit(world))),
+    ("corruption", |world, log| Box::pin(alone(world, log, "corruption"))),
     ("logs", |world, log| Box::pin(logs::sit(world, log))),
     ("top", |world, _| Box::pin(top::sit(world))),
-    ("growth", |world, log| Box::pin(growth::sit(world, log))),
-    ("damage", |world, log| Box::pin(damage::sit(world, log))),
-    ("peers", |world, log| Box::pin(peers::sit(world, log))),
-    ("mending", |world, log| Box::pin(mending::sit(world, log))),
+    ("growth", |world, log| Box::pin(alone(world, log, "growth"))),
+    ("damage", |world, log| Box::pin(alone(world, log, "damage"))),
+    ("peers", |world, log| Box::pin(alone(world, log, "peers"))),
+    ("mending", |world, log| Box::pin(alone(world, log, "mending"))),
     ("crowds", |world, _| Box::pin(crowds::sit(world))),
+    ("full_disk", |world, log| Box::pin(alone(world, log, "full_disk"))),
 ];
+
+type OnBench = for<'a> fn(Bench, Log<'a>) -> LocalBoxFuture<'a, Verdict>;
+
+/// The exams that inject faults, beside `failover`, each with its number of founders. They leave a cluster that can heal.
+static WITH_FAULTS: &[(&str, usize, OnBench)] = &[
+    ("outage", 3, |bench, _| Box::pin(outage::sit(bench))),
+    ("corruption", 3, |bench, _| Box::pin(corruption::sit(bench))),
+    ("growth", 3, |bench, log| Box::pin(growth::sit(bench, log))),
+    ("damage", 1, |bench, log| Box::pin(damage::sit(bench, log))),
+    ("peers", 3, |bench, log| Box::pin(peers::sit(bench, log))),
+    ("mending", 3, |bench, log| Box::pin(mending::sit(bench, log))),
+    ("full_disk", 3, |bench, _| Box::pin(full_disk::sit(bench))),
+];
+
+async fn alone(world: &Arc<World>, log: Log<'_>, name: &str) -> Verdict {
+    let (_, founders, sit) = WITH_FAULTS.iter().find(|(known, ..)| *known == name).expect("it is in the list");
+    sit(Bench::new(world, *founders), log).await
+}
+
+/// The exam `name` as a preset. `None` if it injects no faults.
+pub(crate) fn preset(world: &Arc<World>, name: &'static str) -> Option<(Setup, Script)> {
+    if name == "failover" {
+        let (setup, play) = failover::preset(world, true, |_| {});
+        let script = async move |stage, log: LogCollector| {
+            let found = play(stage, log.clone()).await;
+            if found.is_empty() { judge(name, Ok(()), &log) } else { found }
+        };
+        return Some((setup, Box::new(move |stage, log| Box::pin(script(stage, log)))));
+    }
+    let (_, founders, sit) = WITH_FAULTS.iter().find(|(known, ..)| *known == name)?;
+    let script = async move |stage: Arc<Stage>, log: LogCollector| {
+        let verdict = sit(Bench::on(&stage.world, Arc::clone(&stage.cluster)), &|| log.lines()).await;
+        judge(name, verdict, &log)
+    };
+    let setup =
+        Setup { spares: 1, starts: false, has_other_writers: true, ..Setup::new(*founders as u64, bench::limits()) };
+    Some((setup, Box::new(move |stage, log| Box::pin(script(stage, log)))))
+}
+
+/// Reports the wrong answer of an exam, or else its wrong warnings.
+pub(crate) fn judge(name: &str, verdict: Verdict, log: &LogCollector) -> Vec<Violation> {
+    let failure = verdict.and_then(|()| warnings::check(name, &log.lines())).err();
+    Vec::from_iter(failure.map(|what| Violation { checker: EXAM, what: format!("in the exam {name}, {what}") }))
+}
 
 /// The exam of a seed. Seeds take the exams in turn, so that a few seeds are enough for all of them.
 pub fn of_seed(seed: u64) -> (&'static str, Exam) {

@@ -13,16 +13,14 @@ use super::bench::{Bench, until};
 use super::times::{queued, to_wait};
 use super::verdict::{Verdict, demand, same, took, wait, within};
 use super::wire::{Ask, Door, base64};
+use crate::world::clock;
 use crate::world::disk::Death;
-use crate::world::{World, clock};
 
-pub async fn sit(world: &Arc<World>) -> Verdict {
-    let mut bench = Bench::new(world, 3);
+pub async fn sit(mut bench: Bench) -> Verdict {
     bench.found().await?;
     let ranked = bench.by_rank().await?;
-    if world.dice("out of touch").percent(40) {
+    if bench.world.dice("out of touch").percent(40) {
         Box::pin(fall_out_of_touch(&mut bench, ranked[0], ranked[2])).await?;
-        world.net.mend_all();
         bench.serves(ranked[2]).await?;
         wait(6000).await;
     }
@@ -55,13 +53,23 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     bench.stop(follower).await?;
     bench.launch(follower);
     wait(3000).await;
+    // It answers operators. Even a read of its own state waits until it has caught up.
+    let (status, alone) = (bench.status(follower).await?, bench.examiner(follower));
+    same("the leader and the errors", (status.leader, status.errors), (0, vec![Error::NoLeader.message().to_owned()]))?;
+    alone.ask(Method::MemberList, &json!({})).await?;
+    let local = json!({"key": base64("c"), "serializable": true});
+    alone.with("hasleader", "true").refuses(Method::Range, &local, Error::NoLeader).await?;
+    let mut held = alone.begin(Method::Range, &local).await?;
+    demand(within(Duration::from_secs(8), held.next()).await.is_none(), "a member that is not ready answers a read")?;
     let of_go = bench.examiner(follower).with("client-api-version", "3.7");
     let put = within(Duration::from_secs(3), of_go.ask(Method::Put, &key)).await;
     let is_sent_on = put.is_some_and(|put| put.is_err_and(|why| why.contains("no connection available")));
     demand(is_sent_on, "a Go client's put waits at a member that has restarted in a partition")?;
     let watching = async { of_go.begin(Method::Watch, &watch).await?.more().await };
     let ended = within(Duration::from_secs(9), watching).await;
-    demand(ended.is_some_and(|it| it.is_err()), "a watch waits at a member that has restarted in a partition")
+    demand(ended.is_some_and(|it| it.is_err()), "a watch waits at a member that has restarted in a partition")?;
+    world.net.mend_all();
+    same("the keys of a read that has waited", held.read::<pb::RangeResponse>().await?.count, 1)
 }
 
 /// A leader that gets SIGTERM hands over at once, and ends the calls that would wait for ever.
@@ -115,7 +123,7 @@ async fn lose_the_quorum(bench: &mut Bench, last: usize, other: usize) -> Verdic
     }
     // Streams end at the third look in a row without a leader, so one look must see this leader.
     wait(1000).await;
-    bench.hosts[other].machine.end(Death::Kill);
+    bench.end(other, Death::Kill);
     let killed_at = clock::now();
     until("the member has no leader", async || Ok(bench.status(last).await?.leader == 0)).await?;
     let began = clock::now();

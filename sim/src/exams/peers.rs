@@ -1,8 +1,6 @@
 //! The exam `peers`: the examiner takes the place of a member that is down, and speaks etcd's protocol for peers. Each
 //! request must get etcd's status and text, and be counted and logged.
 
-use std::sync::Arc;
-
 use prost::Message as _;
 use quorate_api::Method;
 use quorate_proto::raftpb::{self, MessageType};
@@ -13,8 +11,8 @@ use super::bench::{Bench, PEER_PORT};
 use super::logs::{has, has_some};
 use super::verdict::{Verdict, demand, same, took, wait};
 use super::wire::{Ask, Examiner, Page, base64};
+use crate::world::clock;
 use crate::world::disk::Death;
-use crate::world::{World, clock};
 
 /// The examiner as a peer of one member.
 struct Peer {
@@ -26,13 +24,12 @@ struct Peer {
     term: u64,
 }
 
-pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
-    let mut bench = Bench::new(world, 3);
+pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     bench.found().await?;
     let ranked = bench.by_rank().await?;
     let (from, host) = (bench.id(ranked[2]).await?, ranked[bench.dice.below(2) as usize]);
     let header = bench.status(host).await?.header.unwrap_or_default();
-    bench.hosts[ranked[2]].machine.end(Death::Kill);
+    bench.end(ranked[2], Death::Kill);
     wait(300).await;
     has_some(log, &["lost TCP streaming connection", &format!("{from:x}")])?;
     has_some(log, &["peer became inactive", &format!("{from:x}")])?;

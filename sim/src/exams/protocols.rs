@@ -50,7 +50,7 @@ const BAD_JSON: [(&str, &str); 20] = [
 pub async fn sit(world: &Arc<World>) -> Verdict {
     let mut bench = Bench::new(world, 1);
     bench.configure(|settings| {
-        settings.config.max_request_bytes = REQUEST_BYTES_MAX;
+        settings.member.max_request_bytes = REQUEST_BYTES_MAX;
         (settings.api.unwell_in_defragmentation, settings.api.gateway_streams_max) = (true, 2);
     });
     bench.found().await?;

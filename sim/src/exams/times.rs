@@ -30,7 +30,7 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     let has_checkpoints = dice.percent(50);
     bench.configure(|settings| {
         settings.api.watch_progress_interval = PROGRESS_INTERVAL;
-        settings.config.lease_checkpoint_interval = has_checkpoints.then_some(Duration::from_secs(1));
+        settings.member.lease_checkpoint_interval = has_checkpoints.then_some(Duration::from_secs(1));
     });
     bench.found().await?;
     let ranked = bench.by_rank().await?;
@@ -160,11 +160,11 @@ async fn restart(bench: &mut Bench, dice: &mut Dice, has_checkpoints: bool) -> V
     wait(6000).await;
     let kept = dice.between(1, 3) as i64;
     bench.configure(|settings| {
-        settings.config.auto_compaction = Some(AutoCompaction::Revision { kept, interval: Duration::from_secs(2) })
+        settings.member.auto_compaction = Some(AutoCompaction::Revision { kept, interval: Duration::from_secs(2) })
     });
     match dice.percent(50) {
         true => bench.stop(0).await?,
-        false => bench.hosts[0].machine.end(Death::PowerFailure),
+        false => bench.end(0, Death::PowerFailure),
     }
     let began = clock::now();
     bench.start(0).await?;

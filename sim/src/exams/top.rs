@@ -177,7 +177,7 @@ async fn counts_are_exact(bench: &mut Bench, users: &[(&str, Examiner); 2]) -> V
     let first = rows(first).await?;
     same("the counts of all keys", Table::of(&first), all)?;
     same("the counts below /a/", Table::of(&rows(second).await?), below_a)?;
-    let is_ours = |row: &Value| row["client"].as_str().is_some_and(|client| client.starts_with("10.0.1.0:"));
+    let is_ours = |row: &Value| row["client"].as_str().is_some_and(|client| client.starts_with("10.0.1.40:"));
     demand(first.iter().all(is_ours), "a row names another client")?;
     // The calls came one after the other, and each put waited for the disk.
     let nanos: u64 = first.iter().filter_map(|row| row["nanos"].as_u64()).sum();

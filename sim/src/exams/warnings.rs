@@ -10,9 +10,9 @@ use super::verdict::{Verdict, demand};
 const V3: &str = "keys rights accounts";
 /// The exams that may have several members. These never start at the same moment.
 const CLUSTERS: &str =
-    "keys rights accounts v2_keys members times limits outage corruption growth peers failover mending";
+    "keys rights accounts v2_keys members times limits outage corruption growth peers failover mending full_disk";
 /// The exams in which a member may stop while others run.
-const STOPS: &str = "members limits outage corruption growth peers failover mending";
+const STOPS: &str = "members limits outage corruption growth peers failover mending full_disk";
 
 /// Words from a warning or an error, the exams that always cause it, and further exams that may cause it.
 const CAUSED: &[(&str, &str, &[&str])] = &[
@@ -22,11 +22,12 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("failed to get version", "", &[CLUSTERS]),
     ("failed to parse cluster version", "", &["mending"]),
     ("prober detected unhealthy status", "outage", &[CLUSTERS]),
+    ("prober found high round-trip time", "", &["outage full_disk mending"]),
     ("waiting for ", "", &[CLUSTERS]),
     ("no leader since the start", "", &[CLUSTERS]),
     ("could not publish this member", "", &["outage"]),
-    ("lost TCP streaming connection", "growth peers outage members", &[STOPS]),
-    ("peer became inactive", "growth peers outage members", &[STOPS]),
+    ("lost TCP streaming connection", "growth peers outage", &[STOPS]),
+    ("peer became inactive", "growth peers outage", &[STOPS]),
     // The refusal of a founder that is still starting can arrive after that founder's own first stream.
     ("the peer does not know this member yet", "", &[CLUSTERS]),
     ("messages from the peer are dropped", "", &[STOPS]),
@@ -55,8 +56,8 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("the members do not match --initial-cluster", "", &["members"]),
     ("reject downgrade request", "members", &[V3]),
     // Alarms and health.
-    ("alarm raised", "", &[V3, "corruption"]),
-    ("alarm disarmed", "", &[V3, "corruption"]),
+    ("alarm raised", "", &[V3, "corruption full_disk"]),
+    ("alarm disarmed", "", &[V3, "corruption full_disk"]),
     ("/health error", "outage", &[V3]),
     ("Health check error", "outage", &[V3, "members"]),
     ("some health checks cannot be excluded", "pages", &[]),
@@ -70,7 +71,14 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("an etcd was started on this data directory", "damage", &[]),
     ("the database is damaged or missing", "", &["corruption mending"]),
     ("this member asks to be replaced", "", &["mending"]),
+    ("removed a member that has lost its log", "", &["mending"]),
+    ("this member's log has gone back", "", &["mending"]),
+    ("was not able to check all peers", "", &["corruption"]),
     ("differs from a majority", "", &["corruption"]),
+    // Full disks.
+    ("the disk is nearly full", "full_disk", &[]),
+    ("disk is nearly full: leadership", "", &["full_disk"]),
+    ("no room on the disk", "", &["full_disk"]),
     // Users.
     ("invalid auth token", "", &[V3]),
     ("invalid authentication was requested", "logs", &[V3, "v2_users"]),
@@ -84,7 +92,7 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("invalid access for user on key", "", &["v2_users"]),
     ("rejecting HTTP request to prevent DNS rebinding attacks", "", &["pages"]),
     // Requests.
-    ("request stats", "logs outage times", &["limits members failover", "crowds"]),
+    ("request stats", "logs outage times", &["limits members failover", "crowds full_disk mending"]),
     ("apply request took too long", "outage", &["limits failover", "crowds"]),
     ("v2 response error", "outage", &[]),
     ("failed to receive lease keepalive request", "protocols", &[]),

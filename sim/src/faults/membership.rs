@@ -64,6 +64,7 @@ pub struct Membership {
     updates: u64,
     /// The longest time for which the process of a removed member may go on before the operator kills it.
     lingers_ms_max: u64,
+    crashes: u64,
 }
 
 impl Membership {
@@ -74,6 +75,7 @@ impl Membership {
             replaces: *dice.pick(&[0, 50, 100]),
             updates: *dice.pick(&[0, 20, 50]),
             lingers_ms_max: *dice.pick(&[1, 2000, 20_000]),
+            crashes: *dice.pick(&[0, 20, 60]),
         }
     }
 }
@@ -85,7 +87,7 @@ impl Fault for Membership {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let mut operator = Operator::new(stage, OPERATOR, dice);
+            let mut operator = Operator { crashes: self.crashes, ..Operator::new(stage, OPERATOR, dice) };
             while stage.pause(interval(&mut operator.dice, self.every)).await {
                 let Some(_turn) = stage.budget.take_turn() else { continue };
                 if !operator.look().await {
@@ -126,6 +128,8 @@ pub struct Operator {
     was_refused: bool,
     /// The peer URLs of the members that were started to join by themselves, and are not listed yet.
     joining: Vec<String>,
+    /// Percent of changes after whose answer the power fails, while some members do not know of the change yet.
+    crashes: u64,
 }
 
 impl Operator {
@@ -133,7 +137,17 @@ impl Operator {
     pub fn new(stage: &Arc<Stage>, machine: u64, dice: Dice) -> Self {
         let (stage, rt) = (Arc::clone(stage), client_runtime(&stage.world, machine));
         let (login, last_refusal) = (UserLogin::shared(users::ROOT), String::new());
-        Self { stage, dice, number: machine, rt, login, last_refusal, was_refused: false, joining: Vec::new() }
+        Self {
+            stage,
+            dice,
+            number: machine,
+            rt,
+            login,
+            last_refusal,
+            was_refused: false,
+            joining: Vec::new(),
+            crashes: 0,
+        }
     }
 
     /// The cluster that this operator looks after.
@@ -369,7 +383,15 @@ impl Operator {
     pub(super) async fn ask(&mut self, request: OperatorRequest) -> Option<OperatorAnswer> {
         let members = self.stage.cluster.members();
         let machine = Arc::clone(self.dice.pick(&members));
-        self.ask_at(&machine, request).await
+        let is_change = !matches!(request, OperatorRequest::List(_));
+        let answer = self.ask_at(&machine, request).await?;
+        if is_change && self.dice.percent(self.crashes) {
+            let struck = Vec::from_iter(members.iter().map(|of| of.machine).filter(|_| self.dice.percent(60)));
+            struck.iter().for_each(|machine| _ = self.stage.act(&Action::Crash(*machine)));
+            self.stage.pause(Duration::from_millis(self.dice.magnitude(1, 3000))).await;
+            struck.iter().for_each(|machine| _ = self.stage.act(&Action::Start(*machine)));
+        }
+        Some(answer)
     }
 
     /// Sends `request` to the member on `machine`, and records the outcome. `None` if the member refused or did not

@@ -79,11 +79,18 @@ async fn restores(rt: &Rt, state: &State, dice: &mut Dice) -> Verdict {
         format!("{}ms ago", tools::now_ms() - state.time_ms),
     ];
     let flag = format!("--to-time={}", dice.pick(&spellings));
-    let restored = tools::restore(rt, &[&flag]).await.map_err(|error| format!("a restore {flag} fails: {error}"))?;
+    let (bump, flags) = *dice.pick(&[(0, &[][..]), (1000, &["--bump-revision=1000", "--mark-compacted"])]);
+    let restored = tools::restore(rt, &[&[&*flag], flags].concat())
+        .await
+        .map_err(|error| format!("a restore {flag} fails: {error}"))?;
     let view = restored.store.reader().view();
     let all = view.range(&RangeRequest { key: app().key, range_end: app().end, ..Default::default() }).map_err(text)?;
     let pairs = all.kvs.into_iter().map(|pair| KeyValue::decode(pair).map(|pair| (pair.key, (pair.value, pair.lease))));
-    same(&format!("the revision after a restore {flag}"), view.revision().0, state.revision)?;
+    same(&format!("the revision after a restore {flag}"), view.revision().0, state.revision + bump)?;
+    demand(
+        bump == 0 || view.compact_revision() == view.revision(),
+        "the revisions before a raised one can be watched",
+    )?;
     same("the restored keys", &pairs.collect::<Result<BTreeMap<_, _>, _>>().map_err(text)?, &state.keys)
 }
 

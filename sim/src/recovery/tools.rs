@@ -52,10 +52,11 @@ pub async fn copy(rt: &Rt, objects: &BTreeMap<String, Bytes>) -> Archive {
     archive
 }
 
-/// Restores the state that `flags` name, with its revision, and opens the result.
+/// Restores the state that `flags` name, with its revision unless they raise it, and opens the result.
 pub async fn restore(rt: &Rt, flags: &[&str]) -> Result<StoppedMember, String> {
     remove_all(&**rt, Path::new(NEW_DIR)).expect("a healthy disk");
-    let words = ["snapshot", "restore", "--archive", ARCHIVE, "--bump-revision=0", "--data-dir", NEW_DIR];
-    quorate_utl::output_on(rt, &[&words, flags].concat()).await?;
+    let words = ["snapshot", "restore", "--archive", ARCHIVE, "--data-dir", NEW_DIR];
+    let bump: &[_] = if flags.contains(&"--mark-compacted") { &[] } else { &["--bump-revision=0"] };
+    quorate_utl::output_on(rt, &[&words, bump, flags].concat()).await?;
     StoppedMember::open(rt, &MemberConfig::single("", Path::new(NEW_DIR), "", "")).map_err(|error| error.to_string())
 }

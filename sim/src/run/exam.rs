@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use quorate_runtime::witness;
+
 use super::observer::Observer;
 use super::{Options, Report, play, recovery, service, thread};
-use crate::checkers::{EXAM, Violation};
+use crate::checkers::{self, Evidence};
 use crate::exams;
 
 pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Report {
     let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
     let mut exam = if has_exam { examine(options) } else { Report::default() };
-    let is_plain = options.bug.is_none() && !options.membership && !options.unsafe_no_fsync;
+    let is_plain = !options.membership && !options.unsafe_no_fsync;
     // Of ten seeds, one also plays a failover run, one a recovery run, one a volumes run, and one a service run.
     if has_exam && is_plain && exam.is_good() && [2, 4, 7, 9].contains(&(options.seed % 10)) {
         let further = match options.seed % 10 {
@@ -19,7 +21,8 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
             7 => super::volumes::run(options),
             _ => service::run(options),
         };
-        exam = Report { took: exam.took + further.took, ..further };
+        exam =
+            Report { took: exam.took + further.took, bug_reached: exam.bug_reached + further.bug_reached, ..further };
     }
     // With a seeded bug the run goes on, because the checker that must find the bug may come later.
     if !exam.violations.is_empty() && options.bug.is_none() {
@@ -40,11 +43,17 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
 
 /// Plays only the exam of a seed.
 pub fn examine(options: &Options) -> Report {
-    thread::run(options, async |options, world: Arc<_>, log, _| {
+    let played = thread::run(options, async |options, world: Arc<_>, log, deeds| {
         let (name, exam) = exams::of_seed(options.seed);
-        let failure =
-            exam(&world, &|| log.lines()).await.and_then(|()| exams::check_warnings(name, &log.lines())).err();
-        let violation = failure.map(|what| Violation { checker: EXAM, what: format!("in the exam {name}, {what}") });
-        Report { marks: Default::default(), ..Report::of(&world, Vec::from_iter(violation)).await }
-    })
+        if let Some(preset) = exams::preset(&world, name) {
+            let options = Options { operations: 0, membership: false, ..options.clone() };
+            return Box::pin(play(&options, Some(preset), world, log, deeds, None)).await;
+        }
+        let wrong = exams::judge(name, exam(&world, &|| log.lines()).await, log);
+        // These checkers need no recorded calls, and no cluster that serves at the end.
+        let reported = Evidence { states: witness::held(), contradictions: witness::take(), ..Evidence::default() };
+        Report::of(&world, [wrong, checkers::judge_reports(&reported)].concat()).await
+    });
+    // A soak demands its marks of random runs.
+    Report { marks: Default::default(), ..played }
 }

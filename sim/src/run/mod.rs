@@ -325,6 +325,8 @@ async fn play(
         installed: cluster.installed(),
         log_losses: cluster.machines.iter().flat_map(|machine| machine.log_losses()).collect(),
         clock_gains: cluster.machines.iter().flat_map(|machine| machine.clock.gains()).collect(),
+        stops_as_removed: if is_random { cluster.stops_as_removed() } else { Vec::new() },
+        learners_promote_themselves: !is_random || plan.limits.settings.auto_promote,
         is_untapped: stage.is_preset(),
         rollbacks: cluster.rollbacks(),
         decisions: log.decisions(),

@@ -405,7 +405,7 @@ impl Plan {
     }
 
     pub(super) fn of_preset(setup: Setup, seed: u64) -> Self {
-        let Setup { members, spares, limits, thresholds, has_users, workloads, .. } = setup;
+        let Setup { members, spares, limits, thresholds, has_users, starts, workloads, .. } = setup;
         let (think, timeout) = (Duration::from_millis(200), Duration::from_secs(8));
         Self {
             members,
@@ -414,7 +414,7 @@ impl Plan {
             faults: Vec::new(),
             limits,
             spares,
-            starts: true,
+            starts,
             has_users,
             is_restored: false,
             thresholds,

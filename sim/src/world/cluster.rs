@@ -34,6 +34,7 @@ use quorate_api::Api;
 use quorate_member::{ClusterState, Member, MemberConfig, StopReason};
 use quorate_runtime::Rt;
 use quorate_runtime::sync::{oneshot, watch};
+use quorate_server::ServerConfig;
 use quorate_store::View;
 use quorate_types::MemberId;
 
@@ -128,6 +129,7 @@ pub struct Cluster {
     follows_changes: AtomicBool,
     complaints: Mutex<Vec<String>>,
     crashes: Mutex<Vec<SimTime>>,
+    stops_as_removed: Mutex<Vec<(String, u64, SimTime)>>,
     installed: Mutex<Vec<Installed>>,
     comparisons: Mutex<Vec<Comparison>>,
 }
@@ -175,6 +177,8 @@ enum MachineRole {
 
 struct MachineState {
     role: MachineRole,
+    /// The whole configuration of each process, if an exam has given one.
+    own_config: Option<ServerConfig>,
     /// True if a founder on this machine begins with the files that [`restored`](crate::world::restored) writes.
     is_restored: bool,
     /// The backup from which the next process makes its data directory.
@@ -242,9 +246,12 @@ struct MemberProcess {
 /// The flag that makes a member a cluster of its own.
 pub const FORCE_NEW_CLUSTER: &str = "force-new-cluster";
 
+/// The last words of a running member that was removed.
+pub(crate) const REMOVED: &str = "stopped: it was removed from the cluster";
+
 /// The port at which members serve clients.
 pub const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
+pub(crate) const PEER_PORT: u16 = 2380;
 /// No process listens at this port.
 const OTHER_PEER_PORT: u16 = 2381;
 
@@ -304,6 +311,7 @@ impl Cluster {
                 peer_url: peer_url(number),
                 state: Mutex::new(MachineState {
                     role: if number <= count { MachineRole::Founder } else { MachineRole::Spare },
+                    own_config: None,
                     is_restored: false,
                     backup: None,
                     process: None,
@@ -331,6 +339,7 @@ impl Cluster {
             discovery_url: OnceLock::new(),
             complaints: Mutex::default(),
             crashes: Mutex::default(),
+            stops_as_removed: Mutex::default(),
             installed: Mutex::default(),
             comparisons: Mutex::default(),
         })
@@ -452,6 +461,9 @@ impl Cluster {
         let mut settings = machine.limits.settings.clone();
         let role = {
             let state = lock(&machine.state);
+            if let Some(own) = &state.own_config {
+                return own.member.clone();
+            }
             settings.server_version = state.release;
             state.role.clone()
         };
@@ -535,6 +547,11 @@ impl Cluster {
     /// Returns all complaints so far.
     pub fn complaints(&self) -> Vec<String> {
         lock(&self.complaints).clone()
+    }
+
+    /// See `Evidence::stops_as_removed`.
+    pub(crate) fn stops_as_removed(&self) -> Vec<(String, u64, SimTime)> {
+        lock(&self.stops_as_removed).clone()
     }
 
     /// Returns the times at which members were killed or lost power.

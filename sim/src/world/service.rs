@@ -1,4 +1,4 @@
-//! A machine outside the simulated cluster, for a process such as a discovery server, a proxy or the member of an exam.
+//! A machine outside the simulated cluster, for a process such as a discovery server or a proxy.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;

@@ -147,6 +147,15 @@ pub const ALL: &[Trouble] = &[
         ..LOST_FOLLOWER
     },
     Trouble {
+        name: "a follower and the leader lose their link",
+        strike: |scene, _| {
+            scene.act(Action::Cut { from: scene.leader, to: scene.follower });
+            let back = Action::Cut { from: scene.follower, to: scene.leader };
+            Box::pin(scene.for_a_while(back, 4 * LONG_MS, Action::MendAll))
+        },
+        ..LOST_FOLLOWER
+    },
+    Trouble {
         name: "a follower's syncs take 500 ms",
         strike: |scene, _| Box::pin(scene.slow_down(vec![scene.follower], 0)),
         ..LOST_FOLLOWER

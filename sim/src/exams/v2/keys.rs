@@ -35,7 +35,7 @@ struct Session {
 
 pub async fn sit(world: &Arc<World>) -> Verdict {
     let mut dice = world.dice("session");
-    let mut bench = Bench::new(world, if dice.percent(20) { 3 } else { 1 });
+    let bench = Bench::new(world, if dice.percent(20) { 3 } else { 1 });
     bench.found().await?;
     let host = *bench.by_rank().await?.last().expect("there are founders");
     let cluster_id = format!("{:x}", bench.status(host).await?.header.unwrap_or_default().cluster_id);
@@ -88,7 +88,7 @@ impl Session {
         self.watchers.clear();
         match self.dice.percent(50) {
             true => self.bench.stop(self.host).await?,
-            false => self.bench.hosts[self.host].machine.end(Death::PowerFailure),
+            false => self.bench.end(self.host, Death::PowerFailure),
         }
         self.bench.start(self.host).await?;
         // The time of keys stands still while no member runs, and a member that starts announces its name again.

@@ -212,7 +212,7 @@ struct Session {
 }
 
 pub async fn sit(world: &Arc<World>) -> Verdict {
-    let mut bench = Bench::new(world, 1);
+    let bench = Bench::new(world, 1);
     bench.found().await?;
     let mut session =
         Session { dice: world.dice("session"), examiner: bench.examiner(0), directory: Directory::default() };

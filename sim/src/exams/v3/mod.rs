@@ -74,7 +74,7 @@ pub async fn sit(world: &Arc<World>, topic: Topic) -> Verdict {
     let flag = if are_signed { "jwt,sign-method=HS256,priv-key=key,ttl=10s" } else { "simple" };
     let tokens = quorate_jwt::token_kind(flag, TokenKind::Simple { ttl: TOKEN_TTL }, &|_| Ok(vec![7; 32]))?;
     bench.configure(|settings| {
-        (settings.config.tokens, settings.config.max_request_bytes) = (tokens.clone(), REQUEST_BYTES_MAX);
+        (settings.member.tokens, settings.member.max_request_bytes) = (tokens.clone(), REQUEST_BYTES_MAX);
         settings.api.is_v2_named = is_v2_named;
         settings.api.process.set_log_level = Some(Arc::new(|_| true));
     });
@@ -190,7 +190,7 @@ impl Session {
         self.watching = None;
         match self.dice.percent(50) {
             true => self.bench.stop(self.host).await?,
-            false => self.bench.hosts[self.host].machine.end(Death::PowerFailure),
+            false => self.bench.end(self.host, Death::PowerFailure),
         }
         self.bench.start(self.host).await?;
         wait(50).await;

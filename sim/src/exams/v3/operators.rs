@@ -65,7 +65,7 @@ impl Session {
         };
         let is_alone = self.bench.founders().len() == 1;
         let not_moved = if is_alone { Error::BadLeaderTransferee } else { Error::NotLeader };
-        let own_urls = &self.bench.hosts[self.host].settings.config.advertise_peer_urls;
+        let own_urls = &self.bench.hosts[self.host].settings.member.advertise_peer_urls;
         let calls = [
             (Method::MemberList, json!({"linearizable": newest % 2 == 0}), None),
             (Method::Hash, json!({}), None),
@@ -163,7 +163,7 @@ impl Session {
             return self.examiner.refuses(Method::Status, &json!({}), error).await.map(|()| None);
         }
         let status: pb::StatusResponse = self.examiner.call(Method::Status, &json!({})).await?;
-        let config = &self.bench.hosts[self.host].settings.config;
+        let config = &self.bench.hosts[self.host].settings.member;
         let alarm = |(member, kind): &(u64, i32)| format!("memberID:{member} alarm:{}", name(*kind));
         let wanted = pb::StatusResponse {
             header: self.header(),

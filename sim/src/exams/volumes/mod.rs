@@ -16,7 +16,7 @@ use quorate_runtime::disk::OpenMode;
 use self::site::{HEALS_SECS, HOSTS, NEARBY, Site};
 use super::bench::{PEER_PORT, url};
 use super::verdict::{Verdict, demand};
-use crate::world::World;
+use crate::world::{World, mishap};
 
 /// The name under which a volumes run reports a violation.
 pub const LAST_COPY: &str = "last_copy";
@@ -145,7 +145,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
         Mishap::DatabasesVanish => {
             site.audit()?;
             for host in struck.iter().take(2) {
-                site.bench.delete_database(*host).ok();
+                site.bench.strike(*host, mishap::Mishap::DatabaseVanishes).ok();
                 site.ledger.held[*host].clear();
                 site.start(*host);
             }
@@ -162,14 +162,14 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
                 site.mount(host, Some(volume))?;
             }
             site.ledger.held[hosts[0]].clear();
-            let db = site.bench.hosts[hosts[0]].settings.config.snap_dir().join("db");
+            let db = site.bench.hosts[hosts[0]].settings.member.snap_dir().join("db");
             let file = site.shell(hosts[0]).open(&db, OpenMode::ReadWrite).expect("a healthy disk");
             file.set_len(0).and_then(|()| file.write_all_at(&other, 0)).expect("a healthy disk");
             drop(file);
             hosts.into_iter().for_each(|host| site.start(host));
             site.pass(20).await?;
             // As the member's refusal says, the operator removes both names.
-            site.bench.delete_database(hosts[0]).ok();
+            site.bench.strike(hosts[0], mishap::Mishap::DatabaseVanishes).ok();
             site.shell(hosts[0]).remove_file(&db).ok();
             site.ledger.held[hosts[0]].clear();
             site.start(hosts[0]);
@@ -181,7 +181,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             site.pass(4).await?;
             site.mount(NEARBY, Some(clone).filter(|_| count > 1))?;
             // Without `--auto-join` a clone is recognised only while its original answers.
-            let config = &mut site.bench.hosts[NEARBY].settings.config;
+            let config = &mut site.bench.hosts[NEARBY].settings.member;
             (config.force_new_cluster, config.auto_join) = (count == 3, true);
             site.start(NEARBY);
             Ok(true)
@@ -206,9 +206,9 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
 }
 
 fn force(site: &mut Site, host: usize) {
-    site.bench.hosts[host].settings.config.force_new_cluster = true;
+    site.bench.hosts[host].settings.member.force_new_cluster = true;
     site.start(host);
-    site.bench.hosts[host].settings.config.force_new_cluster = false;
+    site.bench.hosts[host].settings.member.force_new_cluster = false;
 }
 
 /// Restores `hosts` with the ids that they had at the beginning.
@@ -216,7 +216,7 @@ async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8], flags: &str) -
     let cluster = HOSTS.map(|host| format!("m{}={}", host + 1, url(host, PEER_PORT))).join(",");
     for host in hosts {
         site.mount(*host, None)?;
-        let (rt, config) = (site.shell(*host), &site.bench.hosts[*host].settings.config);
+        let (rt, config) = (site.shell(*host), &site.bench.hosts[*host].settings.member);
         rt.open("/backup.db".as_ref(), OpenMode::CreateNew)
             .and_then(|file| file.write_all_at(backup, 0))
             .expect("a healthy disk");

@@ -58,7 +58,7 @@ struct Platform {
 pub async fn play(mut site: Site) -> Verdict {
     let projections = HOSTS.map(|_| Arc::<Projection>::default());
     for (host, projection) in site.bench.hosts.iter_mut().zip(&projections) {
-        host.settings.config.desired = Some(projection.clone());
+        host.settings.member.desired = Some(projection.clone());
     }
     site.has_logins = site.bench.dice.percent(50);
     let users = site.has_logins.then(|| json!({USER: {"w": "readwrite"}}));
@@ -193,13 +193,14 @@ impl Platform {
         HOSTS.into_iter().try_for_each(|host| self.site.mount(host, None).map(drop))?;
         HOSTS.into_iter().for_each(|host| self.start_pod(host));
         // The power fails at any call of the restore.
-        let (machine, dice) = (&self.site.bench.hosts[0].machine, &mut self.site.bench.dice);
-        machine.disk().light_fuse(dice.below(700));
+        let disk = Arc::clone(self.site.bench.disk(0));
+        disk.light_fuse(self.site.bench.dice.below(700));
         let end = clock::now().plus(Duration::from_secs(4));
-        while !machine.disk().is_fuse_blown() && clock::now() < end {
+        while !disk.is_fuse_blown() && clock::now() < end {
             clock::sleep(Duration::from_millis(1)).await;
         }
-        machine.end(*dice.pick(&[Death::Kill, Death::PowerFailure]));
+        let death = *self.site.bench.dice.pick(&[Death::Kill, Death::PowerFailure]);
+        self.site.bench.end(0, death);
         self.site.start(0);
         self.site.has_faults = true;
         self.site.pass(20).await?;

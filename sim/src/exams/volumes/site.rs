@@ -16,7 +16,9 @@ use crate::exams::bench::Bench;
 use crate::exams::verdict::{Verdict, demand, wait, within};
 use crate::exams::wire::{Examiner, base64};
 use crate::world::bucket::SimBucket;
+use crate::world::cluster::REMOVED;
 use crate::world::disk::{Death, VolumeImage};
+use crate::world::runtime::SimRuntime;
 use crate::world::{World, clock, settings};
 
 /// The hosts of the cluster, and the one of the cluster nearby.
@@ -55,11 +57,11 @@ impl Site {
         let mut bench = Bench::new(world, HOSTS.len());
         let (joins, snapshot_count) = (bench.dice.percent(75), *bench.dice.pick(&[10, 10_000]));
         bench.configure(|host| {
-            let config = &mut host.config;
+            let config = &mut host.member;
             (config.auto_join, config.auto_promote, config.wal_segment_bytes) = (joins, joins, 16 << 10);
             (config.snapshot_count, config.snapshot_catchup_entries) = (snapshot_count, snapshot_count / 2);
         });
-        bench.hosts[NEARBY].settings.config.initial_cluster.drain(..HOSTS.len());
+        bench.hosts[NEARBY].settings.member.initial_cluster.drain(..HOSTS.len());
         let bucket = bench.dice.percent(40).then(|| SimBucket::new(world)).inspect(|bucket| bucket.mend());
         Self {
             bench,
@@ -77,14 +79,14 @@ impl Site {
     }
 
     pub fn joins(&self) -> bool {
-        self.bench.hosts[0].settings.config.auto_join
+        self.bench.hosts[0].settings.member.auto_join
     }
 
     /// Starts the member on `host`, again and again.
     pub fn start(&mut self, host: usize) {
         self.stop(host);
         self.starts += 1;
-        self.bench.hosts[host].settings.config.archive = self.bucket.as_ref().map(|bucket| ArchiveSettings {
+        self.bench.hosts[host].settings.member.archive = self.bucket.as_ref().map(|bucket| ArchiveSettings {
             location: Location::Given(bucket.for_process((host as u64 + 1, self.starts))),
             ..settings::archive(Duration::from_secs(4), Duration::from_secs(6), 1 << 20)
         });
@@ -93,37 +95,36 @@ impl Site {
     }
 
     pub fn stop(&mut self, host: usize) {
-        self.bench.hosts[host].machine.end(Death::Kill);
+        self.bench.end(host, Death::Kill);
+        // An operator's shell may have the disk.
+        self.bench.disk(host).end_process(Death::Exit, clock::now());
         self.is_supervised[host] = false;
     }
 
     /// Sends SIGTERM to the member on `host`, and does not start it again.
     pub fn terminate(&mut self, host: usize) {
-        self.bench.hosts[host].ask_to_stop();
+        let (cluster, machine) = (Arc::clone(&self.bench.cluster), Arc::clone(&self.bench.hosts[host].machine));
+        let limit = Duration::from_secs(3600);
+        self.bench.world.new_node("kubelet").spawn(async move { cluster.stop_within(&machine, limit).await });
         self.is_supervised[host] = false;
     }
 
     /// A process for the operator's tools on `host`, in place of its member.
     pub fn shell(&mut self, host: usize) -> Rt {
         self.stop(host);
-        let mut shell = None;
-        self.bench.hosts[host].machine.start(|rt| {
-            shell = Some(rt);
-            Box::pin(std::future::pending())
-        });
-        shell.expect("it has started")
+        Arc::new(SimRuntime::new(&self.bench.world, host as u64 + 1, "shell", self.bench.disk(host)))
     }
 
     /// Stops the member on `host`, and copies its volume.
     pub fn image(&mut self, host: usize) -> Verdict<Volume> {
         self.stop(host);
         self.audit()?;
-        Ok(Volume(self.bench.hosts[host].machine.disk().image(), self.ledger.held[host].clone()))
+        Ok(Volume(self.bench.disk(host).image(), self.ledger.held[host].clone()))
     }
 
     /// Stops the member on `host`, and gives it `volume`, or an empty one. Returns the one that it had.
     pub fn mount(&mut self, host: usize, volume: Option<Volume>) -> Verdict<Volume> {
-        let (old, disk) = (self.image(host)?, self.bench.hosts[host].machine.disk());
+        let (old, disk) = (self.image(host)?, self.bench.disk(host));
         disk.replace();
         self.ledger.held[host] = volume.map_or_else(Writes::new, |Volume(image, held)| {
             disk.put_back(image);
@@ -134,7 +135,7 @@ impl Site {
 
     /// Deletes the WAL on `host`, whose member is stopped. The writes that only the WAL had are given up.
     pub fn delete_wal(&mut self, host: usize) {
-        let (disk, config) = (self.bench.hosts[host].machine.disk(), &self.bench.hosts[host].settings.config);
+        let (disk, config) = (self.bench.disk(host), &self.bench.hosts[host].settings.member);
         let (names, process) = (disk.names_in(&config.wal_path()).unwrap_or_default(), disk.begin_process());
         for name in names.iter().filter(|name| name.ends_with(".wal")) {
             process.remove_file(&config.wal_path().join(name)).expect("a healthy disk");
@@ -145,7 +146,7 @@ impl Site {
 
     /// The content of the database on `host`; empty if there is none.
     pub fn database(&self, host: usize) -> Vec<u8> {
-        let (disk, config) = (self.bench.hosts[host].machine.disk(), &self.bench.hosts[host].settings.config);
+        let (disk, config) = (self.bench.disk(host), &self.bench.hosts[host].settings.member);
         let is_there = disk.names_in(&config.snap_dir()).unwrap_or_default().iter().any(|name| name == "quorate.redb");
         if is_there { disk.content_of(&config.database_path()) } else { Vec::new() }
     }
@@ -153,7 +154,7 @@ impl Site {
     /// Searches all volumes for the writes. Files that were moved aside do not count.
     pub fn audit(&mut self) -> Verdict {
         self.ledger.check_volumes(std::array::from_fn(|host| {
-            let (disk, config) = (self.bench.hosts[host].machine.disk(), &self.bench.hosts[host].settings.config);
+            let (disk, config) = (self.bench.disk(host), &self.bench.hosts[host].settings.member);
             let mut found = Writes::new();
             for dir in [config.wal_path(), config.snap_dir()] {
                 for name in disk
@@ -217,12 +218,11 @@ impl Site {
     async fn round(&mut self) -> Verdict<Vec<usize>> {
         let (mut asked, is_supervised) = (Vec::new(), self.is_supervised);
         for host in (0..=NEARBY).filter(|host| is_supervised[*host]) {
-            let last_words = self.bench.hosts[host].last_words();
-            last_words.iter().for_each(|words| self.bench.world.tell(format!("m{} ends: {words}", host + 1)));
-            self.removals += usize::from(last_words.as_deref() == Some("Removed"));
+            let last_words = self.bench.hosts[host].machine.last_words();
+            self.removals += usize::from(last_words.as_deref() == Some(REMOVED));
             if last_words.is_some() || (self.has_faults && self.bench.dice.percent(2)) {
                 self.start(host);
-            } else if self.bench.hosts[host].is_serving() {
+            } else if self.bench.hosts[host].machine.server().is_some() {
                 let any_key = json!({"key": base64("w"), "serializable": true});
                 let is_open = self.has_logins && self.bench.examiner(host).ask(Method::Range, &any_key).await.is_ok();
                 demand(!is_open, "a client reads without a login")?;
@@ -254,12 +254,7 @@ impl Site {
 
     /// Cuts `host` off from the other members.
     pub fn isolate(&self, host: usize) {
-        for (own, other) in
-            HOSTS.iter().filter(|other| **other != host).map(|other| (host as u64 + 1, *other as u64 + 1))
-        {
-            self.bench.world.net.cut(own, other);
-            self.bench.world.net.cut(other, own);
-        }
+        self.bench.cut(host, HOSTS);
     }
 
     /// A client that has logged in, if that is needed. A write without a login would reach the archive, and no database.

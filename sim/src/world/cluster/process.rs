@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_archive::{ArchiveSettings, Location};
+use quorate_archive::Location;
 use quorate_member::{ClusterState, StartError, StopReason};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::Rt;
@@ -13,7 +13,7 @@ use quorate_server::discovery::Discovery;
 use quorate_server::{Listening, ServerConfig, StartFailure};
 use quorate_types::Url;
 
-use super::{Cluster, Depth, MachineRole, MemberMachine, MemberServices};
+use super::{Cluster, Depth, MachineRole, MemberMachine, MemberServices, REMOVED};
 use crate::world::net::frames::FrameNet;
 use crate::world::net::meter::MeteredListener;
 use crate::world::release::Installed;
@@ -32,10 +32,9 @@ pub(super) async fn live(
 ) {
     let mut settings = cluster.settings(&machine, &flags);
     cluster.was_forced.fetch_or(settings.force_new_cluster, Ordering::Relaxed);
-    settings.archive = settings.archive.zip(cluster.bucket.as_ref()).map(|(archive, bucket)| ArchiveSettings {
-        location: Location::Given(bucket.for_process((machine.machine, number))),
-        ..archive
-    });
+    if let Some((archive, bucket)) = settings.archive.as_mut().zip(cluster.bucket.as_ref()) {
+        archive.location = Location::Given(bucket.for_process((machine.machine, number)));
+    }
     match cluster.do_chores(&machine, &process, &settings) {
         Err(error) if error.contains(NO_ROOM) => return cluster.ended(&machine, number, &error, true).await,
         Err(error) => return cluster.exited(&machine, number, format!("fails at a chore: {error}")).await,
@@ -54,7 +53,9 @@ pub(super) async fn live(
         return cluster.ended(&machine, number, &format!("cannot be restored: {error}"), true).await;
     }
     let url = |address| Url::parse(&format!("{}://{address}", machine.limits.scheme())).expect("it is valid");
-    let mut config = ServerConfig::new(settings, url(machine.peer_address), url(machine.address));
+    let own = lock(&machine.state).own_config.clone();
+    let mut config =
+        own.unwrap_or_else(|| ServerConfig::new(settings, url(machine.peer_address), url(machine.address)));
     config.discovery = cluster.discovery_url.get().map(|url| Discovery::Url { url: url.clone(), proxy: String::new() });
     match machine.limits.has_tls.then(|| tls::of_member_with(&rt, cluster.world.has_client_certificates())) {
         Some(Ok(tls)) => config.tls = tls,
@@ -123,7 +124,7 @@ pub(super) async fn live(
             cluster.ended(&machine, number, reason, true).await;
         }
         StopReason::Failed(reason) => cluster.exited(&machine, number, format!("stopped by itself: {reason}")).await,
-        StopReason::Removed => cluster.removed(&machine, number, "stopped: it was removed from the cluster").await,
+        StopReason::Removed => cluster.removed(&machine, number, REMOVED).await,
         StopReason::Asked => {}
     }
     tell_end.send_replace(Some(reason));

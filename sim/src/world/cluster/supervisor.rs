@@ -6,6 +6,7 @@ use std::time::Duration;
 use madsim::runtime::Handle;
 use quorate_member::StopReason;
 use quorate_runtime::spawn::Spawn as _;
+use quorate_server::ServerConfig;
 
 use super::{Cluster, FORCE_NEW_CLUSTER, ForcedStart, MemberMachine, MemberProcess, StopOutcome, process};
 use crate::world::disk::Death;
@@ -25,6 +26,12 @@ impl Cluster {
     /// Starts the member on `machine`. False if it runs already, or if the machine is spare.
     pub fn start(self: &Arc<Self>, machine: &Arc<MemberMachine>) -> bool {
         !machine.is_spare() && self.start_with(machine, Vec::new(), false)
+    }
+
+    /// Starts a process with exactly `config`, which later processes keep. It may fail, and no supervisor replaces it.
+    pub(crate) fn start_by_hand(self: &Arc<Self>, machine: &Arc<MemberMachine>, config: ServerConfig) {
+        lock(&machine.state).own_config = Some(config);
+        assert!(self.start_with(machine, Vec::new(), true), "{} runs already", machine.name);
     }
 
     /// Starts the member on `machine` with `flags` in addition to its settings, even if the member was removed. False
@@ -187,6 +194,9 @@ impl Cluster {
     /// Handles a process that ended because its member was removed.
     pub(super) async fn removed(self: &Arc<Self>, machine: &Arc<MemberMachine>, number: u64, how: &str) {
         lock(&machine.state).knows_of_removal = true;
+        // A forced start removes members without a call.
+        let id = machine.last_member().filter(|_| machine.has_run() && !self.was_forced());
+        lock(&self.stops_as_removed).extend(id.map(|id| (machine.peer_url.clone(), id.0, clock::now())));
         self.ended(machine, number, how, false).await;
     }
 
@@ -201,7 +211,8 @@ impl Cluster {
             }
         }
         // If a fuse has cut the power, the task that waits for the fuse ends this process and starts the next process.
-        if !excused || machine.disk.is_fuse_blown() {
+        let is_by_hand = machine.may_refuse() && lock(&machine.state).own_config.is_some();
+        if !excused || is_by_hand || machine.disk.is_fuse_blown() {
             return;
         }
         let (cluster, machine) = (Arc::clone(self), Arc::clone(machine));

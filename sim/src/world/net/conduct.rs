@@ -58,6 +58,13 @@ impl SimNet {
         accepted.for_each(TcpConnection::clock_leapt);
     }
 
+    /// Tells that the newest connection of `caller` has an open request of HTTP/1. A server can end that only by hanging up.
+    pub(crate) fn allow_hang_up(&self, caller: MachineId) {
+        let mut state = self.state();
+        let newest = state.connections.values_mut().rfind(|open| open.machine_of(End::Opener) == caller);
+        newest.into_iter().for_each(|connection| connection.may_time_out = true);
+    }
+
     /// Tells whether the member on `machine` is starting. While it mends itself then, it sends clients away.
     pub fn set_starting(&self, machine: MachineId, is_starting: bool) {
         self.state().starting.insert(machine, is_starting);

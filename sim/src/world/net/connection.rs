@@ -44,7 +44,7 @@ pub struct TcpConnection {
     listener: u64,
     opened: SimTime,
     /// True if the clock of the accepting machine leapt within `HANDSHAKE_LIMIT` after the connection was opened. The
-    /// leap may have made the handshake time out.
+    /// leap may have made the handshake time out. Also true after `allow_hang_up`.
     pub(super) may_time_out: bool,
     /// True if it was opened while the accepting member may have been waiting to join.
     pub(super) met_the_lobby: bool,
