@@ -5,7 +5,7 @@
 # Clients use http://quorate:2379. `make image` builds the image; push it to your registry, and name it below.
 #
 # Change `--initial-cluster-state` to `existing` once the cluster serves. Then a member that has lost its volume can join
-# again (docs/operating.md, "Replace a failed member"): remove it, add it again, and delete its claim and its pod.
+# again (docs/membership.md, "Replace a failed member"): remove it, add it again, and delete its claim and its pod.
 # The chart in packaging/helm needs none of these steps.
 apiVersion: v1
 kind: Service

@@ -1,13 +1,17 @@
-"""The steps of docs/operating.md on clean Debian systems, with quoratectl and quorateutl of the installed package."""
+"""The tasks of the operations guide (docs/operating.md), as printed, on clean Debian systems with the package."""
 
 import argparse
+import random
 import re
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from groups.packaging.installed import CONF, NEW, build, journal, state, until
+from groups.packaging.installed import CONF, NEW, build, journal, main_process, state, until
+from groups.packaging.pages import block, follow
 from harness import install
-from harness.install import ROOT
 from harness.machine import Machine, Network
 from harness.report import Report
 
@@ -22,12 +26,30 @@ ETCD_AUTO_COMPACTION_RETENTION="1h"
 """
 DATA = "/var/lib/quorate/member.etcd"
 INITIAL = ",".join(f"infra{number}=http://10.0.0.{number}:2380" for number in (1, 2, 3))
+# The cluster refuses to change its members until all have been connected for five seconds.
+CONNECTED_SECS = 6
 
 
-def block(page: str, text: str) -> str:
-    """The one block of code in a page of the manual that contains `text`, without prompts."""
-    [found] = [code for code in re.findall(r"^```\w+\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL) if text in code]
-    return re.sub(r"^\$ ", "", found, flags=re.MULTILINE)
+def settings_of(number: int, page: str = "clustering.md", text: str = "ETCD_LISTEN_PEER_URLS") -> str:
+    """The settings that a page shows for the first member, with the name and the address of another one."""
+    lines = block(page, text).splitlines(keepends=True)
+    return "".join(line if "INITIAL_CLUSTER=" in line else line.replace("infra1", f"infra{number}").replace("10.0.0.1", f"10.0.0.{number}") for line in lines)
+
+
+def machines(running: ExitStack, work: Path, name: str, count: int, package: Path, volume: Path | None = None) -> list[Machine]:
+    """Systems at 10.0.0.1 and the following addresses, with the package installed."""
+    network = running.enter_context(Network())
+    hosts = [running.enter_context(Machine(work, f"{name}{number}", volume)) for number in range(1, count + 1)]
+    for number, host in enumerate(hosts, 1):
+        network.connect(host, f"10.0.0.{number}/24")
+        host.run("apt-get", "install", "--yes", *host.copy(package))
+    return hosts
+
+
+def follow_together(report: Report, hosts: list[Machine], page: str, text: str) -> list[str]:
+    """For commands that wait for the other members."""
+    with ThreadPoolExecutor(len(hosts)) as pool:
+        return list(pool.map(lambda host: follow(report, host, page, text), hosts))
 
 
 def serve(hosts: list[Machine]) -> None:
@@ -38,77 +60,87 @@ def serve(hosts: list[Machine]) -> None:
         until("the member serves", lambda host=host: state(host) == "active", host)
 
 
-def changed(host: Machine, *words: str) -> str:
-    """Runs `quoratectl member`. The cluster refuses it until all members have been connected for five seconds."""
-    until(f"member {words[0]}", lambda: "healthy" in host.try_run("quoratectl", "endpoint", "health", "--cluster").stdout, host)
-    said = ""
-
-    def done() -> bool:
-        nonlocal said
-        result = host.try_run("quoratectl", "member", *words)
-        said = result.stdout + result.stderr
-        return result.returncode == 0
-
-    until(f"quoratectl member {' '.join(words)}", done, host)
-    return said
-
-
 def member_id(host: Machine, name: str) -> str:
     return next(line.split(", ")[0] for line in host.run("quoratectl", "member", "list").splitlines() if f", {name}," in line)
 
 
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     [package, _] = build("deb.sh", options, work, NEW)
-    check_cluster(report, package, work)
-    check_certificates(report, package, work)
+    for part in (check_members, check_restore, check_space, check_security, check_migration):
+        part(report, package, work)
 
 
-def check_cluster(report: Report, package: Path, work: Path) -> None:
-    with Network() as network, ExitStack() as running:
-        hosts = [running.enter_context(Machine(work, f"m{number}")) for number in (1, 2, 3, 4)]
-        one, two, three, four = hosts
-        for number, host in enumerate(hosts, 1):
-            network.connect(host, f"10.0.0.{number}/24")
-            host.run("apt-get", "install", "--yes", *host.copy(package))
-            host.write(CONF, SETTINGS.format(number=number, initial=INITIAL))
-        serve(hosts[:3])
-        health = one.try_run("quoratectl", "endpoint", "health", "--cluster")
-        report.check("operating: three members are healthy", (health.stdout + health.stderr).count("is healthy") == 3, health)
+def bootstrap(report: Report, hosts: list[Machine], more: str = "") -> None:
+    for number, host in enumerate(hosts, 1):
+        host.write(CONF, settings_of(number) + more)
+    follow_together(report, hosts, "clustering.md", "systemctl enable")
+    follow(report, hosts[0], "clustering.md", "endpoint health")
 
-        # Grow and shrink.
-        said = changed(one, "add", "infra4", "--peer-urls=http://10.0.0.4:2380")
-        printed = dict(re.findall(r'^(ETCD_\w+)="(.*)"$', said, re.MULTILINE))
-        kept = [line for line in SETTINGS.format(number=4, initial="").splitlines() if line.split("=")[0] not in printed]
-        four.write(CONF, "\n".join([*kept, *(f'{name}="{value}"' for name, value in printed.items())]) + "\n")
-        serve([four])
+
+def add(report: Report, one: Machine, four: Machine) -> dict[str, str]:
+    """Adds and promotes infra4. Returns its id, by the id in the manual."""
+    time.sleep(CONNECTED_SECS)
+    printed = re.findall(r"^ETCD_.*\n", follow(report, one, "membership.md", "add infra4"), re.MULTILINE)
+    kept = [line for line in settings_of(4).splitlines(keepends=True) if "_INITIAL_" not in line and "_NAME" not in line]
+    four.write(CONF, "".join(printed + kept))
+    four.run("systemctl", "enable", "--now", "quorate")
+    own = {"293b22de11ad1e02": member_id(one, "infra4")}
+    until("doctor proposes the promotion", lambda: "safe to promote" in " ".join(one.try_run("quoratectl", "doctor").stdout.split()), four)
+    follow(report, one, "membership.md", "member promote", own)
+    return own
+
+
+def kill(host: Machine) -> None:
+    host.run("systemctl", "kill", "--signal", "KILL", "quorate")
+    host.run("systemctl", "stop", "quorate")
+
+
+def check_members(report: Report, package: Path, work: Path) -> None:
+    with ExitStack() as running:
+        one, two, three, four = machines(running, work, "members", 4, package)
+        bootstrap(report, [one, two, three])
+        for text in ("quoratectl doctor", "/readyz", "/metrics"):
+            follow(report, one, "monitoring.md", text)
+        follow(report, one, "membership.md", "member list")
+        follow(report, one, "membership.md", "move-leader")
+
+        own = add(report, one, four)
         four.run("quoratectl", "put", "a", "1")
-        report.check("operating: a member is added with the printed lines", len(printed) == 4, said)
-        changed(one, "remove", member_id(one, "infra4"))
+        time.sleep(CONNECTED_SECS)
+        follow(report, one, "membership.md", "remove 293b22de11ad1e02", own)
         until("the removed member ends", lambda: state(four) == "inactive", four)
 
-        # Replace a lost member.
-        two.run("systemctl", "kill", "--signal", "KILL", "quorate")
-        two.run("systemctl", "stop", "quorate")
+        kill(two)
         two.run("rm", "-r", DATA)
         refused = two.try_run("systemctl", "start", "quorate")
         log = journal(two)
         report.check("operating: a member without its data is refused", refused.returncode != 0 and "has already been bootstrapped" in log, log)
-        two.run("systemctl", "stop", "quorate")
-        changed(one, "remove", member_id(one, "infra2"))
-        changed(one, "add", "infra2", "--peer-urls=http://10.0.0.2:2380")
-        two.write(CONF, SETTINGS.format(number=2, initial=INITIAL) + "ETCD_INITIAL_CLUSTER_STATE=existing\n")
-        serve([two])
+        follow(report, one, "membership.md", "add infra2")
+        follow(report, two, "membership.md", "rm -rf")
         report.check("operating: a lost member is replaced", two.run("quoratectl", "get", "a", "--print-value-only") == "1\n")
 
-        # Back up and restore.
-        one.run("quoratectl", "--endpoints", "http://127.0.0.1:2379", "snapshot", "save", "/root/monday.db")
-        table = one.run("quorateutl", "snapshot", "status", "/root/monday.db", "--write-out=table")
-        report.check("operating: a snapshot is saved", "TOTAL KEYS" in table.upper(), table)
+        for host in (two, three):
+            kill(host)
+        until("the leader is gone", lambda: "none leads" in one.try_run("quoratectl", "doctor").stdout, one)
+        follow(report, one, "troubleshooting.md", "put a 1")
+        for text in ("quoratectl doctor", "echo ETCD_FORCE_NEW_CLUSTER", "sed -i"):
+            follow(report, one, "recovery.md", text)
+        four.run("rm", "-r", DATA)
+        add(report, one, four)
+        report.check("operating: the survivor's cluster grows again", four.run("quoratectl", "get", "a", "--print-value-only") == "1\n")
+
+
+def check_restore(report: Report, package: Path, work: Path) -> None:
+    with ExitStack() as running:
+        one, two, three = hosts = machines(running, work, "restored", 3, package)
+        bootstrap(report, hosts)
+        one.run("quoratectl", "put", "a", "1")
+        follow(report, one, "backup.md", "save /backup/monday.db\n", {"/backup/": "/root/"})
         one.run("quoratectl", "put", "a", "2")
-        for host in hosts[:3]:
+        for host in hosts:
             host.run("systemctl", "stop", "quorate")
         one.run("mkdir", "--parents", "/var/lib/quorate/old/earlier")
-        for number, host in enumerate(hosts[:3], 1):
+        for number, host in enumerate(hosts, 1):
             if host is not one:
                 host.copy(one.root / "root/monday.db")
             if number < 3:
@@ -122,19 +154,20 @@ def check_cluster(report: Report, package: Path, work: Path) -> None:
         report.check("operating: a member with old data does not undo a restore", restored == {"1\n"} and state(three) != "active", restored)
         restore(three, 3)
         serve([three])
-        restored = {host.run("quoratectl", "get", "a", "--print-value-only") for host in hosts[:3]}
+        restored = {host.run("quoratectl", "get", "a", "--print-value-only") for host in hosts}
         report.check("operating: three members continue from the snapshot", restored == {"1\n"}, restored)
 
-        # The space is used up.
-        one.run("quoratectl", "put", "a", "2")
-        one.get("http://127.0.0.1:2379/v3/maintenance/alarm", '{"action": "ACTIVATE", "alarm": "NOSPACE"}')
-        refused = one.try_run("quoratectl", "put", "a", "3")
-        alarms = one.run("quoratectl", "alarm", "list")
-        report.check("operating: without space, writes are refused", "NOSPACE" in alarms and refused.returncode != 0, alarms)
-        revision = re.search(r'"revision":(\d+)', one.run("quoratectl", "endpoint", "status", "--write-out=json"))
-        one.run("quoratectl", "compaction", revision[1] if revision else "")
-        one.run("quoratectl", "defrag", "--cluster")
-        one.run("quoratectl", "alarm", "disarm")
+
+def check_space(report: Report, package: Path, work: Path) -> None:
+    with ExitStack() as running:
+        one, *_ = hosts = machines(running, work, "full", 3, package)
+        bootstrap(report, hosts, "ETCD_QUOTA_BACKEND_BYTES=2000000\n")
+        values = (random.Random(number).randbytes(50_000).hex() for number in range(40))
+        puts = (one.try_run("quoratectl", "put", f"/registry/events/{number % 4}", given=value) for number, value in enumerate(values))
+        refused = next((put.stderr for put in puts if put.returncode != 0), "")
+        report.check("operating: without space, writes are refused", "database space exceeded" in refused, refused)
+        for text in ("alarm list", "quoratectl du", "compaction 4", "defrag --cluster", "reclaim --yes"):
+            follow(report, one, "maintenance.md", text)
         report.check("operating: after the alarm, writes succeed", one.run("quoratectl", "put", "a", "3") == "OK\n")
 
 
@@ -148,19 +181,46 @@ def restore(host: Machine, number: int, source: str = "--mark-compacted", more: 
     return host.run("sh", "-ec", commands.replace("--name infra1", f"--name infra{number}").replace("-urls http://10.0.0.1", f"-urls http://10.0.0.{number}"))
 
 
-def check_certificates(report: Report, package: Path, work: Path) -> None:
-    """The certificates of docs/security.md, with the service of the package."""
-    made = work / "made-by-the-guide"
-    made.mkdir()
-    install.run(["sh", "-ec", block("security.md", "openssl req -x509")], "making certificates", cwd=made)
-    with Network() as network, Machine(work, "secure") as host:
-        network.connect(host, "10.0.0.1/24")
-        host.run("apt-get", "install", "--yes", *host.copy(package))
-        host.copy(*made.iterdir())
-        host.run("sh", "-ec", "cd /root\n" + block("security.md", "-g quorate m1.key"))
-        settings = SETTINGS.format(number=1, initial="infra1=http://10.0.0.1:2380").replace("http:", "https:")
-        host.write(CONF, settings + block("security.md", "ETCD_PEER_KEY_FILE"))
-        host.try_run("systemctl", "start", "quorate")
-        files = ["--cacert=/root/ca.crt", "--cert=/root/client.crt", "--key=/root/client.key"]
-        done = host.try_run("quoratectl", "--endpoints=https://10.0.0.1:2379", *files, "put", "a", "1")
-        report.check("operating: the service reads its key", done.stdout == "OK\n", done.stderr + journal(host))
+def check_security(report: Report, package: Path, work: Path) -> None:
+    with ExitStack() as running:
+        one, two, three = hosts = machines(running, work, "secure", 3, package)
+        follow(report, one, "security.md", "openssl req -x509")
+        for number, host in enumerate(hosts, 1):
+            if host is not one:
+                host.copy(*(one.root / "root" / name for name in ("ca.crt", f"infra{number}.crt", f"infra{number}.key")))
+            follow(report, host, "security.md", "-g quorate infra1.key", {"infra1": f"infra{number}"})
+            host.write(CONF, settings_of(number).replace("http:", "https:") + settings_of(number, "security.md", "ETCD_PEER_KEY_FILE"))
+        serve([one, two, three])
+        follow(report, one, "security.md", "curl --cacert")
+
+        process, expiry = main_process(one), follow(report, one, "security.md", "openssl s_client")
+        follow(report, one, "security.md", "-subj /CN=infra1")
+        follow(report, one, "security.md", "-g quorate infra1.key")
+        renewed = follow(report, one, "security.md", "openssl s_client")
+        report.check("operating: the same process serves the new certificate", renewed != expiry and main_process(one) == process, renewed)
+
+        with_certificate = {"quoratectl ": block("security.md", "export ETCDCTL_ENDPOINTS") + "quoratectl "}
+        for text in ("user add root", "role add shop", "auth enable"):
+            follow(report, one, "security.md", text, with_certificate, given="secret\nsecret\n")
+
+
+def check_migration(report: Report, package: Path, work: Path) -> None:
+    """Debian's etcd is too old to migrate member by member, so its service runs etcd 3.7."""
+    with ExitStack() as running:
+        one, *_ = hosts = machines(running, work, "etcd", 3, package)
+        for number, host in enumerate(hosts, 1):
+            host.run("apt-get", "install", "--yes", "etcd-server")
+            host.run("systemctl", "stop", "etcd")
+            host.run("rm", "-r", "/var/lib/etcd/default")
+            shutil.copy(install.etcd37(), host.root / "usr/bin/etcd")
+            host.write("/etc/default/etcd", settings_of(number))
+            host.run("systemctl", "start", "--no-block", "etcd")
+        for host in hosts:
+            until("etcd serves", lambda host=host: state(host, "etcd") == "active", host, "etcd")
+        one.run("quoratectl", "put", "a", "1")
+        until("etcd has its cluster version", lambda: '"etcdcluster":"3.7' in one.get("http://127.0.0.1:2379/version"), one, "etcd")
+        follow(report, one, "migration.md", "quoratectl doctor")
+        for host in hosts:
+            follow(report, host, "migration.md", "quorate-take-over")
+        values = {host.run("quoratectl", "get", "a", "--print-value-only") for host in hosts}
+        report.check("operating: three members of Quorate have etcd's data", values == {"1\n"} and {state(host) for host in hosts} == {"active"}, values)

@@ -214,7 +214,7 @@ def check_cluster(report: Report, image: Image, work: Path, full: bool) -> None:
         check_metrics(report, members)
         if not full:
             return
-        # A member has lost its volume. It joins again as docs/operating.md says.
+        # A member has lost its volume. It joins again as docs/membership.md says.
         [lost] = [line.split(", ")[0] for line in members[0].etcdctl("member", "list").splitlines() if names[-1] in line]
         members[-1].kill()
         # The others may have to elect a leader first.

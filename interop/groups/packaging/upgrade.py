@@ -1,5 +1,5 @@
 """Three machines run the Debian package of the previous release, as that release's own scripts make it. They are upgraded
-one after the other under load, as docs/operating.md says, and must keep everything that they have stored or archived.
+one after the other under load, as docs/upgrade.md says, and must keep everything that they have stored or archived.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""The archive, `history` and `undelete` on real processes (docs/recovery.md)."""
+"""The archive, `history` and `undelete` on real processes (docs/backup.md, recovery.md and undelete.md)."""
 
 import argparse
 from pathlib import Path

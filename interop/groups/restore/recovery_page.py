@@ -1,17 +1,18 @@
-"""Encrypted snapshots, and the restores of docs/recovery.md, as printed, on clean Debian systems with the package."""
+"""Encrypted snapshots, and the backups and restores of the manual, as printed, on clean Debian systems with the package."""
 
 import argparse
 import re
 import shutil
-from concurrent.futures import ThreadPoolExecutor
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from groups.packaging.installed import CONF, NEW, build, journal, until
-from groups.packaging.operating import DATA, INITIAL, SETTINGS, block, restore, serve
+from groups.packaging.installed import NEW, build, journal, until
+from groups.packaging.operating import DATA, bootstrap, follow_together, machines, restore
+from groups.packaging.pages import block, follow
 from groups.restore.recovery_tools import Tools, put
 from harness import install
-from harness.machine import Machine, Network
+from harness.machine import Machine
 from harness.report import Report
 
 
@@ -52,30 +53,67 @@ def check_encrypted_snapshot(report: Report, tools: Tools) -> None:
             report.check(f"{name} refuses it without the key, and if it is cut", is_refused, refusals)
 
 
-def start(hosts: list[Machine]) -> list[str]:
+def start(report: Report, hosts: list[Machine]) -> list[str]:
     """The last step, on all machines at once. Returns the keys that each shows."""
-    with ThreadPoolExecutor(len(hosts)) as pool:
-        return list(pool.map(lambda host: " ".join(host.run("sh", "-ec", block("recovery.md", "systemctl start quorate")).split()), hosts))
+    return [" ".join(said.split()) for said in follow_together(report, hosts, "recovery.md", "systemctl start quorate")]
+
+
+def restore_others(hosts: list[Machine], said: str) -> None:
+    """Runs the command that the restore on the first machine has printed."""
+    [printed] = re.findall(r"^  quorateutl snapshot restore(?:.*\\\n)*.*", said, re.MULTILINE)
+    for number, host in enumerate(hosts[1:], 2):
+        own = printed.replace("NAME", f"infra{number}").replace("URL", f"http://10.0.0.{number}:2380").replace("DIR", DATA)
+        host.run("sh", "-ec", block("recovery.md", "systemctl stop quorate") + own)
+
+
+def archived(host: Machine, key: str, change: str) -> None:
+    until(f"the archive has {key}", lambda: change in host.try_run("quoratectl", "history", key, "--from", "/mnt/archive").stdout, host)
+
+
+def check_point_in_time(report: Report, package: Path, work: Path) -> None:
+    (work / "shared").mkdir()
+    with ExitStack() as running:
+        one, *_ = hosts = machines(running, work, "timed", 3, package, work / "shared")
+        bootstrap(report, hosts)
+        for host in hosts:
+            follow(report, host, "backup.md", "ETCD_ARCHIVE=\"/mnt/archive\"")
+        until("the archive has begun", lambda: "Series" in one.try_run("quorateutl", "archive", "list", "--archive", "/mnt/archive").stdout, one)
+        one.run("quoratectl", "put", "/app/colour", "blue")
+        one.run("quoratectl", "put", "/app/size", "12")
+        archived(one, "/app/size", "create")
+        before = time.time() + 2
+        time.sleep(6)
+        one.run("quoratectl", "del", "--prefix", "/app/")
+        archived(one, "/app/size", "delete")
+        follow(report, one, "backup.md", "archive list")
+        follow(report, one, "undelete.md", "quoratectl history")
+        follow(report, one, "undelete.md", "--yes")
+        one.run("quoratectl", "put", "later", "1")
+        archived(one, "later", "create")
+
+        for host in hosts:
+            host.run("sh", "-ec", block("recovery.md", "systemctl stop quorate"))
+        restore_others(hosts, follow(report, one, "recovery.md", "--to-time", {"10m ago": f"{int(time.time() - before)}s ago"}))
+        shown = start(report, hosts)
+        report.check("page: three members continue from a point in time", shown == ["/app/colour /app/size"] * 3, shown)
 
 
 def check_page(report: Report, options: argparse.Namespace, work: Path) -> None:
     [package, _], (key, public) = build("deb.sh", options, work, NEW), make_key(work, "backup")
-    with Network() as network, ExitStack() as running:
-        hosts = [running.enter_context(Machine(work, f"machine{number}")) for number in (1, 2, 3)]
-        for number, host in enumerate(hosts, 1):
-            network.connect(host, f"10.0.0.{number}/24")
-            host.run("apt-get", "install", "--yes", *host.copy(package))
-            host.write(CONF, SETTINGS.format(number=number, initial=INITIAL) + 'ETCD_ARCHIVE="/mnt/archive"\n')
+    check_point_in_time(report, package, work)
+    with ExitStack() as running:
+        one, *_ = hosts = machines(running, work, "machine", 3, package)
+        for host in hosts:
             host.write("/etc/quorate/backup.pub", public.read_text())
             host.run("install", "-d", "-o", "quorate", "/mnt/archive", "/backup")
             host.copy(key)
-        one = hosts[0]
-        serve(hosts)
+        bootstrap(report, hosts, 'ETCD_ARCHIVE="/mnt/archive"\n')
         one.run("quoratectl", "put", "saved", "1")
-        table = one.run("sh", "-ec", block("recovery.md", "--recipients /etc/quorate/backup.pub"))
-        report.check("page: snapshots are saved", "TOTAL KEYS" in table.upper(), table)
+        follow(report, one, "backup.md", "save /backup/monday.db\n")
+        table = follow(report, one, "backup.md", "--recipients /etc/quorate/backup.pub")
+        report.check("page: an encrypted snapshot is saved", "TOTAL KEYS" in table.upper(), table)
         one.run("quoratectl", "put", "archived", "1")
-        until("the archive has the key", lambda: "create" in one.try_run("quoratectl", "history", "archived", "--from", "/mnt/archive").stdout, one)
+        archived(one, "archived", "create")
 
         # The machines have no shared volume, so each gets a copy of the first one's archive.
         for host in hosts:
@@ -87,17 +125,13 @@ def check_page(report: Report, options: argparse.Namespace, work: Path) -> None:
         one.run("sh", "-ec", block("recovery.md", "systemctl stop quorate"))
         refused = one.try_run("timeout", "20", "systemctl", "start", "quorate")
         report.check("page: without step 2, no empty cluster starts", refused.returncode != 0 and "/var/lib/quorate/old has one" in journal(one), journal(one))
-        said = restore(one, 1, "snapshot restore --archive")
-        [printed] = re.findall(r"^  quorateutl snapshot restore(?:.*\\\n)*.*", said, re.MULTILINE)
-        for number, host in enumerate(hosts[1:], 2):
-            own = printed.replace("NAME", f"infra{number}").replace("URL", f"http://10.0.0.{number}:2380").replace("DIR", DATA)
-            host.run("sh", "-ec", block("recovery.md", "systemctl stop quorate") + own)
-        shown = start(hosts)
+        restore_others(hosts, follow(report, one, "recovery.md", "snapshot restore --archive"))
+        shown = start(report, hosts)
         report.check("page: three members continue from the archive", shown == ["archived saved"] * 3, shown)
 
         for number, host in enumerate(hosts, 1):
             # The second machine gets the encrypted file, which has the same state.
             shutil.copy(one.root / "backup" / ("monday.db.age" if number == 2 else "monday.db"), host.root / "root/monday.db")
             restore(host, number, more=" --identity /root/backup.key" * (number == 2))
-        shown = start(hosts)
+        shown = start(report, hosts)
         report.check("page: three members continue from a snapshot", shown == ["saved"] * 3, shown)

@@ -62,7 +62,7 @@ auth:
   # Your own Secret instead, with a key for each of these users.
   passwordSecret: ""
 
-# Keeps all changes outside the members' volumes (docs/recovery.md). Give either `url` or `claim`.
+# Keeps all changes outside the members' volumes (docs/backup.md). Give either `url` or `claim`.
 archive:
   # Such as s3://backups/etcd?region=eu-west-1
   url: ""

@@ -1,5 +1,5 @@
 // Package moves tests the ways from etcd to quorate and back, with each release of etcd. The table in
-// docs/operating.md is the list of expected results.
+// docs/migration.md is the list of expected results.
 package moves
 
 import (
@@ -11,7 +11,7 @@ import (
 	"quorate/interop/harness/cluster"
 )
 
-const manual = "../../../../docs/operating.md"
+const manual = "../../../../docs/migration.md"
 
 type release struct {
 	// name is part of the tests' names, and `version` the head of a column in the manual.

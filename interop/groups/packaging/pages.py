@@ -1,0 +1,61 @@
+"""Runs the examples of the manual as they are printed, and compares their output with what the page shows."""
+
+import os
+import re
+import subprocess
+import textwrap
+from collections.abc import Mapping
+
+from harness.install import ROOT
+from harness.machine import COMMAND_SECS_MAX, Machine
+from harness.report import Report
+
+
+def steps(page: str, text: str) -> list[tuple[str, str]]:
+    """The one block of code in a page whose commands contain `text`: each command, with the output that the page shows."""
+    blocks = []
+    for language, indented in re.findall(r"^ *```(\w+)\n(.*?)^ *```", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL):
+        code = textwrap.dedent(indented)
+        blocks.append(re.findall(r"^\$ ((?:.*\\\n)*.*\n)((?:(?!\$ ).*\n)*)", code, re.MULTILINE) if language == "console" else [(code, "")])
+    [found] = [each for each in blocks if any(text in command for command, _ in each)]
+    return found
+
+
+def block(page: str, text: str) -> str:
+    """The commands of that block, or its whole text if it is a file."""
+    return "".join(command for command, _ in steps(page, text))
+
+
+def shows(output: str, line: str) -> bool:
+    """In `line`, `…` stands for any text, and a number or an id for any other one. The output may wrap it elsewhere."""
+    wild = re.sub(r"\b[0-9a-f]{8,16}\b|\d+(\.\d+)?", "\0", " ".join(line.split()))
+    pieces = {"…": ".*", "\0": "[0-9a-f.]+", " ": r"\s+"}
+    return re.search("".join(pieces.get(letter, re.escape(letter)) for letter in wild), output) is not None
+
+
+def run(host: Machine, command: str, given: str) -> subprocess.CompletedProcess[str]:
+    if not re.search(r"^(curl|openssl) ", command, re.MULTILINE):
+        return host.try_run("bash", "-ec", "cd /root\n" + command, given=given)
+    # A clean system lacks these two programs.
+    return subprocess.run(
+        [*host.network_only(), "bash", "-ec", command], cwd=host.root / "root", env={"PATH": os.environ["PATH"]},
+        input=given, capture_output=True, text=True, timeout=COMMAND_SECS_MAX,
+    )
+
+
+def follow(report: Report, host: Machine, page: str, text: str, own: Mapping[str, str] | None = None, given: str = "") -> str:
+    """Runs a block in /root, and returns its output. `own` has what a reader must replace, and `given` is what the reader types."""
+    said = ""
+    for printed, shown in steps(page, text):
+        command = printed
+        for example, value in (own or {}).items():
+            command = command.replace(example, value)
+        done = run(host, command, given)
+        output = done.stdout + done.stderr
+        # The status of doctor is its verdict.
+        has_status = "quoratectl doctor" in command or (done.returncode != 0) == ("Error: " in shown)
+        missing = [line for line in shown.splitlines() if not shows(output, line)]
+        title = f"{page} on {host.name}: {textwrap.shorten(printed, 90)}"
+        report.check(title, has_status and not missing, f"exit {done.returncode}; not shown: {missing}\n{output}")
+        said += output
+    return said
