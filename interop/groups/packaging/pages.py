@@ -49,7 +49,7 @@ def follow(report: Report, host: Machine, page: str, text: str, own: Mapping[str
     for printed, shown in steps(page, text):
         command = printed
         for example, value in (own or {}).items():
-            command = command.replace(example, value)
+            command, shown = command.replace(example, value), shown.replace(example, value)
         done = run(host, command, given)
         output = done.stdout + done.stderr
         # The status of doctor is its verdict.
