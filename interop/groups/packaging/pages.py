@@ -46,8 +46,8 @@ def run(host: Machine, command: str, given: str) -> subprocess.CompletedProcess[
 def follow(report: Report, host: Machine, page: str, text: str, own: Mapping[str, str] | None = None, given: str = "") -> str:
     """Runs a block in /root, and returns its output. `own` has what a reader must replace, and `given` is what the reader types."""
     said = ""
-    for printed, shown in steps(page, text):
-        command = printed
+    for printed, result in steps(page, text):
+        command, shown = printed, result
         for example, value in (own or {}).items():
             command, shown = command.replace(example, value), shown.replace(example, value)
         done = run(host, command, given)
