@@ -1,7 +1,8 @@
 //! Keeps the table of routes in docs/security.md true: calls each route without a login, as a user without rights, and
-//! as root.
+//! as root. The table must have every gRPC method, and every route that the peer port serves.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
@@ -135,6 +136,61 @@ async fn prepare(served: &ServedMember) -> [Option<String>; 3] {
     }
     let token = async |name: &str| Some(served.member.log_in(name.to_owned(), name.to_owned()).await.unwrap());
     [None, token("alice").await, token("root").await]
+}
+
+/// Every string in the sources of `crates` that begins like the path of a URL.
+#[expect(clippy::disallowed_methods, reason = "reads the project's sources")]
+fn paths_in_sources(crates: &[&str]) -> BTreeSet<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut left: Vec<PathBuf> = crates.iter().map(|name| root.join(name).join("src")).collect();
+    let mut paths = BTreeSet::new();
+    while let Some(file) = left.pop() {
+        if file.is_dir() {
+            left.extend(std::fs::read_dir(file).unwrap().map(|entry| entry.unwrap().path()));
+        } else if file.extension().is_some_and(|extension| extension == "rs") {
+            let source = std::fs::read_to_string(file).unwrap();
+            let is_end = |letter: char| !letter.is_ascii_alphanumeric() && !"/-_.".contains(letter);
+            paths.extend(source.split("\"/").skip(1).map(|rest| format!("/{}", rest.split(is_end).next().unwrap())));
+        }
+    }
+    paths
+}
+
+/// The routes that the peer port serves, named as in the table. The port has no list of its routes, so each path that
+/// occurs in its crates is tried with each verb.
+async fn peer_routes(served: &ServedMember) -> BTreeSet<String> {
+    let mut port = PeerPort::new(served.service.clone(), served.member.clone());
+    let mut routes = BTreeSet::new();
+    for path in paths_in_sources(&["api", "member", "raft"]) {
+        let path = if path.ends_with('/') { path + "ID" } else { path };
+        for verb in ["GET", "POST", "PUT", "DELETE"] {
+            let request = Request::builder().method(verb).uri(&path).body(Full::<Bytes>::default()).unwrap();
+            let Ok(response) = served.within(&path, port.call(request)).await;
+            let status = response.status();
+            // A route may answer 404 too, for example about an unknown lease.
+            let is_unknown = status == 404 && {
+                let Ok(text) = response.into_body().collect().await;
+                text.to_bytes().starts_with(b"404 page not found")
+            };
+            if !is_unknown && !status.is_redirection() && status != 405 {
+                // The table has one entry for `/raft` and all paths below it.
+                routes.insert(if path.starts_with("/raft/") { "POST /raft".into() } else { format!("{verb} {path}") });
+            }
+        }
+    }
+    routes
+}
+
+#[test]
+fn the_manual_lists_exactly_the_routes_of_the_peer_port() {
+    with_member(cheap, 1, async |served| {
+        let listed = table().into_iter().filter(|route| route.port == "peers").map(|route| route.name.to_owned());
+        let (listed, found) = (listed.collect::<BTreeSet<_>>(), peer_routes(served).await);
+        let (missing, extra): (Vec<_>, Vec<_>) =
+            (found.difference(&listed).collect(), listed.difference(&found).collect());
+        assert!(missing.is_empty(), "docs/security.md lacks these routes of the peer port: {missing:?}");
+        assert!(extra.is_empty(), "docs/security.md lists routes that the peer port does not serve: {extra:?}");
+    });
 }
 
 struct NoProfiles;
