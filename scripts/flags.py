@@ -12,22 +12,23 @@ from pathlib import Path
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "flags.md"
 HEAD = """\
-# Flags
+# Configuration flags
 
-`scripts/flags.py` writes this page from `quorate --help`. Do not edit it.
+`scripts/flags.py` generates this page from `quorate --help`. Do not edit it.
 
-There are three ways to set a flag, here `--listen-client-urls`:
+You can set each flag in three ways, as in etcd. The table shows them for `--listen-client-urls`:
 
 | where | how |
 |---|---|
 | command line | `--listen-client-urls http://10.0.0.1:2379`, or with one dash |
-| variable, also in `/etc/quorate/quorate.conf` | `ETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:2379` |
-| configuration file (`--config-file`) | `listen-client-urls: http://10.0.0.1:2379`. All other flags and variables are then ignored |
+| environment variable, which the service reads from `/etc/quorate/quorate.conf` | `ETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:2379` |
+| configuration file (`--config-file`) | `listen-client-urls: http://10.0.0.1:2379`. With a configuration file, all other flags and environment variables are ignored |
 
-In the file, etcd's durations are numbers of nanoseconds, as in etcd. `scrub-interval` and the durations of the archive take a unit:
-`archive-retention: 72h`. For these keys, a number of nanoseconds below one second is refused, except 0 (`archive-interval`: below 10 ms).
+In the configuration file, the durations that etcd also has are numbers of nanoseconds, as in etcd. `scrub-interval` and the durations of the
+archive take a unit, such as `archive-retention: 72h`. For these keys, the member refuses a plain number that would mean less than one second
+(less than 10 ms for `archive-interval`), unless the number is 0.
 
-If a flag and its variable have different values, the member refuses to start, as etcd does.
+If a flag and its environment variable have different values, the member refuses to start, as etcd does.
 [compat.md](compat.md#flags-and-configuration) lists the flags that differ from etcd.
 """
 GROUP = re.compile(r"(\S.*):")

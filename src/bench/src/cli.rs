@@ -65,7 +65,7 @@ const WORKLOADS: [(&str, &str); 9] = [
     ("get", "Get random keys, linearizable"),
     ("serializable-get", "Get random keys, serializable"),
     ("scan", "Get the first --limit keys under the prefix, with their total count"),
-    ("cas", "Update random keys: get, then put in a transaction if the mod revision is still the same"),
+    ("cas", "Compare-and-swap random keys: get, then put in a transaction if the mod revision is unchanged"),
     ("txn", "Put random keys in transactions without comparisons"),
     ("connect", "Open a connection, get a random key with it, and close it"),
     ("v2-put", "Put random keys with the v2 API, over a connection for each client"),
@@ -75,14 +75,14 @@ const WORKLOADS: [(&str, &str); 9] = [
 /// Describes all subcommands and options to clap.
 pub fn command() -> Command {
     let mut command = Command::new("quorate-bench")
-        .about("Measures etcd v3 servers: throughput, latency, CPU time and memory")
+        .about("Benchmarks Quorate and etcd: throughput, latency, CPU time and memory")
         .version(env!("CARGO_PKG_VERSION"))
         .subcommand_required(true)
         .arg_required_else_help(true);
     for (name, about) in WORKLOADS {
         let mut workload = Command::new(name).about(about).args(load_args()).args(run_args());
         if name == "scan" {
-            workload = workload.arg(number("limit", "KEYS", "100", "Keys in one answer"));
+            workload = workload.arg(number("limit", "KEYS", "100", "Maximum number of keys in one response"));
         }
         command = command.subcommand(workload);
     }
@@ -111,21 +111,28 @@ pub fn command() -> Command {
 
 fn server_command() -> Command {
     Command::new("server")
-        .about("Run a reference server: serving code without a store")
+        .about("Run a baseline server, which has Quorate's network code but no store")
         .arg(
             Arg::new("kind")
                 .required(true)
                 .value_parser(["echo", "floor"])
-                .help("echo answers at once; floor first appends to a log, with one fdatasync per batch"),
+                .help("echo responds at once; floor first appends the request to a file, with one fdatasync per batch"),
         )
         .arg(text("listen", "ADDRESS", "127.0.0.1:2379", "Address to listen on; port 0 takes a free port"))
-        .arg(text("data-dir", "DIR", "quorate-bench.floor", "Directory of floor's log; created if missing"))
+        .arg(text(
+            "data-dir",
+            "DIR",
+            "quorate-bench.floor",
+            "Directory for the file that floor appends to; created if missing",
+        ))
         .arg(number("reactors", "N", "0", "Number of event loops; 0 for one per core"))
 }
 
 fn compare_command() -> Command {
     Command::new("compare")
-        .about("Measure quorate, the reference servers and etcd in alternating rounds, and check the goals")
+        .about(
+            "Benchmark Quorate, etcd and the baseline servers in alternating rounds, and check the performance goals",
+        )
         .args(server_args("quorate,echo,floor,etcd"))
         .mut_arg("rounds", |rounds| rounds.default_value("5").value_parser(value_parser!(u64)))
         .args(measure_args("5s", "100000", "256"))
@@ -144,10 +151,10 @@ fn compare_command() -> Command {
 
 fn catch_up_command() -> Command {
     Command::new("catch-up")
-        .about("Measure the leader of three members while a follower catches up")
+        .about("Benchmark the leader of a three-member cluster while a follower catches up")
         .args(server_args("quorate"))
         .args(measure_args("20s", "1000000", "1024"))
-        .arg(number("behind", "ENTRIES", "1000000", "Number of log entries that the follower misses"))
+        .arg(number("behind", "ENTRIES", "1000000", "Number of Raft log entries by which the follower lags"))
         .arg(
             Arg::new("follower-dir")
                 .long("follower-dir")
@@ -159,13 +166,17 @@ fn catch_up_command() -> Command {
 
 fn costs_command() -> Command {
     Command::new("costs")
-        .about("Measure the disk space and CPU time that Kubernetes-sized data costs in quorate and etcd")
+        .about("Benchmark the disk usage, CPU time and latency of Quorate and etcd under Kubernetes workloads")
         .args(server_args("quorate,etcd"))
         .mut_arg("servers", |servers| servers.value_parser(["quorate", "etcd"]))
         // So the OPTIONS of `make bench` can replace its defaults.
         .args_override_self(true)
         .arg(path("kube-apiserver", "Path of kube-apiserver; without it the row `pods` is left out"))
-        .arg(names("rows", costs::row_names(), "Rows, or groups of rows, to measure [default: all but `compaction`]"))
+        .arg(names(
+            "rows",
+            costs::row_names(),
+            "Benchmarks (rows of the report), or groups of benchmarks, to run [default: all but `compaction`]",
+        ))
         .arg(
             text("nodes", "COUNTS", costs::STEPS, "Numbers of nodes for the rows `nodes` and `nodes-tls`")
                 .value_delimiter(',')
@@ -176,18 +187,18 @@ fn costs_command() -> Command {
 
 fn growth_command() -> Command {
     Command::new("growth")
-        .about("Measure quorate at a hundredth, a tenth and all of a large size")
+        .about("Benchmark how Quorate scales, at 1 %, 10 % and 100 % of a large data set")
         .args(driver_args())
-        .arg(names("parts", growth::PARTS, "What grows [default: each in turn]"))
+        .arg(names("parts", growth::PARTS, "Dimensions to scale [default: each in turn]"))
         .arg(text("gigabytes", "GB", "15", "Size of all pods at the last step"))
         .arg(number("key-count", "N", "10000000", "Number of small keys at the last step"))
         .arg(number("watchers", "N", "10000", "Number of watchers at the last step"))
-        .arg(text("duration", "TIME", "5s", "Length of each measurement of gets or events"))
+        .arg(text("duration", "TIME", "5s", "Duration of each measurement of gets or events"))
 }
 
 fn instructions_command() -> Command {
     Command::new("instructions")
-        .about("Count quorate's instructions for the main calls, with valgrind")
+        .about("Count the CPU instructions of Quorate's main requests, with valgrind")
         .args(setup_args())
         .arg(number("calls", "N", "50", "Number of calls in one count").value_parser(value_parser!(u64).range(1..)))
         .arg(path("expected", "File with the expected counts; fail if a count is too far from it"))
@@ -212,7 +223,7 @@ fn setup_args() -> Vec<Arg> {
 fn driver_args() -> Vec<Arg> {
     let mut args = setup_args();
     args.extend([
-        path("before", "Path of a second quorate to compare with"),
+        path("before", "Path of a baseline quorate binary, such as the previous release"),
         number("rounds", "N", "1", "Number of rounds; each figure is their median")
             .value_parser(value_parser!(u64).range(1..)),
         flag("json", "Print JSON instead of a table"),
@@ -234,12 +245,12 @@ fn server_args(servers: &'static str) -> Vec<Arg> {
 /// Options that set the load and the length of each measurement, with the given defaults.
 fn measure_args(duration: &'static str, key_count: &'static str, value_bytes: &'static str) -> Vec<Arg> {
     vec![
-        text("duration", "TIME", duration, "Length of each measurement"),
-        text("warmup", "TIME", "1s", "Length of the load before each measurement"),
+        text("duration", "TIME", duration, "Duration of each measurement"),
+        text("warmup", "TIME", "1s", "Duration of the warm-up before each measurement"),
         number("clients", "N", "100", "Number of clients"),
         number("connections", "N", "10", "Number of connections that the clients share"),
         number("key-count", "N", key_count, "Number of keys"),
-        number("value-bytes", "BYTES", value_bytes, "Length of values"),
+        number("value-bytes", "BYTES", value_bytes, "Size of each value"),
         values_arg(),
     ]
 }
@@ -256,14 +267,14 @@ fn load_args() -> Vec<Arg> {
         file("cert", "Client certificate"),
         file("key", "Private key of the client certificate"),
         flag("insecure-skip-tls-verify", "Use TLS, but accept every certificate"),
-        file("user", "User in whose name all calls are made, as name:password").value_name("NAME[:PASSWORD]"),
+        file("user", "User for authentication, as name:password").value_name("NAME[:PASSWORD]"),
         file("password", "The user's password, if --user has only the name").value_name("PASSWORD"),
         number("clients", "N", "100", "Number of clients, each with one operation in flight"),
         number("connections", "N", "10", "Number of connections that the clients share"),
         number("threads", "N", "1", "Number of threads of the load generator"),
         number("key-count", "N", "100000", "Number of keys"),
         text("key-prefix", "TEXT", "bench/", "Prefix of all keys"),
-        number("value-bytes", "BYTES", "256", "Length of values"),
+        number("value-bytes", "BYTES", "256", "Size of each value"),
         values_arg(),
         number("seed", "N", "1", "Seed of all random choices"),
         Arg::new("server-pid")
@@ -282,9 +293,9 @@ fn run_args() -> Vec<Arg> {
             .long("rate")
             .value_name("HZ")
             .value_parser(value_parser!(f64))
-            .help("Open loop: operations per second; latency begins when an operation was due [default: closed loop]"),
-        text("duration", "TIME", "10s", "Length of the measurement (500ms, 10s, 2m)"),
-        text("warmup", "TIME", "1s", "Length of the load before the measurement"),
+            .help("Fixed rate in operations per second (open loop); latency counts from each operation's scheduled time [default: closed loop]"),
+        text("duration", "TIME", "10s", "Duration of the measurement (500ms, 10s, 2m)"),
+        text("warmup", "TIME", "1s", "Duration of the warm-up before the measurement"),
         Arg::new("total")
             .long("total")
             .value_name("N")

@@ -17,7 +17,7 @@ use crate::lifecycle::{ExitReason, notify_ready};
 use crate::log::fatal;
 use crate::signals;
 
-const ABOUT: &str = "Helps the founding members of a cluster to find each other";
+const ABOUT: &str = "Runs a discovery service, through which members find each other to bootstrap a cluster";
 const EXAMPLE: &str = "\
 Example for a cluster of three members:
 
@@ -25,8 +25,9 @@ Example for a cluster of three members:
   URL=$(curl http://10.0.0.9:8087/new?size=3)
   quorate --discovery \"$URL\" --name … --initial-advertise-peer-urls …     # on each machine
 
-A token is for one cluster. Anybody who can reach the server can make tokens, and anybody who knows a token can \
-register members for it. For https, put a reverse proxy before the server, and name its URL with --advertise-url.";
+Each token bootstraps one cluster. The service has no authentication: anyone who reaches it can create tokens, and \
+anyone who knows a token can register members. For TLS, run a reverse proxy in front of the service, and set \
+--advertise-url to the proxy's URL.";
 
 /// The flags of `quorate discovery`.
 struct DiscoveryServerOptions {
@@ -54,17 +55,17 @@ fn cli() -> Command {
                 .value_parser(advertised),
         )
         .arg(
-            flag("data-dir", "DIR", "Directory of the file with all tokens")
+            flag("data-dir", "DIR", "Directory in which the tokens are stored")
                 .default_value("discovery.quorate")
                 .value_parser(value_parser!(PathBuf)),
         )
         .arg(
-            flag("token-ttl", "DURATION", "Running time of the server after which a token expires")
+            flag("token-ttl", "DURATION", "Lifetime of a token. Only the time in which this server runs is counted")
                 .default_value("168h")
                 .value_parser(duration),
         )
         .arg(
-            flag("max-tokens", "NUMBER", "Highest number of tokens at the same time")
+            flag("max-tokens", "NUMBER", "Maximum number of tokens that exist at the same time")
                 .default_value("10000")
                 .value_parser(value_parser!(u32)),
         )

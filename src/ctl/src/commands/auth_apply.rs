@@ -34,12 +34,12 @@ pub static APPLY: Command = Command {
     name: "apply",
     usage: "[<user>:<read|write|readwrite>:<prefix>]... [flags]",
     short: "Sets the RBAC permissions of users with certificates, and enables authentication",
-    long: "Adds root and the listed users without passwords, if they are missing, and enables authentication. Each listed user
-gets the role applied/<user> with exactly the listed prefixes. Other roles named applied/... are deleted.
-A user's further roles stay, with a warning.
+    long: "Creates root and the listed users without passwords if they do not exist, and enables authentication. Each listed user
+gets the role applied/<user>, with permissions for exactly the listed prefixes. Other roles named applied/... are
+deleted. If a user has additional roles, the user keeps them, and the command prints a warning.
 
-The members must run with --client-cert-auth, and --cert must have the common name root. If the certificate does not
-log in, authentication is disabled again.
+The members must run with --client-cert-auth, and the certificate in --cert must have the common name root. If that
+certificate fails to authenticate, the command disables authentication again.
 ",
     body: Body::Run(apply),
     ..Command::EMPTY

@@ -19,9 +19,12 @@ use crate::layout::wants_json;
 use crate::options::GlobalOptions;
 use crate::screen::{print, say};
 
-static HASHES: Flag<bool> = Flag::switch("hashes", "compare the data of all members; =false: not even of learners");
-static IGNORE: Flag<Vec<String>> = Flag::texts("ignore", "", "kinds of findings to leave out").choices(KINDS);
-static SAMPLE: Flag<GoDuration> = Flag::duration("sample", "2s", "time in which growth, lag and syncs are measured");
+static HASHES: Flag<bool> =
+    Flag::switch("hashes", "compare the data hashes of all members (unset: only of learners; =false: of none)");
+static IGNORE: Flag<Vec<String>> =
+    Flag::texts("ignore", "", "kinds of findings to omit from the report").choices(KINDS);
+static SAMPLE: Flag<GoDuration> =
+    Flag::duration("sample", "2s", "how long to measure database growth, replication lag and fsync latency");
 
 /// The time for one hash, unless the user has set `--command-timeout`.
 const HASH_LIMIT: Duration = Duration::from_secs(60);
@@ -33,11 +36,12 @@ const SAMPLE_MIN: Duration = Duration::from_millis(500);
 pub static DOCTOR: Command = Command {
     name: "doctor",
     usage: "[flags]",
-    short: "Finds out what is wrong with the cluster",
-    long: "Examines all members of a cluster of Quorate or etcd, also without a quorum,
-and says what is wrong and what to do next. It changes nothing.
+    short: "Diagnoses the health of the cluster, and suggests what to do",
+    long: "Checks the health of all members of a Quorate or etcd cluster, even after quorum
+loss. It reports each problem with the commands to run next, and changes nothing.
 
-The exit status is 0 if all is well, 1 for a warning, and 2 if it is critical.
+The exit status is 0 if no problem was found, 1 for a warning, and 2 for a
+critical problem.
 ",
     flags: &[&HASHES.definition, &IGNORE.definition, &SAMPLE.definition],
     body: Body::Run(run),

@@ -25,19 +25,22 @@ use crate::layout::{self, NextCommand, paragraph, shell_word};
 use crate::options::GlobalOptions;
 use crate::screen::{print, say};
 
-static DEPTH: Flag<u64> = Flag::uint("depth", "2", "levels of prefixes to show");
-static FROM: Flag<String> = Flag::text("from", "", "a snapshot, or the data directory of a stopped member");
+static DEPTH: Flag<u64> = Flag::uint("depth", "2", "number of prefix levels to show");
+static FROM: Flag<String> =
+    Flag::text("from", "", "read this snapshot file, or the data directory of a stopped member");
 static LIMIT: Flag<u64> = Flag::uint("limit", "15", "number of prefixes to show");
 
 /// `du`
 pub static DU: Command = Command {
     name: "du",
     usage: "[prefix] [flags]",
-    short: "Shows what fills the database, by prefix",
-    long: "Shows the largest prefixes with their keys, their living bytes, and the history
-that a compaction would remove. It needs the role root, and shows no values.
+    short: "Shows the disk usage of the database by key prefix",
+    long: "Shows the largest key prefixes. For each prefix it prints the number of keys, the
+size of the live data, and the size of the history that a compaction would
+remove. The command needs the root role, and prints no values.
 
-From an etcd it fetches a snapshot into $TMPDIR, which leaves no file behind.
+If the server is etcd, the command downloads a snapshot into $TMPDIR, and leaves
+no file behind.
 ",
     flags: &[&DEPTH.definition, &FROM.definition, &IDENTITY.definition, &LIMIT.definition],
     body: Body::Run(run),

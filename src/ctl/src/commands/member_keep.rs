@@ -19,15 +19,15 @@ use crate::text::quoted;
 /// The pause after an attempt that has failed.
 const PAUSE: Duration = Duration::from_secs(1);
 
-static WAIT: Flag<GoDuration> = Flag::duration("wait", "1m0s", "how long to try again after a failure");
+static WAIT: Flag<GoDuration> = Flag::duration("wait", "1m0s", "how long to retry after a failure");
 
 /// `member keep`
 pub static KEEP: Command = Command {
     name: "keep",
     usage: "<memberName>... [flags]",
-    short: "Removes all members but the named ones",
-    long: "Removes all members but the named ones, one at a time. Spaces or commas separate the names. One must be a voter.
-No member is removed while a name is not that of a healthy member.
+    short: "Removes all members except the named ones",
+    long: "Removes all members except the named ones, one at a time. Separate the names with spaces or commas. At least one named
+member must be a voter. Nothing is removed until every name belongs to a healthy member.
 ",
     flags: &[&WAIT.definition],
     body: Body::Run(keep),

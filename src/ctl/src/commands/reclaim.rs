@@ -25,8 +25,8 @@ use crate::screen::{self, print, say};
 
 static DRY_RUN: Flag<bool> = Flag::switch("dry-run", "show the plan, and change nothing");
 static ERASE: Flag<bool> = Flag::switch("erase", "also remove deleted and overwritten values from the WAL");
-static KEEP: Flag<u64> = Flag::uint("keep", "0", "number of revisions whose history is kept");
-static YES: Flag<bool> = Flag::switch("yes", "do not ask in a terminal");
+static KEEP: Flag<u64> = Flag::uint("keep", "0", "number of recent revisions whose history is retained");
+static YES: Flag<bool> = Flag::switch("yes", "do not ask for confirmation");
 
 /// A member may still give space back by itself within this time.
 const STUCK_SECS: u32 = 7;
@@ -37,18 +37,19 @@ const CANNOT_ERASE: &str = "it is an etcd or an older Quorate, and keeps its log
 pub static RECLAIM: Command = Command {
     name: "reclaim",
     usage: "[flags]",
-    short: "Compacts, frees the space, and disarms the alarm NOSPACE",
-    long: "Compacts, defragments one member after the other with the leader last, and
-disarms the alarm NOSPACE if all have room. It needs the role root. After an
-interruption, run it again.
+    short: "Compacts and defragments the cluster, and disarms the NOSPACE alarm",
+    long: "Compacts the key history, and defragments the members one by one, the leader
+last. It then disarms the NOSPACE alarm if all members have enough space. The
+command needs the root role. If it is interrupted, run it again.
 
-The history is gone afterwards: old revisions cannot be read, watched or
-brought back. So in a terminal it asks first. An etcd does not serve while it
-defragments.
+After the compaction, old revisions can no longer be read, watched or undeleted,
+so in a terminal the command asks for confirmation. A member that runs etcd does
+not serve requests while it defragments.
 
-With --erase, no file of a member has a deleted or overwritten value of a key
-afterwards. Snapshots and archives keep theirs. An etcd cannot erase. If a
-member keeps a copy such as member.etcd, the command names it and fails.
+With --erase, deleted and overwritten values are removed from all files of all
+members, but not from snapshots and archives. Members that run etcd cannot erase.
+If a member still has a copy of its data, such as member.etcd, the command names
+the copy and fails.
 ",
     flags: &[&DRY_RUN.definition, &ERASE.definition, &KEEP.definition, &YES.definition],
     body: Body::Run(run),

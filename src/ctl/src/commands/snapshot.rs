@@ -28,7 +28,8 @@ use crate::options::GlobalOptions;
 use crate::screen::say;
 use crate::signals::Interrupt;
 
-static RECIPIENTS: Flag<String> = Flag::text("recipients", "", "encrypt to these public keys of age, or files of them");
+static RECIPIENTS: Flag<String> =
+    Flag::text("recipients", "", "encrypt the snapshot to these age public keys, or to the keys in these files");
 
 const EXAMPLES: &str = "  # Save a snapshot to a file
   {program} snapshot save /backup/etcd-snapshot.db

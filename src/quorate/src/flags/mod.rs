@@ -144,13 +144,13 @@ Usage:
     Start a member.
 
   quorate discovery [flags]
-    Run a discovery server, at which founding members find each other.
+    Run a discovery service, through which members find each other to bootstrap a cluster.
 
   quorate gateway start [flags]
-    Pass TCP connections on to the members.
+    Run a TCP proxy that forwards client connections to the members.
 
   quorate grpc-proxy start [flags]
-    Pass gRPC calls on to the members, and share watches among the clients.
+    Run a gRPC proxy that forwards requests to the members, and coalesces watches.
 
   quorate --version
     Show the version.
@@ -158,8 +158,8 @@ Usage:
   quorate -h | --help
     Show this text and all flags.
 
-Each flag can also be set by a variable: --some-flag by ETCD_SOME_FLAG. With --config-file all settings come from that
-file, and other flags and variables are ignored.
+Each flag can also be set by an environment variable: --some-flag by ETCD_SOME_FLAG. With --config-file, all settings
+come from that file, and other flags and environment variables are ignored.
 ";
 
 /// The list of all flags by group, for `--help`.
@@ -374,7 +374,7 @@ mod tests {
         assert!(matches!(read(&words(&["--version"])), Ok(ServerAction::Version)));
         assert!(matches!(read(&words(&["--version", "--version=false"])), Ok(ServerAction::Run(_))));
         let help = help();
-        assert!(help.contains("\nMember:\n  --name 'default'\n    Name of this member"), "{help}");
+        assert!(help.contains("\nMember:\n  --name 'default'\n    Human-readable name of this member"), "{help}");
         assert!(help.contains("  --listen-client-urls 'http://localhost:2379'\n"));
         assert!(!help.contains("cluster-active-size"));
     }

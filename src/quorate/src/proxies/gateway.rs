@@ -17,16 +17,19 @@ use crate::signals;
 
 static LISTEN_ADDR: Flag<String> = Flag::text("listen-addr", "127.0.0.1:23790", "listen address");
 static ENDPOINTS: Flag<Vec<String>> =
-    Flag::texts("endpoints", "127.0.0.1:2379", "endpoints of the cluster, separated by commas");
+    Flag::texts("endpoints", "127.0.0.1:2379", "comma-separated endpoints of the cluster");
 static RETRY_DELAY: Flag<GoDuration> =
-    Flag::duration("retry-delay", "1m0s", "time until an endpoint that has failed is tried again");
-static TRUSTED_CA_FILE: Flag<String> =
-    Flag::text("trusted-ca-file", "", "no effect: the gateway passes bytes on, and its clients verify the servers");
+    Flag::duration("retry-delay", "1m0s", "delay before a failed endpoint is retried");
+static TRUSTED_CA_FILE: Flag<String> = Flag::text(
+    "trusted-ca-file",
+    "",
+    "no effect: the gateway does not terminate TLS, so its clients verify the members",
+);
 
 /// The group `gateway`.
 pub static GROUP: Command = Command {
     name: "gateway",
-    short: "Passes on TCP connections to a cluster",
+    short: "Runs a TCP proxy that forwards client connections to a cluster",
     body: Body::Group(&[Section { title: "Available Commands:", commands: &[&START] }]),
     ..Command::EMPTY
 };

@@ -34,49 +34,49 @@ macro_rules! flags {
 
 flags! {
     LISTEN_ADDR: String = text("listen-addr", "127.0.0.1:23790", "listen address");
-    METRICS_ADDR: String = text("metrics-addr", "", "further URL to listen on for metrics and health checks");
-    ENDPOINTS: Vec<String> = texts("endpoints", "127.0.0.1:2379", "endpoints of the cluster, separated by commas");
+    METRICS_ADDR: String = text("metrics-addr", "", "additional URL to listen on for /metrics and /health");
+    ENDPOINTS: Vec<String> = texts("endpoints", "127.0.0.1:2379", "comma-separated endpoints of the cluster");
     SYNC_INTERVAL: GoDuration =
-        duration("endpoints-auto-sync-interval", "0s", "how often the endpoints are read from the cluster (0: never)");
+        duration("endpoints-auto-sync-interval", "0s", "interval between refreshes of the endpoints from the member list (0: never)");
     DIAL_KEEPALIVE_TIME: GoDuration =
-        duration("dial-keepalive-time", "0s", "time without data until a member is pinged (0: never)");
+        duration("dial-keepalive-time", "0s", "idle time after which a keepalive ping is sent to a member (0: never)");
     DIAL_KEEPALIVE_TIMEOUT: GoDuration =
-        duration("dial-keepalive-timeout", "20s", "time in which a member must answer a ping");
-    PERMIT_WITHOUT_STREAM: bool = switch("permit-without-stream", "ping members even without calls");
+        duration("dial-keepalive-timeout", "20s", "time in which a member must respond to a keepalive ping");
+    PERMIT_WITHOUT_STREAM: bool = switch("permit-without-stream", "send keepalive pings to members even without active requests");
     ADVERTISE_CLIENT_URL: String =
-        text("advertise-client-url", "127.0.0.1:23790", "address that clients find in the list of members");
-    RESOLVER_PREFIX: String = text("resolver-prefix", "", "prefix of the keys with which proxies of a cluster register");
-    RESOLVER_TTL: i64 = int("resolver-ttl", "0", "seconds until the registration of a dead proxy expires");
-    NAMESPACE: String = text("namespace", "", "prefix of all keys");
-    ENABLE_PPROF: bool = switch("enable-pprof", "serve profiles of the process below /debug/pprof/");
+        text("advertise-client-url", "127.0.0.1:23790", "address to advertise to clients in the member list");
+    RESOLVER_PREFIX: String = text("resolver-prefix", "", "key prefix under which the proxies of a cluster register their addresses");
+    RESOLVER_TTL: i64 = int("resolver-ttl", "0", "TTL of the proxy's registration, in seconds");
+    NAMESPACE: String = text("namespace", "", "prefix that is added to all keys of the clients");
+    ENABLE_PPROF: bool = switch("enable-pprof", "serve CPU and heap profiles under /debug/pprof/");
     DATA_DIR: String = text("data-dir", "default.proxy", "directory of generated certificates");
-    MAX_SEND_BYTES: i64 = int("max-send-bytes", "1572864", "largest request to a member, in bytes");
-    MAX_RECV_BYTES: i64 = int("max-recv-bytes", "2147483647", "largest answer from a member, in bytes");
+    MAX_SEND_BYTES: i64 = int("max-send-bytes", "1572864", "maximum size of a request to a member, in bytes");
+    MAX_RECV_BYTES: i64 = int("max-recv-bytes", "2147483647", "maximum size of a response from a member, in bytes");
     KEEPALIVE_MIN_TIME: GoDuration =
-        duration("grpc-keepalive-min-time", "5s", "least time between two pings of a client");
+        duration("grpc-keepalive-min-time", "5s", "minimum interval between a client's keepalive pings");
     KEEPALIVE_INTERVAL: GoDuration =
-        duration("grpc-keepalive-interval", "2h0m0s", "time without data until a client is pinged (0: never)");
+        duration("grpc-keepalive-interval", "2h0m0s", "idle time after which a keepalive ping is sent to a client (0: never)");
     KEEPALIVE_TIMEOUT: GoDuration =
-        duration("grpc-keepalive-timeout", "20s", "time in which a client must answer a ping (0: no pings)");
-    CERT: String = text("cert", "", "client certificate for the members");
-    KEY: String = text("key", "", "private key of that certificate");
-    CACERT: String = text("cacert", "", "CA certificates that verify the members");
-    SKIP_VERIFY: bool = switch("insecure-skip-tls-verify", "accept every certificate of a member (only for tests)");
-    CERT_FILE: String = text("cert-file", "", "certificate of the proxy");
-    KEY_FILE: String = text("key-file", "", "private key of that certificate");
-    TRUSTED_CA_FILE: String = text("trusted-ca-file", "", "CA certificates that verify clients");
+        duration("grpc-keepalive-timeout", "20s", "time in which a client must respond to a keepalive ping (0: no pings)");
+    CERT: String = text("cert", "", "TLS client certificate that the proxy presents to the members");
+    KEY: String = text("key", "", "private key of --cert");
+    CACERT: String = text("cacert", "", "CA bundle that verifies the members");
+    SKIP_VERIFY: bool = switch("insecure-skip-tls-verify", "do not verify the members' certificates (only for tests)");
+    CERT_FILE: String = text("cert-file", "", "TLS server certificate that the proxy presents to clients");
+    KEY_FILE: String = text("key-file", "", "private key of --cert-file");
+    TRUSTED_CA_FILE: String = text("trusted-ca-file", "", "CA bundle that verifies client certificates");
     CIPHER_SUITES: Vec<String> = texts("listen-cipher-suites", "", "TLS cipher suites for clients (empty: all)");
-    AUTO_TLS: bool = switch("auto-tls", "serve TLS with a generated certificate");
-    CLIENT_CRL_FILE: String = text("client-crl-file", "", "list of revoked client certificates");
-    VALIDITY: u64 = uint("self-signed-cert-validity", "1", "years for which generated certificates are valid");
-    TLS_MIN_VERSION: String = text("tls-min-version", "TLS1.2", "oldest TLS version for clients");
-    TLS_MAX_VERSION: String = text("tls-max-version", "", "newest TLS version for clients (empty: the newest)");
+    AUTO_TLS: bool = switch("auto-tls", "serve TLS with a generated, self-signed certificate");
+    CLIENT_CRL_FILE: String = text("client-crl-file", "", "certificate revocation list (CRL) for client certificates");
+    VALIDITY: u64 = uint("self-signed-cert-validity", "1", "years until generated certificates expire");
+    TLS_MIN_VERSION: String = text("tls-min-version", "TLS1.2", "minimum TLS version for clients");
+    TLS_MAX_VERSION: String = text("tls-max-version", "", "maximum TLS version for clients (empty: the newest)");
     SERIALIZABLE_ORDERING: bool =
-        switch("experimental-serializable-ordering", "serializable reads never return an older state than before");
-    LEASING_PREFIX: String = text("experimental-leasing-prefix", "", "prefix of keys by which proxies own other keys, to answer reads by themselves");
-    GRPC_LOGGING: bool = switch("experimental-enable-grpc-logging", "log all messages, without values and passwords");
-    DEBUG: bool = switch("debug", "log details for developers");
-    MAX_STREAMS: u64 = uint("max-concurrent-streams", "4294967295", "highest number of calls in flight on a connection");
+        switch("experimental-serializable-ordering", "never let a serializable read return an older revision than an earlier read");
+    LEASING_PREFIX: String = text("experimental-leasing-prefix", "", "key prefix for leasing metadata, which lets the proxy serve reads from its cache");
+    GRPC_LOGGING: bool = switch("experimental-enable-grpc-logging", "log all gRPC requests and responses, without values and passwords");
+    DEBUG: bool = switch("debug", "enable debug logging");
+    MAX_STREAMS: u64 = uint("max-concurrent-streams", "4294967295", "maximum number of concurrent streams on one client connection");
 }
 
 /// Time that calls in flight get after a signal.
@@ -85,7 +85,7 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 /// The group `grpc-proxy`.
 pub static GROUP: Command = Command {
     name: "grpc-proxy",
-    short: "Passes on gRPC calls to a cluster, and takes load off it",
+    short: "Runs a gRPC proxy that coalesces watches and lease renewals, and caches serializable reads",
     body: Body::Group(&[Section { title: "Available Commands:", commands: &[&START] }]),
     ..Command::EMPTY
 };

@@ -30,9 +30,9 @@ static ROOT: Command = Command {
 };
 
 static DISCOVERY_SRV: Flag<String> =
-    Flag::text("discovery-srv", "", "DNS domain whose SRV records name the cluster's endpoints");
+    Flag::text("discovery-srv", "", "DNS domain whose SRV records list the cluster's endpoints");
 static DISCOVERY_SRV_NAME: Flag<String> =
-    Flag::text("discovery-srv-name", "", "suffix of the service names of those records");
+    Flag::text("discovery-srv-name", "", "suffix of the SRV service name that DNS discovery queries");
 static INSECURE_DISCOVERY: Flag<bool> =
     Flag::switch("insecure-discovery", "accept SRV records of services without TLS");
 

@@ -12,18 +12,18 @@ pub fn all(program: &str) -> Command {
     let log_formats = "Every format except json prints one readable line for each item.";
     Command::new(program.to_owned())
         .bin_name(program.to_owned())
-        .about("Works on snapshots, and on the data directories of members that do not run")
+        .about("Offline administration tool for snapshots, backups and data directories, like etcdutl")
         .infer_subcommands(true)
         .disable_version_flag(true)
         .arg(value("write-out", "FORMAT", "Output format: fields, json, protobuf, simple or table").short('w').default_value("simple").global(true))
-        .arg(value("timeout", "DURATION", "How long to wait for a lock that another process holds; 0s for ever").default_value("1s").global(true))
+        .arg(value("timeout", "DURATION", "How long to wait for a file lock that another process holds (0s: no timeout)").default_value("1s").global(true))
         .subcommand(
             Command::new("snapshot")
-                .about("Shows and restores snapshots")
+                .about("Inspects and restores snapshots")
                 .infer_subcommands(true)
                 .disable_help_subcommand(true)
                 .subcommand(
-                    command("status", "Shows hash, revision, number of keys, size and version of a snapshot")
+                    command("status", "Prints the hash, revision, key count, size and version of a snapshot file")
                         .arg(words("FILENAME"))
                         .arg(identity()),
                 )
@@ -31,63 +31,63 @@ pub fn all(program: &str) -> Command {
         )
         .subcommand(
             Command::new("archive")
-                .about("Shows and verifies the continuous backup that members write with --archive")
+                .about("Inspects and verifies the continuous backup that members write with --archive")
                 .infer_subcommands(true)
                 .disable_help_subcommand(true)
                 .subcommand(
-                    command("list", "Shows which times and revisions can be restored").arg(words("ARCHIVE").hide(true)).arg(archive()),
+                    command("list", "Lists the times and revisions that point-in-time recovery can restore").arg(words("ARCHIVE").hide(true)).arg(archive()),
                 )
                 .subcommand(
-                    command("verify", "Reads every snapshot and applies every change. Exit code 1 if something is wrong")
+                    command("verify", "Verifies the backup by replaying all its snapshots and changes. Exits with status 1 on a problem")
                         .arg(words("ARCHIVE").hide(true))
                         .arg(archive())
-                        .arg(value("series", "SERIES", "Only this series, or those of the cluster with this id"))
-                        .arg(value("max-age", "DURATION", "Also fail if the last state is older, such as 5m. Older gaps are then only named"))
+                        .arg(value("series", "SERIES", "Verify only this series, or only the series of the cluster with this ID"))
+                        .arg(value("max-age", "DURATION", "Also fail if the latest state is older than this duration, such as 5m. Older gaps are then reported, but do not fail the command"))
                         .arg(identity()),
                 ),
         )
         .subcommand(
-            command("hashkv", "Prints the hash over all keys and their history, as members compare it")
+            command("hashkv", "Prints the KV history hash, which corruption checks compare between members")
                 .long_about(
-                    "Prints the hash over all keys and their history, as members compare it. PATH is a data directory, its \
-                     database, or a snapshot. Nothing is changed.",
+                    "Prints the KV history hash, which corruption checks compare between members. PATH is a data directory, \
+                     its database file, or a snapshot file. The command changes nothing.",
                 )
                 .arg(words("PATH"))
                 .arg(identity())
-                .arg(value("rev", "REVISION", "Highest revision to hash; 0 for the current one").default_value("0"))
+                .arg(value("rev", "REVISION", "Maximum revision to hash (0: the latest revision)").default_value("0"))
                 .arg(wal_dir()),
         )
         .subcommand(
-            command("defrag", "Copies the database of a stopped member into a smaller file").arg(data_dir()),
+            command("defrag", "Defragments the database of a stopped member").arg(data_dir()),
         )
         .subcommand(
-            command("migrate", "Prepares a data directory for another version")
+            command("migrate", "Prepares a data directory for another etcd version. To migrate from etcd, use convert")
                 .arg(data_dir())
                 .arg(wal_dir())
-                .arg(value("target-version", "X.Y", "The version, 3.5 or later"))
-                .arg(switch("force", "Accepted as in etcdutl; a directory of Quorate never needs it")),
+                .arg(value("target-version", "X.Y", "Target etcd version, 3.5 or later"))
+                .arg(switch("force", "Accepted for compatibility with etcdutl. A Quorate data directory never needs it")),
         )
         .subcommand(
-            command("convert", "Turns an etcd data directory into one of Quorate, or back")
+            command("convert", "Migrates a data directory from etcd to Quorate, or back")
                 .long_about(
-                    "Turns the data directory of a stopped etcd (2.x, or 3.1 to 3.7) into one of Quorate, in place, or back. The \
-                     member keeps its identity, its WAL, and all data with their history, also the keys of the v2 API. The \
-                     original stays beside the new files until you remove it.",
+                    "Migrates the data directory of a stopped etcd member (2.x, or 3.1 to 3.7) to Quorate in place, or back to etcd. \
+                     The member keeps its ID, its WAL, and all data with its history, including the keys of the v2 API. The \
+                     original files stay beside the new files until you remove them.",
                 )
                 .arg(data_dir())
                 .arg(wal_dir())
-                .arg(value("to", "KIND", "Whose directory it becomes: quorate or etcd").default_value("quorate"))
-                .arg(switch("to-v3", "Turn keys of the v2 API into keys of the v3 API"))
-                .arg(switch("drop-v2", "With --to etcd: leave the keys of the v2 API out"))
-                .arg(value("target-version", "X.Y", "With --to etcd: lower the cluster's version, for an etcd from 3.4 on. All members must be stopped"))
-                .arg(switch("skip-peer-check", "Do not ask the other members whether they run a program that this one cannot work with"))
-                .arg(switch("dry-run", "Only print what would be done")),
+                .arg(value("to", "KIND", "Target format: quorate or etcd").default_value("quorate"))
+                .arg(switch("to-v3", "Convert the keys of the v2 API to v3 keys"))
+                .arg(switch("drop-v2", "With --to etcd: discard the keys of the v2 API"))
+                .arg(value("target-version", "X.Y", "With --to etcd: downgrade the cluster version to this etcd version, 3.4 or later. All members must be stopped"))
+                .arg(switch("skip-peer-check", "Do not check whether the other members run a compatible version"))
+                .arg(switch("dry-run", "Print what would be done, and change nothing")),
         )
         .subcommand(
-            command("check", "Examines the WAL and the database of a stopped member, and changes nothing")
+            command("check", "Checks the WAL and the database of a stopped member for corruption")
                 .long_about(
-                    "Examines the WAL and the database of a stopped member, and whether they agree. Changes nothing. Says what is \
-                     wrong, where, and what to do. Exit code 1 if something is wrong.",
+                    "Checks the WAL and the database of a stopped member for corruption, and checks that they agree. The command \
+                     changes nothing. If it finds a problem, it prints the location and the remedy, and exits with status 1.",
                 )
                 .arg(data_dir())
                 .arg(wal_dir()),
@@ -102,27 +102,27 @@ pub fn all(program: &str) -> Command {
                         .long_about(format!("Prints the entries of the WAL. {log_formats}"))
                         .arg(data_dir())
                         .arg(wal_dir())
-                        .arg(value("from-index", "INDEX", "The first entry"))
-                        .arg(value("to-index", "INDEX", "The last entry"))
-                        .arg(value("type", "TYPE", "Only entries of this type, such as put, txn or conf-change"))
-                        .arg(value("prefix", "KEY", "Only entries about keys that begin like this")),
+                        .arg(value("from-index", "INDEX", "Raft index of the first entry to print"))
+                        .arg(value("to-index", "INDEX", "Raft index of the last entry to print"))
+                        .arg(value("type", "TYPE", "Print only entries of this type, such as put, txn or conf-change"))
+                        .arg(value("prefix", "KEY", "Print only entries for keys with this prefix")),
                 )
                 .subcommand(
                     command("db", "Prints the content of the database")
                         .long_about(format!("Prints the content of the database. {log_formats}"))
                         .arg(data_dir())
                         .arg(wal_dir())
-                        .arg(value("from-rev", "REVISION", "The first revision"))
-                        .arg(value("to-rev", "REVISION", "The last revision"))
-                        .arg(value("type", "TYPE", "Only this type: state, member, removed, alarm, lease, user, role, put or delete"))
-                        .arg(value("prefix", "KEY", "Only changes of keys that begin like this")),
+                        .arg(value("from-rev", "REVISION", "First revision to print"))
+                        .arg(value("to-rev", "REVISION", "Last revision to print"))
+                        .arg(value("type", "TYPE", "Print only records of this type: state, member, removed, alarm, lease, user, role, put or delete"))
+                        .arg(value("prefix", "KEY", "Print only changes of keys with this prefix")),
                 ),
         )
         .subcommand(
-            command("backup", "Copies the data directory of a member. If it runs, the copy is a new cluster")
-                .arg(data_dir())
+            command("backup", "Backs up a member's data directory. The backup of a running member starts as a new cluster")
+                .arg(data_dir().help("Path to the data directory of the member, which may be running"))
                 .arg(wal_dir())
-                .arg(value("to", "DIR", "The new directory").value_hint(ValueHint::DirPath)),
+                .arg(value("to", "DIR", "Path to the directory to create for the backup").value_hint(ValueHint::DirPath)),
         )
         .subcommand(explain())
         .subcommand(command("version", "Prints the version"))
@@ -153,45 +153,62 @@ fn explain() -> Command {
 }
 
 fn restore() -> Command {
-    command("restore", "Makes the data directory of a new cluster's member from a snapshot or an archive")
+    command("restore", "Restores a snapshot or an archive into the data directory of a new cluster's member")
         .arg(words("FILENAME"))
-        .arg(
-            archive()
-                .help("Restore from this archive to a point in time, by default the latest, and raise the revision"),
-        )
-        .arg(value("to-time", "TIME", "With --archive: the state at this time, such as \"10m ago\", 03:30 or RFC 3339"))
-        .arg(value("to-revision", "REVISION", "With --archive: the last state with this revision"))
-        .arg(value("to-index", "INDEX", "With --archive: the state after this entry of the Raft log"))
+        .arg(archive().help(
+            "Point-in-time recovery: restore from this archive, by default its latest state, and bump the revision",
+        ))
+        .arg(value(
+            "to-time",
+            "TIME",
+            "With --archive: restore the state at this time, such as \"10m ago\", 03:30 or RFC 3339",
+        ))
+        .arg(value("to-revision", "REVISION", "With --archive: restore the last state that had this revision"))
+        .arg(value("to-index", "INDEX", "With --archive: restore the state after this Raft index"))
         .arg(value(
             "series",
             "SERIES",
-            "With --archive: a series or a cluster's id, if several clusters have written to it",
+            "With --archive: the series or cluster ID to restore, if several clusters have written to the archive",
         ))
         .arg(identity())
         .arg(
-            value("data-dir", "DIR", "The new data directory (default: the name and .etcd)")
+            value("data-dir", "DIR", "Path to the data directory to create (default: NAME.etcd)")
                 .value_hint(ValueHint::DirPath),
         )
-        .arg(wal_dir().help("A separate new directory for the WAL"))
-        .arg(value("name", "NAME", "The name of this member").default_value("default"))
+        .arg(wal_dir().help("Path to a dedicated WAL directory to create"))
+        .arg(value("name", "NAME", "Human-readable name of this member").default_value("default"))
         .arg(
-            value("initial-cluster", "LIST", "All members of the new cluster, as name=peer-url,…")
+            value("initial-cluster", "LIST", "Initial members of the restored cluster, as name=peer-url,…")
                 .default_value(DEFAULT_CLUSTER),
         )
         .arg(
-            value("initial-cluster-token", "TOKEN", "A name that tells this cluster from others")
-                .default_value("etcd-cluster"),
+            value(
+                "initial-cluster-token",
+                "TOKEN",
+                "Token that distinguishes the restored cluster from other clusters",
+            )
+            .default_value("etcd-cluster"),
         )
         .arg(
-            value("initial-advertise-peer-urls", "URLS", "The peer URLs of this member")
+            value("initial-advertise-peer-urls", "URLS", "Peer URLs of this member to advertise to the other members")
                 .default_value("http://localhost:2380"),
         )
-        .arg(switch("skip-hash-check", "Accept a file without a checksum, which was copied from a data directory"))
+        .arg(switch(
+            "skip-hash-check",
+            "Skip the integrity check, as is needed for a file that was copied from a data directory",
+        ))
         .arg(
-            value("bump-revision", "NUMBER", "How much the revision rises, so that clients never see it fall")
-                .default_value("0"),
+            value(
+                "bump-revision",
+                "NUMBER",
+                "Increase the revision by this amount, so that clients never see it decrease",
+            )
+            .default_value("0"),
         )
-        .arg(switch("mark-compacted", "Compact everything before the new revision. Needed with --bump-revision"))
+        .arg(switch(
+            "mark-compacted",
+            "Mark all revisions before the new revision as compacted. Required with --bump-revision",
+        ))
         .arg(value("initial-memory-map-size", "BYTES", "Accepted as in etcdutl, without effect").hide(true))
 }
 
@@ -231,19 +248,24 @@ fn words(shown: &'static str) -> Arg {
 }
 
 fn archive() -> Arg {
-    value("archive", "PLACE", "A directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME&keys=FILE")
-        .value_hint(ValueHint::DirPath)
+    value(
+        "archive",
+        "PLACE",
+        "Location of the archive: a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME&keys=FILE",
+    )
+    .value_hint(ValueHint::DirPath)
 }
 
 fn identity() -> Arg {
-    value("identity", "FILES", "Files with private keys of age, separated by commas").value_hint(ValueHint::FilePath)
+    value("identity", "FILES", "Comma-separated files with age private keys, to decrypt an encrypted backup")
+        .value_hint(ValueHint::FilePath)
 }
 
 fn data_dir() -> Arg {
-    value("data-dir", "DIR", "The data directory of the stopped member").value_hint(ValueHint::DirPath)
+    value("data-dir", "DIR", "Path to the data directory of the stopped member").value_hint(ValueHint::DirPath)
 }
 
 fn wal_dir() -> Arg {
-    value("wal-dir", "DIR", "The directory of the WAL, if the member runs with --wal-dir")
+    value("wal-dir", "DIR", "Path to the WAL directory, if the member runs with --wal-dir")
         .value_hint(ValueHint::DirPath)
 }

@@ -21,17 +21,17 @@ use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::screen::say;
 
-static LIMIT: Flag<u64> = Flag::uint("limit", "20", "the most changes to show; 0 for all");
+static LIMIT: Flag<u64> = Flag::uint("limit", "20", "maximum number of changes to show (0: all)");
 static REV: Flag<i64> = Flag::int("rev", "0", "show changes up to this revision");
 
 /// `history`
 pub static HISTORY: Command = Command {
     name: "history",
     usage: "<key> | --prefix <prefix> [flags]",
-    short: "Shows the last changes of keys",
-    long: "Shows the last changes of keys, as far as the cluster has not compacted them.\n\
-           With --from it reads a snapshot file or an archive instead. An archive also\n\
-           knows the time and the user of each change.",
+    short: "Shows the change history of keys",
+    long: "Shows the most recent changes of keys, back to the last compaction. With --from,
+the command reads a snapshot file or an archive (a continuous backup) instead of
+the cluster. An archive also records the time and the user of each change.",
     flags: &[
         &FROM.definition,
         &IDENTITY.definition,

@@ -25,11 +25,13 @@ use crate::options::{GLOBAL, GlobalOptions};
 use crate::output::OutputForm;
 use crate::text::quoted;
 
-static PREFIX: Flag<bool> = Flag::switch("prefix", "all keys that begin with the argument");
+static PREFIX: Flag<bool> = Flag::switch("prefix", "select all keys that begin with the argument");
 static FROM: Flag<String> = Flag::text("from", "", "read this snapshot file or archive");
-static SERIES: Flag<String> = Flag::text("series", "", "the series or the cluster in the archive");
-pub(super) static IDENTITY: Flag<String> = Flag::text("identity", "", "files with the private keys for --from");
-static NAMESPACE: Flag<String> = Flag::text("namespace", "", "a whole namespace of Kubernetes");
+static SERIES: Flag<String> =
+    Flag::text("series", "", "series or cluster ID to read, if several clusters have written to the archive");
+pub(super) static IDENTITY: Flag<String> =
+    Flag::text("identity", "", "files with the age private keys that decrypt --from");
+static NAMESPACE: Flag<String> = Flag::text("namespace", "", "select all objects of this Kubernetes namespace");
 static LIST: Flag<bool> = Flag::switch("list", "show every key of the plan, and every deletion");
 
 /// The flags that say where the earlier values are.

@@ -19,14 +19,17 @@ use crate::failure::Failure;
 use crate::screen::{self, say};
 use crate::signals::Interrupt;
 
-static AT: Flag<String> = Flag::text("at", "", "the keys of this time; needs an archive");
-static REV: Flag<i64> = Flag::int("rev", "0", "the keys of this revision");
-static DELETED: Flag<String> = Flag::text("deleted", "", "the keys that these revisions deleted: 7, 7-90 or 7-");
-static PLAN: Flag<String> = Flag::text("plan", "", "write no more than the dry run that printed this");
-pub(super) static OVERWRITE: Flag<bool> = Flag::switch("overwrite", "also replace values that differ now");
-pub(super) static DROP_LEASES: Flag<bool> = Flag::switch("drop-leases", "write keys whose lease has ended, without it");
-static DRY_RUN: Flag<bool> = Flag::switch("dry-run", "only show the plan");
-static YES: Flag<bool> = Flag::switch("yes", "write without asking");
+static AT: Flag<String> = Flag::text("at", "", "recover the keys that existed at this time (needs an archive)");
+static REV: Flag<i64> = Flag::int("rev", "0", "recover the keys that existed at this revision");
+static DELETED: Flag<String> =
+    Flag::text("deleted", "", "recover the keys that were deleted in these revisions: 7, 7-90 or 7-");
+static PLAN: Flag<String> = Flag::text("plan", "", "plan ID from a dry run; write only what that dry run showed");
+pub(super) static OVERWRITE: Flag<bool> =
+    Flag::switch("overwrite", "also overwrite keys that now have a different value");
+pub(super) static DROP_LEASES: Flag<bool> =
+    Flag::switch("drop-leases", "recover keys whose lease has expired or was revoked, without a lease");
+static DRY_RUN: Flag<bool> = Flag::switch("dry-run", "show the plan, and change nothing");
+static YES: Flag<bool> = Flag::switch("yes", "do not ask for confirmation");
 
 /// Ends the value of `--plan` if the deletion may have begun earlier. The printed command names its revisions, so it
 /// would not have this doubt by itself.
@@ -36,13 +39,15 @@ const PARTIAL: &str = "-partial";
 pub static UNDELETE: Command = Command {
     name: "undelete",
     usage: "<key> | --prefix <prefix> | --namespace <name> [flags]",
-    short: "Writes deleted keys back",
-    long: "Writes the keys of the last deletion back, as new writes, and lists the other\n\
-           deletions. With --rev or --at it writes the missing keys of that moment. They\n\
-           come from the cluster's history, or --from an archive or a snapshot file, which\n\
-           gives its last state.\n\n\
-           It shows its plan and asks first. It can be run again after an interruption.\n\
-           The exit status is 7 if keys are still missing, or may be.",
+    short: "Recovers deleted keys",
+    long: "Recovers the keys of the most recent deletion by writing them again, and lists
+the other deletions. With --rev or --at, it recovers the keys that existed at that
+revision or time and are missing now. The values come from the cluster's history.
+With --from they come from an archive (a continuous backup), or from the latest
+state in a snapshot file.
+
+The command shows its plan, and asks for confirmation. If it is interrupted, run
+it again. The exit status is 7 if some keys are still missing or may be missing.",
     examples: "  {program} undelete --prefix /app/\n  {program} undelete --prefix /app/ --from /mnt/archive --at \"10m ago\"\n  \
                {program} undelete --namespace shop",
     flags: &[

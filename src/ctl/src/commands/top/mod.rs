@@ -25,11 +25,12 @@ use crate::options::GlobalOptions;
 use crate::output::OutputForm;
 use crate::screen::{print, say};
 
-static DEPTH: Flag<u64> = Flag::uint("depth", "2", "directories after PREFIX that a row names");
-static INTERVAL: Flag<GoDuration> = Flag::duration("interval", "2s", "how long the members count");
-static LIMIT: Flag<u64> = Flag::uint("limit", "8", "rows of each printed table; 0 for all");
-static ONCE: Flag<bool> = Flag::switch("once", "count once, print all tables, and exit");
-static SORT: Flag<String> = Flag::text("sort", "load", "load, calls, bytes, watchers or time").choices(&Order::NAMES);
+static DEPTH: Flag<u64> = Flag::uint("depth", "2", "number of path segments after PREFIX by which keys are grouped");
+static INTERVAL: Flag<GoDuration> = Flag::duration("interval", "2s", "length of each sampling interval");
+static LIMIT: Flag<u64> = Flag::uint("limit", "8", "maximum number of rows in each printed table (0: all)");
+static ONCE: Flag<bool> = Flag::switch("once", "sample one interval, print all tables, and exit");
+static SORT: Flag<String> =
+    Flag::text("sort", "load", "sort order: load, calls, bytes, watchers or time").choices(&Order::NAMES);
 
 /// What members accept.
 const PREFIX_BYTES_MAX: usize = 160;
@@ -42,13 +43,13 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub static TOP: Command = Command {
     name: "top",
     usage: "[PREFIX] [flags]",
-    short: "Shows who uses the cluster, and for which keys",
-    long: "Shows calls, bytes, watchers and time by prefix, client and user, over all
-members. Keys of Kubernetes are also shown by resource and namespace. With a
-PREFIX, only calls for its keys count. It needs the role root, shows no
-values, and does not work with etcd.
+    short: "Shows the busiest clients and the hot keys",
+    long: "Shows requests, bytes, watchers and time for the whole cluster, grouped by key
+prefix, client and user. Kubernetes keys are also grouped by resource and
+namespace. With a PREFIX, only requests for keys under that prefix are counted.
+The command needs the root role, prints no values, and does not work with etcd.
 
-Without a terminal, or with --write-out json, it acts as with --once.
+Without a terminal, or with --write-out json, the command behaves as with --once.
 ",
     examples: "  {program} top\n  {program} top --once --sort bytes /registry/pods/",
     flags: &[&DEPTH.definition, &INTERVAL.definition, &LIMIT.definition, &ONCE.definition, &SORT.definition],
