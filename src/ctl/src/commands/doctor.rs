@@ -37,8 +37,9 @@ pub static DOCTOR: Command = Command {
     name: "doctor",
     usage: "[flags]",
     short: "Diagnoses the health of the cluster, and suggests what to do",
-    long: "Checks the health of all members of a Quorate or etcd cluster, even after quorum
-loss. It reports each problem with the commands to run next, and changes nothing.
+    long: "Checks the health of all members of a Quorate or etcd cluster, even after
+quorum loss. It reports each problem with the commands to run next, and changes
+nothing.
 
 The exit status is 0 if no problem was found, 1 for a warning, and 2 for a
 critical problem.

@@ -34,13 +34,13 @@ static LIMIT: Flag<u64> = Flag::uint("limit", "15", "number of prefixes to show"
 pub static DU: Command = Command {
     name: "du",
     usage: "[prefix] [flags]",
-    short: "Shows the disk usage of the database by key prefix",
-    long: "Shows the largest key prefixes. For each prefix it prints the number of keys, the
-size of the live data, and the size of the history that a compaction would
+    short: "Shows the space usage of the database by key prefix",
+    long: "Shows the largest key prefixes. For each prefix it prints the number of keys,
+the size of the live data, and the size of the history that a compaction would
 remove. The command needs the root role, and prints no values.
 
-If the server is etcd, the command downloads a snapshot into $TMPDIR, and leaves
-no file behind.
+If the server is etcd, the command downloads a snapshot into $TMPDIR, and
+leaves no file behind.
 ",
     flags: &[&DEPTH.definition, &FROM.definition, &IDENTITY.definition, &LIMIT.definition],
     body: Body::Run(run),

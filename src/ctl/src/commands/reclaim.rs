@@ -42,14 +42,14 @@ pub static RECLAIM: Command = Command {
 last. It then disarms the NOSPACE alarm if all members have enough space. The
 command needs the root role. If it is interrupted, run it again.
 
-After the compaction, old revisions can no longer be read, watched or undeleted,
-so in a terminal the command asks for confirmation. A member that runs etcd does
-not serve requests while it defragments.
+After the compaction, old revisions can no longer be read, watched or
+undeleted, so in a terminal the command asks for confirmation. A member that
+runs etcd does not serve requests while it defragments.
 
-With --erase, deleted and overwritten values are removed from all files of all
-members, but not from snapshots and archives. Members that run etcd cannot erase.
-If a member still has a copy of its data, such as member.etcd, the command names
-the copy and fails.
+With --erase, deleted and overwritten values of v3 keys are removed from all
+files of all members, but not from snapshots and archives. Members that run
+etcd cannot erase. If a member still has a copy of its data, such as
+member.etcd, the command names the copy and fails.
 ",
     flags: &[&DRY_RUN.definition, &ERASE.definition, &KEEP.definition, &YES.definition],
     body: Body::Run(run),

@@ -29,9 +29,10 @@ pub static HISTORY: Command = Command {
     name: "history",
     usage: "<key> | --prefix <prefix> [flags]",
     short: "Shows the change history of keys",
-    long: "Shows the most recent changes of keys, back to the last compaction. With --from,
-the command reads a snapshot file or an archive (a continuous backup) instead of
-the cluster. An archive also records the time and the user of each change.",
+    long: "Shows the most recent changes of keys, back to the last compaction. With
+--from, the command reads a snapshot file or an archive (a continuous backup)
+instead of the cluster. An archive also records the time and the user of each
+change.",
     flags: &[
         &FROM.definition,
         &IDENTITY.definition,

@@ -41,13 +41,14 @@ pub static UNDELETE: Command = Command {
     usage: "<key> | --prefix <prefix> | --namespace <name> [flags]",
     short: "Recovers deleted keys",
     long: "Recovers the keys of the most recent deletion by writing them again, and lists
-the other deletions. With --rev or --at, it recovers the keys that existed at that
-revision or time and are missing now. The values come from the cluster's history.
-With --from they come from an archive (a continuous backup), or from the latest
-state in a snapshot file.
+the other deletions. With --rev or --at, it recovers the keys that existed at
+that revision or time and are missing now. The values come from the cluster's
+history. With --from they come from an archive (a continuous backup), or from
+the latest state in a snapshot file.
 
-The command shows its plan, and asks for confirmation. If it is interrupted, run
-it again. The exit status is 7 if some keys are still missing or may be missing.",
+The command shows its plan, and asks for confirmation. If it is interrupted,
+run it again. The exit status is 7 if some keys are still missing or may be
+missing.",
     examples: "  {program} undelete --prefix /app/\n  {program} undelete --prefix /app/ --from /mnt/archive --at \"10m ago\"\n  \
                {program} undelete --namespace shop",
     flags: &[

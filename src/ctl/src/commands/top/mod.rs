@@ -49,7 +49,8 @@ prefix, client and user. Kubernetes keys are also grouped by resource and
 namespace. With a PREFIX, only requests for keys under that prefix are counted.
 The command needs the root role, prints no values, and does not work with etcd.
 
-Without a terminal, or with --write-out json, the command behaves as with --once.
+Without a terminal, or with --write-out json, the command behaves as with
+--once.
 ",
     examples: "  {program} top\n  {program} top --once --sort bytes /registry/pods/",
     flags: &[&DEPTH.definition, &INTERVAL.definition, &LIMIT.definition, &ONCE.definition, &SORT.definition],
