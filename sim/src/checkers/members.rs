@@ -64,8 +64,9 @@ impl Checker for MembersChecker {
         }
         for (peer_url, id, at) in &case.evidence.stops_as_removed {
             let is_asked = changes.get(id).is_some_and(|calls| calls.removed.iter().any(|call| call.start <= *at));
-            let is_struck =
-                |loss: &LogLoss| loss.peer_url == *peer_url && loss.from <= *at && loss.sound_id != Some(*id);
+            let is_struck = |loss: &LogLoss| {
+                loss.peer_url == *peer_url && (loss.from..=loss.to).contains(at) && loss.sound_id != Some(*id)
+            };
             if !is_asked && !case.evidence.log_losses.iter().any(is_struck) {
                 return Err(format!("at {at} member {id:x} stops as removed, and no call has removed it"));
             }

@@ -29,6 +29,9 @@ pub const METRICS_PORT: u16 = 2381;
 pub const GRPC_PORT: u16 = 2382;
 pub const HTTP_PORT: u16 = 2383;
 
+/// The number of exams.
+pub const EXAMS: u64 = 21;
+
 /// The machines of an exam.
 pub struct Bench {
     pub world: Arc<World>,
@@ -86,6 +89,11 @@ impl Bench {
         let (hosts, rt) =
             (cluster.machines.iter().enumerate().map(host).collect(), client_runtime(world, preset::CLIENT));
         Self { world: Arc::clone(world), cluster, dice: world.dice("exam"), rt, hosts }
+    }
+
+    /// Which of `count` parts the exam plays. Its seeds take the parts in turn.
+    pub fn part(&self, count: u64) -> u64 {
+        self.world.seed / EXAMS % count
     }
 
     pub fn founders(&self) -> std::ops::Range<usize> {

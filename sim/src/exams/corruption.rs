@@ -13,9 +13,9 @@ use quorate_runtime::witness;
 use quorate_types::Error;
 use serde_json::json;
 
-use super::bench::{Bench, until};
+use super::bench::{Bench, PEER_PORT, until};
 use super::verdict::{Verdict, demand, same, wait};
-use super::wire::base64;
+use super::wire::{Ask, base64};
 use crate::world::disk::Death;
 use crate::world::mishap::Mishap;
 
@@ -38,7 +38,8 @@ enum Check {
 }
 
 pub async fn sit(mut bench: Bench) -> Verdict {
-    let check = *bench.dice.pick(&[Check::AtStart, Check::Periodic, Check::AtCompactions, Check::AtCompactions]);
+    let part = bench.part(6);
+    let check = *[Check::AtStart, Check::Periodic].get(part as usize).unwrap_or(&Check::AtCompactions);
     let own_dir = bench.hosts[ODD].settings.member.data_dir.clone();
     let odd = make_history(&mut bench, "odd", "/odd".as_ref()).await?;
     same("the contradictions in the first cluster", witness::take(), [""; 0])?;
@@ -61,6 +62,14 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     // A member that starts cannot compare itself with others that have compacted meanwhile.
     if check != Check::AtStart {
         examiner.ask(Method::Compact, &json!({"revision": 2, "physical": true})).await?;
+        let (peer, ask) = (examiner.at_port(PEER_PORT), Ask::new("GET /members/hashkv"));
+        let told = peer.page(&ask.clone().body(r#"{"revision":3}"#)).await?.json()?;
+        same(
+            "the revisions of a hash",
+            [&told["hash_revision"], &told["header"]["revision"]],
+            [3, 4].map(|it| json!(it)).each_ref(),
+        )?;
+        peer.page(&ask.body(r#"{"revision":1}"#)).await?.is(400, "mvcc: required revision has been compacted\n")?;
     }
     wait(CHECKED_MS).await;
     same("the alarms of a healthy cluster", alarms().await?, [])?;
@@ -78,9 +87,8 @@ pub async fn sit(mut bench: Bench) -> Verdict {
         bench.refuses_to_start(ODD, "found data inconsistency with peers").await?;
         return cure(&bench).await;
     }
-    let twist = if check == Check::AtCompactions { bench.dice.below(4) } else { 0 };
-    let (compact, is_even) = (json!({"revision": 4, "physical": true}), twist == 1);
-    if twist == 2 {
+    let (compact, is_even) = (json!({"revision": 4, "physical": true}), part == 3);
+    if part == 4 {
         // A member that is away at the first comparison must be compared later.
         examiner.ask(Method::Compact, &compact).await?;
         wait(CHECKED_MS).await;
@@ -89,11 +97,11 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     if is_even {
         // Of two members that differ, neither has a majority. Then the alarm names no member.
         bench.stop(1).await?;
-    } else if twist == 3 {
+    } else if part == 5 {
         // The majority is right, and not the leader.
         bench.examiner(bench.by_rank().await?[0]).ask(Method::MoveLeader, &json!({"targetID": id})).await?;
     }
-    if check == Check::AtCompactions && twist != 2 {
+    if check == Check::AtCompactions && part != 4 {
         examiner.ask(Method::Compact, &compact).await?;
     }
     wait(CHECKED_MS).await;

@@ -38,7 +38,7 @@ fn sized(name: &str, bytes: usize) -> Value {
 }
 
 pub async fn sit(mut bench: Bench) -> Verdict {
-    let part = bench.dice.below(8);
+    let part = bench.part(8);
     let default_bytes = crate::world::settings::defaults().wal_segment_bytes;
     bench.configure(|host| match part {
         0 => host.member.wal_segment_bytes = default_bytes,
@@ -144,6 +144,7 @@ impl Session {
         self.leave_room(&[full], None);
         [full, third].into_iter().for_each(|host| bench.launch(host));
         wait(A_WHILE_MS).await;
+        same("the alarms that it knows so far", self.alarms(full), 0)?;
         bench.world.net.mend_all();
         wait(10_000).await;
         same("the alarms", self.alarms(leader), 0)
@@ -184,10 +185,15 @@ impl Session {
         let bench = &self.bench;
         self.leave_room(&[0], Some(3_000_000));
         bench.refuses_to_start(0, "no room for a new member: 2.9 MB are free beside its empty database").await?;
-        bench.founders().for_each(|host| bench.disk(host).replace());
+        let said = bench.hosts[0].machine.last_words().unwrap_or_default();
+        demand(said.contains("the log's first segment takes 4.2 MB"), &said)?;
+        bench.disk(0).replace();
         self.leave_room(&[0, OTHER, FULL], Some(180_000_000));
         bench.found().await?;
         self.examiner.ask(Method::Put, &key("kept")).await?;
+        bench.end(FULL, Death::PowerFailure);
+        bench.start(FULL).await?;
+        self.then_puts(true).await?;
         join_all((0..8).map(|client| self.fill(client))).await.into_iter().collect::<Verdict>()?;
         let all = json!({"key": base64("filler/"), "range_end": base64("filler0")});
         let deleted: pb::DeleteRangeResponse = self.examiner.call(Method::DeleteRange, &all).await?;

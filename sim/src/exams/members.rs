@@ -69,7 +69,7 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     session.check_lists().await?;
     session.check_statistics().await?;
     session.make_mistakes().await?;
-    match session.bench.dice.below(8) {
+    match session.bench.part(8) {
         0..3 => Box::pin(session.add_and_remove()).await,
         3 => Box::pin(session.endanger_the_quorum()).await,
         4 => Box::pin(session.change_at_once()).await,
@@ -262,6 +262,7 @@ impl Session {
         same("the answer to a waiter", waiter.next().await, Err(Error::Stopped.into()))?;
         same("the keys in the queue", queued(&self.examiner).await?, 1)?;
         same("the reason of the stop", self.bench.ends(NEW).await?, REMOVED)?;
+        same("the leader", self.bench.status(self.ranked[2]).await?.leader, self.ids[self.ranked[0]])?;
         self.examiner
             .page(&removal)
             .await?
@@ -415,6 +416,13 @@ impl Session {
         self.bench.start(self.ranked[new]).await?;
         let left: pb::LeaseTimeToLiveResponse =
             self.bench.examiner(self.ranked[other]).call(Method::LeaseTimeToLive, &json!({"ID": 7})).await?;
-        demand((45..=50).contains(&left.ttl), &format!("after a hand-over a lease has {} s left", left.ttl))
+        demand((45..=50).contains(&left.ttl), &format!("after a hand-over a lease has {} s left", left.ttl))?;
+        // A leader without a successor does not wait for long.
+        let is_leader = self.bench.status(self.ranked[new]).await?.leader == self.ids[self.ranked[new]];
+        let (leader, follower) = if is_leader { (new, other) } else { (other, new) };
+        self.bench.stop(self.ranked[follower]).await?;
+        let began = clock::now();
+        self.bench.stop(self.ranked[leader]).await?;
+        took("the stop of a leader without a successor", began, 0..=2000)
     }
 }

@@ -32,7 +32,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     has(log, 3, &["founding the cluster"])?;
     bench.examiner(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
     wait(6000).await;
-    match bench.dice.below(4) {
+    match bench.part(4) {
         0 => two_volumes_are_lost(&mut bench, log).await,
         1 => names_come_and_go(&mut bench).await,
         2 => a_volume_goes_back(&bench).await,
@@ -87,7 +87,7 @@ async fn a_volume_goes_back(bench: &Bench) -> Verdict {
     bench.strike(host, Mishap::ImageIsPutBack)?;
     bench.launch(host);
     // It restarts in place as soon as it knows.
-    bench.ends(host).await?;
+    demand(bench.ends(host).await?.contains("to mend itself"), "the member ends for another reason")?;
     bench.launch(host);
     wait(8000).await;
     demand(
@@ -132,7 +132,8 @@ async fn names_come_and_go(bench: &mut Bench) -> Verdict {
     let new_id = bench.id(SPARE).await?;
     demand(new_id != id, "a removed id is back")?;
     wait(6000).await;
-    bench.examiner(0).ask(Method::MemberRemove, &json!({"ID": new_id.to_string()})).await
+    bench.examiner(0).ask(Method::MemberRemove, &json!({"ID": new_id.to_string()})).await?;
+    same("the reason of the stop", bench.ends(SPARE).await?, REMOVED)
 }
 
 async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {

@@ -103,6 +103,7 @@ pub(crate) fn preset(world: &Arc<World>, name: &'static str) -> Option<(Setup, S
     let (_, founders, sit) = WITH_FAULTS.iter().find(|(known, ..)| *known == name)?;
     let script = async move |stage: Arc<Stage>, log: LogCollector| {
         let verdict = sit(Bench::on(&stage.world, Arc::clone(&stage.cluster)), &|| log.lines()).await;
+        stage.cluster.supervise_all();
         judge(name, verdict, &log)
     };
     let setup =
@@ -118,5 +119,6 @@ pub(crate) fn judge(name: &str, verdict: Verdict, log: &LogCollector) -> Vec<Vio
 
 /// The exam of a seed. Seeds take the exams in turn, so that a few seeds are enough for all of them.
 pub fn of_seed(seed: u64) -> (&'static str, Exam) {
-    ALL[(seed % ALL.len() as u64) as usize]
+    assert_eq!(ALL.len() as u64, bench::EXAMS);
+    ALL[(seed % bench::EXAMS) as usize]
 }

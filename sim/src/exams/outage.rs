@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::bench::{Bench, until};
 use super::times::{queued, to_wait};
-use super::verdict::{Verdict, demand, same, took, wait, within};
+use super::verdict::{Verdict, demand, patiently, same, took, wait, within};
 use super::wire::{Ask, Door, base64};
 use crate::world::clock;
 use crate::world::disk::Death;
@@ -69,6 +69,9 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     let ended = within(Duration::from_secs(9), watching).await;
     demand(ended.is_some_and(|it| it.is_err()), "a watch waits at a member that has restarted in a partition")?;
     world.net.mend_all();
+    patiently(async { while bench.status(follower).await.is_ok_and(|status| status.leader == 0) {} }).await?;
+    let is_ready = bench.hosts[follower].machine.member().is_some_and(|member| member.is_ready());
+    demand(is_ready, "a status names a leader before the member has caught up")?;
     same("the keys of a read that has waited", held.read::<pb::RangeResponse>().await?.count, 1)
 }
 

@@ -47,6 +47,7 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("disk is much slower than the others", "", &["failover"]),
     // Changes of members and versions.
     ("validation on configuration change failed", "members", &[V3]),
+    ("leadership transfer failed", "", &["members"]),
     ("rejecting member ", "", &[V3, "members"]),
     ("rejecting promote learner", "", &["members mending"]),
     ("failed to promote a member", "pages", &[V3, "members mending"]),

@@ -386,8 +386,8 @@ impl Operator {
         let is_change = !matches!(request, OperatorRequest::List(_));
         let answer = self.ask_at(&machine, request).await?;
         if is_change && self.dice.percent(self.crashes) {
-            let struck = Vec::from_iter(members.iter().map(|of| of.machine).filter(|_| self.dice.percent(60)));
-            struck.iter().for_each(|machine| _ = self.stage.act(&Action::Crash(*machine)));
+            let mut struck = Vec::from_iter(members.iter().map(|of| of.machine));
+            struck.retain(|machine| self.dice.percent(60) && self.stage.act(&Action::Crash(*machine)));
             self.stage.pause(Duration::from_millis(self.dice.magnitude(1, 3000))).await;
             struck.iter().for_each(|machine| _ = self.stage.act(&Action::Start(*machine)));
         }

@@ -50,7 +50,7 @@ pub(crate) use locking::lock;
 
 /// The state that all machines of a run share: the network, the trace, the story and the order of wakes.
 pub struct World {
-    seed: u64,
+    pub(crate) seed: u64,
     /// The running hash over everything that has happened.
     pub trace: Trace,
     /// The network.

@@ -34,6 +34,14 @@ impl Cluster {
         assert!(self.start_with(machine, Vec::new(), true), "{} runs already", machine.name);
     }
 
+    /// From now on no process that was started by hand may fail. One that has failed unnoticed causes a complaint.
+    pub(crate) fn supervise_all(&self) {
+        for machine in self.machines.iter().filter(|machine| machine.is_running()) {
+            machine.last_words().iter().for_each(|words| self.complain(format!("{} {words}", machine.name)));
+            lock(&machine.state).process.iter_mut().for_each(|process| process.may_refuse = false);
+        }
+    }
+
     /// Starts the member on `machine` with `flags` in addition to its settings, even if the member was removed. False
     /// if it runs already. With `may_refuse`, a failed start causes no complaint, and [`MemberMachine::last_words`] has
     /// the reason.
