@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_sim::scenario::budget::Harm;
 use quorate_sim::scenario::catalogue::{self, Coverage};
-use quorate_sim::scenario::{Scenario, parse};
+use quorate_sim::scenario::{Scenario, Setting, options, parse};
 
 use crate::configuration;
 
@@ -62,6 +62,10 @@ fn read(file: &Path) -> Result<Scenario, String> {
         let config = file.with_file_name("").join(line[CONFIG.len()..].trim());
         configure(&mut scenario, &config).map_err(|why| format!("{path}: {}: {why}", config.display()))?;
     }
+    // A budget that is kept with settings that no member takes proves nothing.
+    if scenario.budget.is_some() || config.is_some() {
+        check_timers(&scenario.settings).map_err(|why| format!("{path}: {why}"))?;
+    }
     // That workload lists all leases, and its checker does not know the one with which the budget is measured.
     let has_lease = scenario.budget.iter().flatten().any(|limit| matches!(limit, Harm::LeasesLost(..)));
     if has_lease && scenario.load.clients.contains(&Some("leases")) {
@@ -83,7 +87,21 @@ fn configure(scenario: &mut Scenario, config: &Path) -> Result<(), String> {
     settings.retain(|setting| !is_scaled(setting.name));
     let taken = Vec::from_iter(settings.iter().map(ToString::to_string)).join(", ");
     let taken = if taken.is_empty() { "only defaults" } else { &taken };
-    eprintln!("{}: from {}: {taken}. Its other settings are not played", scenario.path, config.display());
+    eprintln!("{}: from {}: {taken}. Its other settings are not simulated", scenario.path, config.display());
     scenario.settings.extend(settings);
     Ok(())
+}
+
+/// Fails if a real member would refuse the timers of `settings`. A simulated one starts with any.
+pub fn check_timers<'a>(settings: impl IntoIterator<Item = &'a Setting>) -> Result<(), String> {
+    let mut config = options::defaults();
+    settings.into_iter().for_each(|setting| setting.apply(&mut config));
+    let (heartbeat, election) = (config.heartbeat_ms, config.election_ms);
+    if heartbeat > 0 && (heartbeat.saturating_mul(5)..=50_000).contains(&election) {
+        return Ok(());
+    }
+    Err(format!(
+        "a member does not start with election-timeout {election} and heartbeat-interval {heartbeat}. \
+         The interval must be at least 1, and the timeout at least five intervals and at most 50000"
+    ))
 }

@@ -9,6 +9,10 @@ macro_rules! println {
     () => { print!("\n") };
     ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
 }
+/// A message that nobody reads any more is dropped.
+macro_rules! eprintln {
+    ($($text:tt)*) => { drop(std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($text)*)))) };
+}
 
 mod commands;
 mod configuration;
@@ -22,7 +26,7 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Command};
 
 /// The arguments of a command, and the function that does its work.
-type Entry = (fn() -> Command, fn(&ArgMatches) -> ExitCode);
+type Entry = (fn() -> Command, fn(&ArgMatches) -> commands::Ending);
 
 /// The commands, in the order of the help text.
 const COMMANDS: &[Entry] = &[
@@ -35,7 +39,7 @@ const COMMANDS: &[Entry] = &[
     (commands::service::command, commands::service::execute),
     (commands::service::recovery_command, commands::service::execute_recovery),
     (commands::service::volumes_command, commands::service::execute_volumes),
-    (commands::bugs::command, commands::bugs::execute),
+    (commands::bugs::command, |matches| Ok(commands::bugs::execute(matches))),
     (commands::scenario::command, commands::scenario::execute),
     (commands::import::command, commands::import::execute),
     (commands::check_history::command, commands::check_history::execute),
@@ -54,7 +58,7 @@ fn print(text: std::fmt::Arguments<'_>) {
 
 fn main() -> ExitCode {
     let matches = Command::new("quorate-sim")
-        .about("Runs Quorate's member in a deterministic simulation")
+        .about("Tests Quorate, your settings and your application with deterministic simulation and fault injection")
         .version(env!("CARGO_PKG_VERSION"))
         .subcommand_required(true)
         .subcommands(COMMANDS.iter().map(|(command, _)| command()))
@@ -62,5 +66,5 @@ fn main() -> ExitCode {
     let (name, matches) = matches.subcommand().expect("clap demands a subcommand");
     let (_, execute) =
         COMMANDS.iter().find(|(command, _)| command().get_name() == name).expect("clap knows only these");
-    execute(matches)
+    execute(matches).inspect_err(|error| eprintln!("{error}")).unwrap_or(ExitCode::FAILURE)
 }

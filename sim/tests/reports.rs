@@ -126,7 +126,7 @@ fn an_import_fails_until_it_has_its_cure() {
     assert!(code == 0 && said.contains("keeps the budget: quota-backend-bytes="), "{said}");
     assert!(said.contains("This is the incident: the logs have 0 unplanned elections"), "{said}");
     let (code, said) = program(directory.path(), "scenario a.scenario");
-    assert!(code == 1 && said.contains("this is the incident"), "{said}");
+    assert!(code == 1 && said.contains("with these settings it costs"), "{said}");
     let cured = read(directory.path(), "a.scenario").replace("#option:", "option:");
     std::fs::write(directory.path().join("a.scenario"), cured).unwrap();
     let (code, said) = program(directory.path(), "scenario a.scenario");
@@ -147,7 +147,15 @@ fn an_import_kills_both_members_of_a_majority_that_stays_lost() {
     let directory = tempfile::tempdir().unwrap();
     let (said, file) = import(directory.path(), "lost-majority_etcd-3.6-for-good_m1_m2");
     assert!(file.contains("kill m1") && file.contains("kill m2") && !file.contains("isolate"), "{file}");
-    assert!(said.contains("not played: that the majority stays lost") && said.contains("No setting"), "{said}");
+    assert!(said.contains("not played: that the majority stays lost") && said.contains("no setting to"), "{said}");
+}
+
+#[test]
+fn an_import_without_an_outage_to_compare_is_not_judged() {
+    let directory = tempfile::tempdir().unwrap();
+    let (said, _) = import(directory.path(), "tls-failure_etcd-3.7_m3");
+    assert!(said.contains("Not judged: ") && !said.contains("This is the incident"), "{said}");
+    assert!(read(directory.path(), "a.scenario").contains("# Not judged: "));
 }
 
 #[test]
@@ -203,15 +211,23 @@ fn a_recovery_is_written_as_on_a_command_line_and_a_member_that_is_left_behind_i
         run(&options_of(&timeline, 0)).to_string()
     };
     assert!(!recovery("lose").contains("FAIL"), "{}", recovery("lose"));
+    assert!(recovery("lose m4,").contains("there is no machine m4"));
     assert!(recovery("stop").contains("m2 was at revision"), "{}", recovery("stop"));
 }
 
 #[test]
 fn no_seeds_are_no_soak_and_a_closed_pipe_is_no_panic() {
-    assert_eq!(program(Path::new("."), "soak --seeds 0").0, 2);
+    for nothing in
+        ["soak --seeds 0", "soak --minutes 0", "run --seed 1 --repeat 0", "scenario a --seeds 0", "import a --seeds 0"]
+    {
+        assert_eq!(program(Path::new("."), nothing).0, 2, "{nothing}");
+    }
+    assert_eq!(program(Path::new("."), "check-history /dev/null").0, 1);
     let (_, closed) = std::io::pipe().map(|(reader, writer)| (drop(reader), writer)).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-sim"));
-    let done = command.args(["run", "--seed=1", "--seconds=1", "--operations=0"]).stdout(closed).output().unwrap();
+    let command = || Command::new(env!("CARGO_BIN_EXE_quorate-sim"));
+    let failed = command().args(["scenario", "missing"]).stderr(closed.try_clone().unwrap()).status().unwrap();
+    assert_eq!(failed.code(), Some(1));
+    let done = command().args(["run", "--seed=1", "--seconds=1", "--operations=0"]).stdout(closed).output().unwrap();
     assert_eq!((done.status.code(), &done.stderr[..]), (None, &b""[..]));
 }
 
@@ -249,7 +265,7 @@ fn a_budget_counts_outages_and_lost_leases_but_no_hand_over() {
     let costs = ["s without service (budget: 3s", "1 lease of 3s lost", "failed calls (budget"];
     assert!(code == 1 && costs.iter().all(|cost| said.contains(cost)), "{said}");
     let (code, said) = play("then kill the leader\n", " --find-cure --seeds 1");
-    assert!(code == 1 && said.contains("No setting keeps the budget"), "{said}");
+    assert!(code == 1 && said.contains("election-timeout=50000: 1 election"), "{said}");
 }
 
 #[test]

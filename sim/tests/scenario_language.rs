@@ -128,6 +128,12 @@ const DEEDS: &[&str] = &[
     "expect get x as ann = 1",
     "expect watch on b.. from 1 at m1 as ann sees 3 events",
     "expect watch from R at all as ann fails with \"denied\"",
+    "reclaim and be interrupted",
+    "erase the files of m1",
+    "run etcd 3.7 as m3 for 5s",
+    "convert m1 to etcd 3.5, then back in place",
+    "isolate the member of the program",
+    "start m1 with \"--name=a b\"",
     "expect token of ann is valid at all",
     "expect token of ann is invalid at m1 within 5s",
 ];
@@ -138,6 +144,16 @@ fn every_kind_of_line_is_written_as_it_is_read() {
         let read = line(&format!("then {deed}")).unwrap_or_else(|error| panic!("{deed}: {error}"));
         assert_eq!(read.lines[0].deed.to_string(), *deed);
     }
+}
+
+#[test]
+fn a_setting_is_written_in_any_form_of_a_command_line() {
+    for form in ["election-timeout 2500", "election-timeout=2500", "--election-timeout 2500"] {
+        let read = parse("x.scenario", &format!("{HEADER}option: {form}\n")).unwrap();
+        assert_eq!(read.settings[0].to_string(), "election-timeout 2500");
+    }
+    let start = line("then start m1 with --force-new-cluster --election-timeout 2500").unwrap().lines.remove(0).deed;
+    assert_eq!(start.to_string(), "start m1 with --force-new-cluster=true --election-timeout=2500");
 }
 
 #[test]
@@ -203,7 +219,9 @@ fn an_error_has_its_place_and_a_suggestion() {
         ("then give role r too ann", 18, "`to`", Some("to")),
         ("end", 1, "nothing to end", None),
         ("then repeat 3 times", 20, "an `end`", None),
-        ("then expect term of m1 is at leest 3", 27, "a number", None),
+        ("then expect term of m1 is at leest 3", 30, "`least` or `most`", Some("least")),
+        ("then crash m1 within many disk calls", 22, "a number", None),
+        ("then start m1 with --election-timeout soon", 39, "a value of election-timeout", None),
     ] {
         let error = line(text).unwrap_err();
         assert_eq!((error.line, error.column), (6, column), "{text}: {error}");

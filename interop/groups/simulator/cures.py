@@ -31,16 +31,17 @@ def check(report: Report, options: Namespace, work: Path) -> None:
             return
         file, cured = work / f"imported-{name}.scenario", work / f"cured-{name}.scenario"
         done = incidents.run(options.sim, "import", *(work / f"{name}-0").glob("*.log"), "--save", file)
-        words = f"The smallest change that keeps the budget: {setting}=" if setting else "No setting keeps the budget."
+        words = f"The first change that keeps the budget: {setting}=" if setting else "found no setting to propose"
         if not report.check(f"{name}: {setting or 'no setting'} helps", done.returncode == 0 and words in done.stdout, done.stdout + done.stderr):
             return
+        report.check(f"{name}: the replay matches the logs", "This is the incident: " in done.stdout, done.stdout)
         cured.write_text(file.read_text().replace("#option:", "option:"))
         for where, arguments in [("simulated", []), ("on etcd", etcd)]:
             done = real.play(options, file, work, *arguments)
             if arguments and done.returncode == 0:
                 # Real members draw their election timers, so a fault of about one timeout does not always cost an election.
                 done = real.play(options, file, work, *arguments, "--seed", "1", "--seeds", "2")
-            report.check(f"{name}: the import fails {where}", done.returncode == 1 and "this is the incident" in done.stdout, done.stdout)
+            report.check(f"{name}: the import fails {where}", done.returncode == 1 and "FAIL check=budget" in done.stdout, done.stdout)
             if setting:
                 done = real.play(options, cured, work, *(arguments or ["--seeds", str(CI_SEEDS)]))
                 report.check(f"{name}: its cure passes {where}", done.returncode == 0, done.stdout)

@@ -43,6 +43,18 @@ sleep 1
 while :; do work; done
 """
 
+# Programs that make no named mistake, and must not pass: the scenario, the script, and the reason.
+WRITES = 'while :; do "$CTL" --command-timeout 500ms put a 1; sleep 0.5; done'
+NOT_JUDGED = {
+    "idle": ("lease-ends", '"$CTL" get a; sleep 999', "had no lease"),
+    "ends-by-itself": ("no-leader", '"$CTL" get a; sleep 28', "ended with status 0"),
+    "own-error": ("quota-full", 'while :; do "$CTL" get a --rev 999999; "$CTL" get a; sleep 0.5; done', "did not hit"),
+    "reader-ends": ("no-leader", f'while "$CTL" --command-timeout 2s get b; do sleep 0.5; done & {WRITES}', '"b" regularly'),
+    "writer-ends": ("watch-compacted", f'while "$CTL" --command-timeout 1s put b 1; do sleep 0.3; done & {WRITES}', '"b" regularly'),
+    "watcher-ends": ("watch-compacted", '"$CTL" watch a --rev 1 & while :; do "$CTL" get a; sleep 0.5; done', "lost 1 of its watches"),
+    "late-gap": ("watch-compacted", '"$CTL" watch a --rev 1; sleep 10; "$CTL" watch a', "did not read the keys"),
+}
+
 Command = Callable[[Path], list[str]]
 
 
@@ -94,6 +106,10 @@ def check(report: Report, options: Namespace, work: Path) -> None:
             failures = "".join(failure.text or "" for failure in ElementTree.parse(home / "junit.xml").iter("failure"))
             report.check(f"{name}: JUnit and the page name it", named[0] in failures and named[0] in (home / "report.html").read_text(), failures)
 
+    def not_judged(name: str, scenario: str, script: str, why: str) -> None:
+        done = real.play(options, READY / f"{scenario}.scenario", work / name, "--real", quorate, "--", "env", f"CTL={options.ctl}", "sh", "-c", script)
+        report.check(f"{name}: not judged", done.returncode == 1 and "not judged: " in done.stdout and why in done.stdout, done.stdout)
+
     def fixed(*words: str) -> Command:
         return lambda _: list(words)
 
@@ -111,7 +127,8 @@ def check(report: Report, options: Namespace, work: Path) -> None:
             (f"apiserver-{scenario}", scenario, etcd, apiserver, [], known),
         ]
     with ThreadPoolExecutor(real.AT_A_TIME) as pool:
-        for job in [pool.submit(one, *run) for run in runs if report.wants(run[0])]:
+        jobs = [pool.submit(not_judged, name, *row) for name, row in NOT_JUDGED.items() if report.wants(name)]
+        for job in jobs + [pool.submit(one, *run) for run in runs if report.wants(run[0])]:
             job.result()
     report.test(check_ends, options, work)
 
@@ -126,7 +143,6 @@ def check_ends(report: Report, options: Namespace, work: Path) -> None:
         ("a missing program is named", [*server, "--junit", str(junit), "--", str(work / "nothing")], 1, "cannot run"),
         ("a check that fails after SIGTERM counts", [*server, "--grace", "0s", *shell, FAILS_AT_ITS_END], 3, "status 3 after SIGTERM"),
         ("a dead lease beside a new one is named", [*server, *shell, FORGETS_ONE_LEASE], 1, '"/services/db" with it'),
-        ("a program that the fault misses is not judged", [*server, *shell, '"$CTL" get a; sleep 999'], 1, "not judged"),
         ("a worker that goes on without its lock does not pass", [*server, *shell, TWO_WORKERS], 1, "lease"),
         ("the README's service is named", [*server, *service], 1, "dead-lease"),
         ("its fixed form passes", [*server, *service, "--fixed"], 0, "has recovered"),

@@ -98,6 +98,12 @@ def check_player(report: Report, options: Namespace, work: Path) -> None:
         done = play(options, recovery, work, "--real", str(program))
         report.check(f"a backup, a forced start and a restore are played on {program.name}", done.returncode == 0, done.stdout)
 
+    example = work / "example.scenario"
+    example.write_text((SCENARIOS / "README.md").read_text().split("```text\n")[1].split("```")[0])
+    for where, arguments in [("simulated", []), ("on quorate", real), ("on etcd", ["--real", str(install.etcd37())])]:
+        done = play(options, example, work, *arguments)
+        report.check(f"the recovery of scenarios/README.md passes {where}", done.returncode == 0, done.stdout)
+
     never = work / "never"
     for name, file, arguments, words in [
         ("a line that needs the simulator", written("leap", "\nat 1s leap clocks of m1 by 5s\n"), real, "line 5: these real processes cannot play `leap"),

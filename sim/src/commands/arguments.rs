@@ -1,5 +1,7 @@
 //! Arguments that several commands share.
 
+use std::ops::Range;
+
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use quorate_sim::run::Options;
@@ -9,6 +11,22 @@ use quorate_sim::{bugs, faults};
 /// An option that takes a number.
 pub fn number(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).help(help).value_name("N").value_parser(value_parser!(u64))
+}
+
+/// An option that says how much is run. A command that runs nothing must not succeed, so 0 is refused.
+pub fn amount(name: &'static str, help: &'static str) -> Arg {
+    number(name, help).value_parser(value_parser!(u64).range(1..))
+}
+
+/// The option for the first of several seeds. A range that begins at the highest number would be empty.
+pub fn first_seed(name: &'static str) -> Arg {
+    number(name, "The first seed").value_parser(value_parser!(u64).range(..u64::MAX)).default_value("0")
+}
+
+/// The seeds from the [`first_seed`] with this name on, as many as `--seeds` says.
+pub fn seeds_from(matches: &ArgMatches, name: &str) -> Range<u64> {
+    let first = number_of(matches, name);
+    first..first.saturating_add(number_of(matches, "seeds"))
 }
 
 /// The value of a [`number`] that is required or has a default.
@@ -23,7 +41,7 @@ pub fn switch(name: &'static str, help: &'static str) -> Arg {
 
 /// The option `--jobs`.
 pub fn jobs() -> Arg {
-    number("jobs", "Number of runs at the same time").default_value("2")
+    number("jobs", "Number of runs in parallel").default_value("2")
 }
 
 /// The option `--bug`.
@@ -39,44 +57,26 @@ pub fn chosen_bug(matches: &ArgMatches) -> Option<&'static str> {
 
 /// Adds the options that replace choices of the seed.
 pub fn with_choices(command: Command) -> Command {
-    command
-                .arg(number("seconds", "Simulated seconds with clients and faults, at least").default_value("60"))
-                .arg(number("operations", "Acknowledged operations, at least").default_value("1000"))
-                .arg(
-                    Arg::new("unsafe-no-fsync")
-                        .long("unsafe-no-fsync")
-                        .action(ArgAction::SetTrue)
-                        .help("Run members that never wait for the disk. The simulator must find the lost writes"),
-                )
-                .arg(
-                    Arg::new("membership")
-                        .long("membership")
-                        .action(ArgAction::SetTrue)
-                        .help("Add and remove members in each run, and send some of them a snapshot"),
-                )
-                .arg(
-                    Arg::new("lost-data")
-                        .long("lost-data")
-                        .action(ArgAction::SetTrue)
-                        .conflicts_with_all(["fault", "unsafe-no-fsync"])
-                        .help("Damage, empty and roll back the volumes of members in each run"),
-                )
-                .arg(number("members", "Number of members [default: as the seed decides]").value_parser(value_parser!(u64).range(1..)))
-                .arg(number("clients", "Number of clients [default: as the seed decides]"))
-                .arg(number("rate", "Calls a second of all clients together [default: as the seed decides]"))
-                .arg(Arg::new("depth").long("depth").value_name("DEPTH").value_parser(["full", "core"]).help(
-                    "How much is real: `full` sends bytes over streams, `core` passes on calls and messages directly [default: as the seed decides]",
-                ))
-                .arg(
-                    Arg::new("fault")
-                        .long("fault")
-                        .value_name("NAME")
-                        .value_parser(PossibleValuesParser::new(faults::ALL.iter().map(|(name, _)| *name)))
-                        .conflicts_with("membership")
-                        .help("Play only this fault [default: as the seed decides]"),
-                )
-                .arg(number("flip-value", "Flip a bit of the value with this number. The trace hash must change"))
-                .arg(bug("Switch on this seeded bug"))
+    let depth = Arg::new("depth").long("depth").value_name("DEPTH").value_parser(["full", "core"]);
+    let faults = PossibleValuesParser::new(faults::ALL.iter().map(|(name, _)| *name));
+    let fault = Arg::new("fault").long("fault").value_name("NAME").value_parser(faults).conflicts_with("membership");
+    command.args([
+        number("seconds", "Run clients and faults for at least this many simulated seconds").default_value("60"),
+        number("operations", "Run until at least this many requests are acknowledged").default_value("1000"),
+        switch("unsafe-no-fsync", "Run the members without fsync. The checkers must then find lost writes"),
+        switch("membership", "Add and remove members in each run, and send some of them a snapshot"),
+        switch("lost-data", "Corrupt, empty and roll back the members' volumes in each run")
+            .conflicts_with_all(["fault", "unsafe-no-fsync"]),
+        amount("members", "Number of members [default: chosen by the seed]"),
+        number("clients", "Number of clients [default: chosen by the seed]"),
+        number("rate", "Requests per second of all clients together [default: chosen by the seed]"),
+        depth.help(
+            "`full` simulates the bytes on each connection, `core` only the messages [default: chosen by the seed]",
+        ),
+        fault.help("Inject only this kind of fault [default: chosen by the seed]"),
+        number("flip-value", "Flip a bit in the N-th written value, to check that the trace hash changes"),
+        bug("Enable this seeded bug"),
+    ])
 }
 
 /// The options of a run, from the arguments of [`with_choices`].

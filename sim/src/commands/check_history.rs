@@ -1,31 +1,24 @@
 //! The command `check-history`: judges the recorded history of real processes.
 
-use std::process::ExitCode;
-
 use clap::{Arg, ArgMatches, Command};
 use quorate_sim::history::Outcome;
 use quorate_sim::{checkers, recorded};
 
-use super::exit_code;
+use super::{Ending, exit_code};
 
 pub fn command() -> Command {
     Command::new("check-history")
-        .about("Judges the recorded history of real processes (format: sim/src/recorded.rs)")
-        .arg(Arg::new("file").value_name("FILE").required(true).help("The history, one JSON object a line"))
+        .about("Checks a history recorded from real clients, as for linearizability (format: sim/src/recorded.rs)")
+        .arg(Arg::new("file").value_name("FILE").required(true).help("The history, with one JSON object per line"))
 }
 
 /// Judges a recorded history. Prints its size as a JSON object, then a paragraph for each violation.
-pub fn execute(matches: &ArgMatches) -> ExitCode {
+pub fn execute(matches: &ArgMatches) -> Ending {
     let file: &String = matches.get_one("file").expect("it is required");
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     let read = std::fs::read(file).map_err(|error| error.to_string());
-    let evidence = match read.and_then(|text| recorded::read(&text)) {
-        Ok(evidence) => evidence,
-        Err(error) => {
-            eprintln!("cannot read {file}: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
+    let evidence =
+        read.and_then(|text| recorded::read(&text)).map_err(|error| format!("cannot read {file}: {error}"))?;
     let operations = &evidence.operations;
     let count = |of: fn(&Outcome) -> bool| operations.iter().filter(|operation| of(&operation.outcome)).count();
     let counts = serde_json::json!({
@@ -43,5 +36,8 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
     for violation in &violations {
         println!("{}: {}", violation.checker, violation.what);
     }
-    exit_code(violations.is_empty())
+    if counts["answered"] == 0 {
+        return Err(format!("not judged: {file} has no answered request"));
+    }
+    Ok(exit_code(violations.is_empty()))
 }

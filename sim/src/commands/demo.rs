@@ -1,7 +1,5 @@
 //! The command `demo`: finds a seeded bug, cuts the failing run down, and writes its report.
 
-use std::process::ExitCode;
-
 use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
 use quorate_report::Page;
@@ -10,9 +8,9 @@ use quorate_sim::faults;
 use quorate_sim::run::{Options, Report, page, run, run_observed};
 use quorate_sim::world::cluster::Depth;
 
-use super::finish;
 use super::output::{self, path, path_of};
 use super::reduce::{options_of, shrink_with_progress, title};
+use super::{Ending, exit_code};
 
 const BUG: &str = "ack-before-fsync";
 
@@ -23,15 +21,11 @@ const REDUCE_RUNS: u64 = 400;
 
 pub fn command() -> Command {
     Command::new("demo")
-        .about("Switches a bug on, finds it, cuts the failing run down to a few lines, and writes its report")
-        .arg(path("report", "FILE", "The page. The scenario is saved beside it").default_value("demo.html"))
+        .about("Enables a seeded bug, finds it, shrinks the failing run to a few lines, and writes a report")
+        .arg(path("report", "FILE", "The HTML report. The scenario is saved beside it").default_value("demo.html"))
 }
 
-pub fn execute(matches: &ArgMatches) -> ExitCode {
-    finish(show(matches))
-}
-
-fn show(matches: &ArgMatches) -> Result<bool, String> {
+pub fn execute(matches: &ArgMatches) -> Ending {
     let bug = bugs::named(BUG).expect("it is in the list");
     let file = path_of(matches, "report").expect("it has a default");
     println!("1. A bug is switched on: {}.", bug.what);
@@ -64,7 +58,7 @@ fn show(matches: &ArgMatches) -> Result<bool, String> {
             quorate_report::html(&Page { title: title(seed), ..page::of(&options, &left, &observed) }),
         )?;
         println!("\nPlay it again:    {}\nOpen its report:  {}", left.replay_command, file.display());
-        return Ok(true);
+        return Ok(exit_code(true));
     }
     Err(format!("{SEEDS_MAX} short runs do not show this bug: hunt it with `bugs --bug {}`", bug.name))
 }

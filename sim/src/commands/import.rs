@@ -1,7 +1,6 @@
 //! `quorate-sim import`: makes a scenario from the logs of an incident.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -11,10 +10,10 @@ use quorate_sim::import::Draft;
 use quorate_sim::import::cure::Trials;
 use quorate_sim::run::{Options, page};
 
-use super::arguments::{jobs, number, number_of};
-use super::finish;
+use super::arguments::{amount, jobs, number_of};
 use super::output::{path, path_of, write, write_page};
 use super::what_if;
+use super::{Ending, exit_code};
 use crate::real::{self, Worlds};
 
 /// The arguments.
@@ -23,26 +22,19 @@ pub fn command() -> Command {
     let cluster =
         Arg::new("cluster").long("cluster").value_name("ID").value_parser(|id: &str| Id::from_str_radix(id, 16));
     Command::new("import")
-        .about("Makes a scenario from the logs of an etcd or Quorate cluster, without their names and addresses")
-        .arg(logs.value_parser(value_parser!(PathBuf)).help("Files, directories, or - for the standard input"))
+        .about("Turns the logs of an etcd or Quorate incident into an anonymised scenario, and searches for a setting that helps")
+        .arg(logs.value_parser(value_parser!(PathBuf)).help("Log files, directories, or - for standard input"))
         .arg(path("save", "FILE", "Write the scenario to this file [default: print it]"))
-        .arg(path("report", "FILE", "Write a page that shows how the scenario plays in the simulator"))
-        .arg(
-            number("seeds", "Search a cure on this many seeds; 2 with --real. A simulated one is then checked on 20")
-                .default_value("5"),
-        )
+        .arg(path("report", "FILE", "Write an HTML report of the simulated replay"))
+        .arg(amount("seeds", "Number of seeds for each setting that is tried; 2 with --real").default_value("5"))
         .arg(jobs())
         .args(real::arguments())
         .mut_arg("server", |server| server.hide(true))
-        .arg(cluster.help("The cluster, if the logs are of several [default: the one with the most logs]"))
+        .arg(cluster.help("The ID of the cluster, if the logs cover several [default: the one with the most logs]"))
 }
 
 /// Reads the logs, plays their incident, and writes the scenario.
-pub fn execute(matches: &ArgMatches) -> ExitCode {
-    finish(import_logs(matches))
-}
-
-fn import_logs(matches: &ArgMatches) -> Result<bool, String> {
+pub fn execute(matches: &ArgMatches) -> Ending {
     let logs: Vec<PathBuf> = matches.get_many("files").expect("it is required").cloned().collect();
     // Without a terminal the bar draws nothing.
     let style = |template| ProgressStyle::with_template(template).expect("the template is right");
@@ -80,5 +72,5 @@ fn import_logs(matches: &ArgMatches) -> Result<bool, String> {
         let seed = imported.failure.as_ref().map_or(imported.scenario.seed, |report| report.seed);
         write_page(file, &page::play(&Options::of_scenario(Arc::new(imported.scenario), seed)))?;
     }
-    imported.failure.map_or(Ok(true), |report| Err(format!("The scenario fails:\n{report}")))
+    imported.failure.map_or(Ok(exit_code(true)), |report| Err(format!("The scenario fails:\n{report}")))
 }

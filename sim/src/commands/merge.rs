@@ -1,17 +1,16 @@
 //! The command `merge`: adds up the shards of a soak.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use quorate_sim::run::shards::{Merged, ShardResult, merge};
 
 use super::arguments::{number, number_of};
-use super::finish;
 use super::output::{self, path_of};
 use super::results::{self, Case, with_results};
 use super::soak::{GROUP, page_name, print_sum, results_of};
+use super::{Ending, exit_code};
 
 /// The time between two looks for results.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -19,17 +18,13 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 pub fn command() -> Command {
     let directories = Arg::new("directories").value_name("DIR").required(true).action(ArgAction::Append);
     with_results(Command::new("merge"))
-        .about("Adds up the results of `soak --shard`, and fails if a shard is missing or doubled")
-        .arg(directories.value_parser(value_parser!(PathBuf)).help("Where the shards have left their results"))
-        .arg(number("wait", "Wait at most this many minutes for shards that are still playing").default_value("0"))
-}
-
-pub fn execute(matches: &ArgMatches) -> ExitCode {
-    finish(add_up(matches))
+        .about("Merges the results of `soak --shard`, and fails if a shard is missing or duplicated")
+        .arg(directories.value_parser(value_parser!(PathBuf)).help("The directories that the shards got as --reports"))
+        .arg(number("wait", "Wait at most this many minutes for shards that are still running").default_value("0"))
 }
 
 #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
-fn add_up(matches: &ArgMatches) -> Result<bool, String> {
+pub fn execute(matches: &ArgMatches) -> Ending {
     results::prepare(matches)?;
     let directories: Vec<&PathBuf> = matches.get_many("directories").expect("it is required").collect();
     let mut looks_left = number_of(matches, "wait").saturating_mul(60) / LOOK_EVERY.as_secs();
@@ -59,7 +54,7 @@ fn add_up(matches: &ArgMatches) -> Result<bool, String> {
     results.title += &format!(" ({})", soak.options);
     results.cases.push(Case::of_complaints(GROUP, "each shard is there once", &problems));
     results.write(matches)?;
-    Ok(results.is_good())
+    Ok(exit_code(results.is_good()))
 }
 
 /// The results in `directories`, each with its path.

@@ -20,12 +20,10 @@ mod what_if;
 
 use std::process::ExitCode;
 
+/// The exit code of a command, or a message for the user.
+pub type Ending = Result<ExitCode, String>;
+
 /// The exit code is 0 if nothing was found, and 1 otherwise. (clap exits with 2 if the command line is wrong.)
 fn exit_code(good: bool) -> ExitCode {
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// The exit code of a command that returns whether nothing was found, or a message for the user.
-fn finish(result: Result<bool, String>) -> ExitCode {
-    exit_code(result.inspect_err(|error| eprintln!("{error}")).unwrap_or(false))
 }

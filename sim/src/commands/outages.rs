@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
 use clap::{ArgMatches, Command};
@@ -10,26 +9,19 @@ use indicatif::ProgressBar;
 use quorate_sim::exams::failover::Outcome;
 use quorate_sim::run::{Options, outages, soak};
 
-use super::arguments::{bug, chosen_bug, jobs, number, number_of};
-use super::exit_code;
+use super::arguments::{chosen_bug, number_of, seeds_from};
+use super::{Ending, exit_code};
 
 pub fn command() -> Command {
-    Command::new("outages")
-        .about(
-            "Lets one trouble strike a steady cluster for each seed, and compares outages with --fast-failover=false",
-        )
-        .arg(number("seeds", "Number of seeds").value_parser(clap::value_parser!(u64).range(1..)).default_value("200"))
-        .arg(number("from", "The first seed").default_value("0"))
-        .arg(bug("Switch on this seeded bug"))
-        .arg(jobs())
+    let about = "Measures how long clients wait after one fault, with and without --fast-failover";
+    super::service::with_arguments("outages", about, "200")
 }
 
 /// The outcomes of each trouble.
 type Outcomes = BTreeMap<&'static str, Vec<Outcome>>;
 
-pub fn execute(matches: &ArgMatches) -> ExitCode {
-    let (from, count) = (number_of(matches, "from"), number_of(matches, "seeds"));
-    let bar = ProgressBar::new(count.saturating_mul(2));
+pub fn execute(matches: &ArgMatches) -> Ending {
+    let bar = ProgressBar::new(number_of(matches, "seeds").saturating_mul(2));
     let [(before, _), (after, tally)] = [false, true].map(|is_fast| {
         let outcomes: Arc<Mutex<Outcomes>> = Arc::default();
         let kept = Arc::clone(&outcomes);
@@ -38,7 +30,7 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
         };
         let options =
             Options { world: Some(outages::world(is_fast, keep)), bug: chosen_bug(matches), ..Options::new(0) };
-        let tally = soak::soak(from..from.saturating_add(count), number_of(matches, "jobs") as usize, &options, |_| {
+        let tally = soak::soak(seeds_from(matches, "from"), number_of(matches, "jobs") as usize, &options, |_| {
             bar.inc(1);
             ControlFlow::Continue(())
         });
@@ -54,7 +46,7 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
         println!("| {trouble} | {} | {} | {before} |", outcomes.len(), cells(outcomes));
     }
     println!("{} of {} seeds failed", tally.failed.len(), tally.runs);
-    exit_code(tally.failed.is_empty())
+    Ok(exit_code(tally.failed.is_empty()))
 }
 
 fn cells(outcomes: &[Outcome]) -> String {

@@ -41,18 +41,18 @@ pub fn arguments() -> [Arg; 2] {
             .value_parser(value_parser!(OsString))
             .requires("real")
             .conflicts_with_all(["option", "find-cure", "bug", "bug-seeds"])
-            .help("Run this program during each scenario, with the endpoints in ETCD_ENDPOINTS, and name its mistakes"),
+            .help("Run your application during each scenario, with the endpoints in ETCD_ENDPOINTS, and check that it recovers"),
         Arg::new("grace")
             .long("grace")
             .value_name("TIME")
             .value_parser(time)
             .default_value("15s")
-            .help("Stop COMMAND if it still runs this long after the incident"),
+            .help("Give COMMAND this long to recover after the last fault, then send it SIGTERM"),
     ]
 }
 
 /// Plays the scenarios and their seeds one after the other: two copies of a program may need the same port.
-pub fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> Result<ExitCode, String> {
+pub fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> super::Ending {
     results::prepare(matches)?;
     let command = matches.get_many("command").expect("it is given").cloned().collect();
     let invitation = Invitation { command, grace: *matches.get_one("grace").expect("it has a default") };
@@ -63,7 +63,7 @@ pub fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches)
         // The budget is about the cluster's settings, and would fail whatever the program does.
         let scenario = Arc::new(Scenario { budget: None, ..scenario });
         let first: u64 = matches.get_one("seed").copied().unwrap_or(scenario.seed);
-        for seed in first..first.saturating_add(number_of(matches, "seeds").max(1)) {
+        for seed in first..first.saturating_add(number_of(matches, "seeds")) {
             let (report, visit) = worlds.play_with(&invitation, &Options::of_scenario(Arc::clone(&scenario), seed));
             let Some(visit) = visit else {
                 let why = [report.violations[0].what.clone()];
@@ -97,11 +97,12 @@ pub fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches)
         }
     }
     println!("{SEEDS_NOTE}");
-    let shown = pages.iter().find(|page| page.verdict == Verdict::Bad).or(pages.first());
+    let shown = pages.iter().find(|page| page.verdict != Verdict::Good).or(pages.first());
     if let Some((file, page)) = path_of(matches, "report").zip(shown) {
         output::write_page(file, page)?;
     }
     results.write(matches)?;
+    results.check_not_empty()?;
     Ok(status.map_or_else(|| super::exit_code(results.is_good() && worlds.is_complete), ExitCode::from))
 }
 
@@ -133,20 +134,13 @@ fn judge(scenario: &Scenario, report: &Report, visit: &Visit, mistakes: &[Mistak
         // A mistake says more.
         recovery::lacking(journal, visit.began).filter(|_| mistakes.is_empty())
     };
-    // A test suite that used the cluster, outlasted the incident and then passed has judged itself.
-    let has_called = !journal.calls.is_empty() || journal.gap.is_some();
-    let has_judged_itself = has_called && !visit.left_early && !visit.was_stopped;
-    let proves_nothing = complaints.is_empty() && unjudged.is_some() && !has_judged_itself;
     let (verdict, headline) = match (&complaints[..], mistakes.len(), &unjudged) {
-        _ if proves_nothing => (Verdict::Bad, "not judged: the run proves nothing.".to_owned()),
         ([], _, None) => (Verdict::Good, "the program has recovered, and no mistake was seen.".to_owned()),
-        ([], _, Some(_)) => {
-            (Verdict::Open, "not judged: the program has not failed, but this proves little.".to_owned())
-        }
+        ([], _, Some(_)) => (Verdict::Open, "not judged: the run proves nothing.".to_owned()),
         (_, 0, _) => (Verdict::Bad, "the run has failed.".to_owned()),
         (_, number, _) => (Verdict::Bad, format!("the program made {}.", count(number, "mistake"))),
     };
-    if proves_nothing { &mut complaints } else { &mut notes }.extend(unjudged);
+    if complaints.is_empty() { &mut complaints } else { &mut notes }.extend(unjudged);
     let failed = journal.calls.iter().filter(|call| is_failed(call)).count();
     let end = match visit.status {
         Some(code) if visit.was_stopped => format!("ended with status {code} after SIGTERM"),

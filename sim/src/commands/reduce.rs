@@ -16,8 +16,8 @@ use super::output::{self, path, path_of};
 
 /// Adds the options of [`reduce`].
 pub fn with_reducing(command: Command) -> Command {
-    let runs = number("reduce-runs", "Cut a failing run down in at most this many runs. 0 does not cut it down");
-    command.arg(runs.default_value("400")).arg(path("save", "FILE", "Save the rest of a failing run as a scenario"))
+    let runs = number("reduce-runs", "Shrink a failing run in at most this many runs. 0 disables shrinking");
+    command.arg(runs.default_value("400")).arg(path("save", "FILE", "Save the shrunk run as a scenario"))
 }
 
 /// Shrinks a failing run to a short scenario that still fails, prints that scenario, and saves it if that is asked for.

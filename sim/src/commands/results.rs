@@ -17,7 +17,7 @@ pub fn with_results(command: Command) -> Command {
     command.arg(path("junit", "FILE", "Write the results as JUnit XML")).arg(path(
         "reports",
         "DIR",
-        "Write a summary to DIR/index.html, and the reports of failures beside it",
+        "Write a summary to DIR/index.html, and an HTML report of each failure beside it",
     ))
 }
 
@@ -98,6 +98,11 @@ impl Results {
     /// True if no test has failed.
     pub fn is_good(&self) -> bool {
         self.failures().next().is_none()
+    }
+
+    /// Fails if there is no test, as with `--seeds 0 --bug-seeds 1` for a scenario that names no bug.
+    pub fn check_not_empty(&self) -> Result<(), String> {
+        if self.cases.is_empty() { Err("no seed was run, so this is no pass".to_owned()) } else { Ok(()) }
     }
 
     fn failures(&self) -> impl Iterator<Item = (&Case, &Failure)> {

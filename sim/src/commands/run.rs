@@ -1,46 +1,35 @@
 //! The command `run`: plays one seed.
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 use quorate_sim::run::{Options, page, run, run_observed};
 
-use super::arguments::{number, number_of, options, switch, with_choices};
-use super::finish;
+use super::arguments::{amount, number, number_of, options, switch, with_choices};
 use super::output::{self, path, path_of};
 use super::reduce::{page_of, reduce, with_reducing};
+use super::{Ending, exit_code};
 
 pub fn command() -> Command {
-    with_reducing(with_choices(
-        Command::new("run").about("Plays one seed and prints its summary, and its story if it fails"),
-    ))
-    .arg(number("seed", "The seed").required(true))
-    .arg(switch("story", "Print the story also if nothing fails"))
-    .arg(number("repeat", "Play the seed this many times, to compare the hashes").default_value("1"))
-    .arg(
+    let command = Command::new("run").about("Simulates one seed with random faults, and shrinks the run if it fails");
+    let format = Arg::new("trace-format").long("trace-format").value_name("FORMAT").value_parser(["lines", "perfetto"]);
+    with_reducing(with_choices(command)).args([
+        number("seed", "The seed").required(true),
+        switch("story", "Print the events of the run even if it passes"),
+        amount("repeat", "Run the seed this many times, to compare the trace hashes").default_value("1"),
         Arg::new("trace")
             .long("trace")
             .value_name("FILE")
-            .help("Write a line for each event to FILE.1, FILE.2 and so on, one file for each repetition"),
-    )
-    .arg(
-        Arg::new("trace-format")
-            .long("trace-format")
-            .value_name("FORMAT")
-            .value_parser(["lines", "perfetto"])
+            .help("Write the trace of each repetition to FILE.1, FILE.2, …"),
+        format
             .requires("trace")
-            .help("`perfetto` writes roles, faults, log lines and calls to FILE, as JSON [default: lines]"),
-    )
-    .arg(path("report", "FILE", "Write a page that shows the run, or what remains after it is cut down"))
-    .arg(switch("plan", "Print what the seed decides before the run"))
+            .help("`perfetto` writes roles, faults, logs and requests to FILE as JSON [default: lines]"),
+        path("report", "FILE", "Write an HTML report of the run, or of the shrunk run if it fails"),
+        switch("plan", "Print the workloads and settings that the seed chooses"),
+    ])
 }
 
-pub fn execute(matches: &ArgMatches) -> ExitCode {
-    finish(play(matches))
-}
-
-fn play(matches: &ArgMatches) -> Result<bool, String> {
+pub fn execute(matches: &ArgMatches) -> Ending {
     let options = options(matches, number_of(matches, "seed"));
     if matches.get_flag("plan") {
         let plan = quorate_sim::run::Plan::draw(&options);
@@ -90,5 +79,5 @@ fn play(matches: &ArgMatches) -> Result<bool, String> {
             }
         }
     }
-    Ok(good)
+    Ok(exit_code(good))
 }

@@ -17,7 +17,7 @@ use quorate_sim::scenario::budget::BUDGET;
 use super::arguments::{bug, chosen_bug, jobs, number, number_of, switch};
 use super::output::{self, path, path_of};
 use super::results::{self, Case, Results, with_results};
-use super::{finish, program, what_if};
+use super::{Ending, exit_code, program, what_if};
 use crate::files;
 use crate::real::{self, Worlds};
 
@@ -25,62 +25,49 @@ const COLUMNS: [&str; 9] =
     ["scenario", "source", "whole", "seeds", "passed", "simulated s", "bug", "caught by", "at seed"];
 
 pub fn command() -> Command {
+    let files = Arg::new("files").value_name("FILE").required(true).action(ArgAction::Append);
     with_results(Command::new("scenario"))
-        .about("Plays scenario files on many seeds, and then with the bugs that they name")
-        .arg(
-            Arg::new("files")
-                .value_name("FILE")
-                .required(true)
-                .action(ArgAction::Append)
-                .help("Files, or directories of *.scenario"),
-        )
-        .arg(number("seed", "The first seed [default: as the file says, or 0]"))
-        .arg(
-            number("seeds", "Number of seeds; with --option and --find-cure 5, or 2 on real processes")
-                .default_value("1"),
-        )
-        .arg(jobs())
-        .arg(bug("Switch on this bug, without demanding that it is caught").conflicts_with("bug-seeds"))
-        .arg(number("bug-seeds", "Then hunt each of its bugs on at most this many seeds").default_value("0"))
-        .arg(switch("story", "Print the story also if nothing fails"))
-        .arg(path("report", "FILE", "Write a page that shows the first run that fails, or else the first run"))
-        .arg(what_if::option())
-        .arg(what_if::find_cure_option())
+        .about("Runs scenario files in the simulator or on real processes, with or without your application")
+        .args([
+            files.help("Scenario files, or directories of *.scenario"),
+            number("seed", "The first seed [default: the one in the file, or 0]"),
+            number("seeds", "Number of seeds; --option and --find-cure use 5, or 2 with --real").default_value("1"),
+            jobs(),
+            bug("Enable this seeded bug").conflicts_with("bug-seeds"),
+            number("bug-seeds", "Also check that each seeded bug of a file is found within N seeds").default_value("0"),
+            switch("story", "Print the events of a run even if it passes"),
+            path("report", "FILE", "Write an HTML report of the first failing run, or else of the first run"),
+            what_if::option(),
+            what_if::find_cure_option(),
+        ])
         .args(real::arguments())
         .args(program::arguments())
 }
 
 /// Plays the files one after the other, and prints a row for each.
-pub fn execute(matches: &ArgMatches) -> ExitCode {
+pub fn execute(matches: &ArgMatches) -> Ending {
     let has = |id| matches.contains_id(id);
     if has("real") && (has("report") || has("reports")) && !has("option") && !has("command") {
         eprintln!("error: with --real, a report needs --option or a command: such a run cannot be played again");
-        return ExitCode::from(2);
+        return Ok(ExitCode::from(2));
+    }
+    if number_of(matches, "seeds") == 0 && number_of(matches, "bug-seeds") == 0 {
+        eprintln!("error: --seeds 0 would run nothing: give at least 1, or add --bug-seeds");
+        return Ok(ExitCode::from(2));
     }
     let files = matches.get_many::<String>("files").expect("it is required").map(String::as_str);
     let needs_bugs = matches.contains_id("bug") || number_of(matches, "bug-seeds") > 0;
-    let (scenarios, worlds) = match files::read_all(files).and_then(|all| Worlds::of(matches, all, needs_bugs)) {
-        Ok(both) => both,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::FAILURE;
-        }
+    let (scenarios, worlds) = Worlds::of(matches, files::read_all(files)?, needs_bugs)?;
+    let is_good = if has("command") {
+        return program::play_all(scenarios, &worlds, matches);
+    } else if has("option") {
+        what_if::compare(&scenarios, &worlds, matches)?
+    } else if matches.get_flag("find-cure") {
+        what_if::find_cures(&scenarios, &worlds, matches)?
+    } else {
+        play_all(scenarios, &worlds, matches)?
     };
-    if matches.contains_id("option") {
-        return finish(what_if::compare(&scenarios, &worlds, matches).map(|good| good && worlds.is_complete));
-    }
-    // A budget that is kept with settings that no member takes proves nothing.
-    let mut with_budgets = scenarios.iter().filter(|scenario| scenario.budget.is_some());
-    if let Err(error) = with_budgets.try_for_each(|scenario| what_if::check_start(scenario, &[])) {
-        return finish(Err(error));
-    }
-    if matches.get_flag("find-cure") {
-        return finish(what_if::find_cures(&scenarios, &worlds, matches).map(|good| good && worlds.is_complete));
-    }
-    if has("command") {
-        return program::play_all(scenarios, &worlds, matches).unwrap_or_else(|error| finish(Err(error)));
-    }
-    finish(play_all(scenarios, &worlds, matches))
+    Ok(exit_code(is_good && worlds.is_complete))
 }
 
 fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> Result<bool, String> {
@@ -132,11 +119,12 @@ fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> 
         output::write_page(file, &page::play(&options))?;
     }
     results.write(matches)?;
+    results.check_not_empty()?;
     // A failure counts as covered only if its bug was caught, too.
     if let Some(coverage) = coverage.filter(|_| number_of(matches, "bug-seeds") > 0) {
         println!("{coverage}");
     }
-    Ok(results.is_good() && worlds.is_complete)
+    Ok(results.is_good())
 }
 
 fn add_row(results: &mut Results, row: Vec<String>) {

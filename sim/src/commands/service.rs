@@ -1,62 +1,52 @@
 //! The commands `service`, `recovery` and `volumes`, which play only these runs of each seed.
 
 use std::ops::ControlFlow;
-use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 
-use clap::{ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
 use quorate_sim::run::{Options, OtherWorld, recovery, service, soak, volumes};
 
-use super::arguments::{bug, chosen_bug, jobs, number, number_of};
-use super::{exit_code, finish};
+use super::arguments::{amount, bug, chosen_bug, first_seed, jobs, number_of, seeds_from};
+use super::{Ending, exit_code};
 use crate::interrupt;
 
 pub fn command() -> Command {
-    with_arguments(
-        "service",
-        "Lets heavy clients work and a minority suffer, and bounds the waits of all other clients",
-    )
+    with_arguments("service", "Checks that heavy clients and a faulty minority do not delay the other clients", "100")
 }
 
 pub fn recovery_command() -> Command {
-    with_arguments("recovery", "Restores an archive by time, and writes deleted keys back under faults")
+    with_arguments("recovery", "Checks point-in-time recovery and the undeletion of keys under faults", "100")
 }
 
 pub fn volumes_command() -> Command {
-    with_arguments("volumes", "Mounts volumes late, swaps, clones and rolls them back, and searches for lost data")
+    with_arguments("volumes", "Checks that late, swapped, cloned and rolled-back volumes cause no data loss", "100")
 }
 
-fn with_arguments(name: &'static str, about: &'static str) -> Command {
-    Command::new(name)
-        .about(about)
-        .arg(number("seeds", "Number of seeds").value_parser(value_parser!(u64).range(1..)).default_value("100"))
-        .arg(number("from", "The first seed").default_value("0"))
-        .arg(bug("Switch on this seeded bug"))
-        .arg(jobs())
+/// A command that plays one kind of run, by default on this many `seeds`.
+pub fn with_arguments(name: &'static str, about: &'static str, seeds: &'static str) -> Command {
+    let seeds = amount("seeds", "Number of seeds").default_value(seeds);
+    Command::new(name).about(about).args([seeds, first_seed("from"), bug("Enable this seeded bug"), jobs()])
 }
 
-pub fn execute(matches: &ArgMatches) -> ExitCode {
+pub fn execute(matches: &ArgMatches) -> Ending {
     play(matches, service::world())
 }
 
-pub fn execute_recovery(matches: &ArgMatches) -> ExitCode {
+pub fn execute_recovery(matches: &ArgMatches) -> Ending {
     play(matches, recovery::world())
 }
 
-pub fn execute_volumes(matches: &ArgMatches) -> ExitCode {
+pub fn execute_volumes(matches: &ArgMatches) -> Ending {
     play(matches, volumes::world())
 }
 
-fn play(matches: &ArgMatches, world: OtherWorld) -> ExitCode {
-    let (from, count) = (number_of(matches, "from"), number_of(matches, "seeds"));
-    let stop = match interrupt::flag() {
-        Ok(stop) => stop,
-        Err(error) => return finish(Err(format!("cannot listen for signals: {error}"))),
-    };
+fn play(matches: &ArgMatches, world: OtherWorld) -> Ending {
+    let (seeds, count) = (seeds_from(matches, "from"), number_of(matches, "seeds"));
+    let stop = interrupt::flag().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let bar = ProgressBar::new(count);
     let options = Options { world: Some(world), bug: chosen_bug(matches), ..Options::new(0) };
-    let tally = soak::soak(from..from.saturating_add(count), number_of(matches, "jobs") as usize, &options, |_| {
+    let tally = soak::soak(seeds, number_of(matches, "jobs") as usize, &options, |_| {
         bar.inc(1);
         if stop.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
@@ -70,5 +60,5 @@ fn play(matches: &ArgMatches, world: OtherWorld) -> ExitCode {
     if !is_whole {
         eprintln!("Only {} of {count} seeds were played, so this is no pass.", tally.runs);
     }
-    exit_code(is_whole && tally.failed.is_empty())
+    Ok(exit_code(is_whole && tally.failed.is_empty()))
 }

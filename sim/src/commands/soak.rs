@@ -12,11 +12,11 @@ use quorate_sim::run::shards::{Shard, ShardResult, SoakIdentity};
 use quorate_sim::run::soak::{Tally, soak};
 use quorate_sim::run::{Report, demands, page};
 
-use super::arguments::{jobs, number, number_of, options, with_choices};
-use super::finish;
+use super::arguments::{amount, first_seed, jobs, number_of, options, with_choices};
 use super::output::{self, path_of};
 use super::reduce::{page_of, reduce, with_reducing};
 use super::results::{self, Case, Results, with_results};
+use super::{Ending, exit_code};
 use crate::interrupt;
 
 /// The exit code of a shard that was interrupted. It differs from that of a failure, so that the shard is tried again.
@@ -32,14 +32,12 @@ pub const GROUP: &str = "soak";
 const SEEDS_A_LINE: u64 = 100;
 
 pub fn command() -> Command {
-    let command = Command::new("soak").about("Plays many seeds, and cuts down the first failing run");
+    let command =
+        Command::new("soak").about("Simulates many seeds with random faults, and shrinks the first failing run");
     with_results(with_reducing(with_choices(command)))
-        .arg(
-            number("seeds", "Number of seeds [default: 200, or as many as fit into --minutes]")
-                .value_parser(value_parser!(u64).range(1..)),
-        )
-        .arg(number("minutes", "Begin no run after this many minutes"))
-        .arg(number("first", "The first seed").default_value("0"))
+        .arg(amount("seeds", "Number of seeds [default: 200, or as many as fit into --minutes]"))
+        .arg(amount("minutes", "Start no further run after this many minutes"))
+        .arg(first_seed("first"))
         .arg(jobs())
         .arg(
             Arg::new("shard")
@@ -47,23 +45,20 @@ pub fn command() -> Command {
                 .value_name("I/N")
                 .value_parser(value_parser!(Shard))
                 .requires("reports")
-                .help("Play only every N-th seed, from the I-th (0 to N-1), and leave the result for `merge`"),
+                .help("Run only every N-th seed, starting at the I-th (0 to N-1), and save the result for `merge`"),
         )
 }
 
-pub fn execute(matches: &ArgMatches) -> ExitCode {
-    let listen = || interrupt::flag().map_err(|error| format!("cannot listen for signals: {error}"));
-    let stop = match results::prepare(matches).and_then(|()| listen()) {
-        Ok(stop) => stop,
-        Err(error) => return finish(Err(error)),
-    };
+pub fn execute(matches: &ArgMatches) -> Ending {
+    results::prepare(matches)?;
+    let stop = interrupt::flag().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let tally = play(matches, || stop.load(Ordering::Relaxed));
     let is_interrupted = stop.load(Ordering::Relaxed);
     if is_interrupted && matches.contains_id("shard") {
         eprintln!("The shard is not complete, so it leaves no result. Play it again.");
-        return ExitCode::from(INTERRUPTED);
+        return Ok(ExitCode::from(INTERRUPTED));
     }
-    finish(conclude(matches, &tally, is_interrupted))
+    conclude(matches, &tally, is_interrupted).map(exit_code)
 }
 
 /// The number of seeds of all shards together. `None` if only the time limits it.
@@ -99,7 +94,7 @@ fn play(matches: &ArgMatches, is_stopped: impl Fn() -> bool + Sync) -> Tally {
     let elapsed = bar.elapsed();
     bar.finish_and_clear();
     if is_stopped() {
-        println!("Interrupted. These are the results so far.");
+        println!("Interrupted. These are the results so far, and they are no pass.");
     }
     print_sum(&tally);
     println!("seeds a second  {:.2}", tally.runs as f64 / elapsed.as_secs_f64());
@@ -121,7 +116,11 @@ fn conclude(matches: &ArgMatches, tally: &Tally, is_interrupted: bool) -> Result
     let is_whole = has_all_faults(matches) && !is_interrupted && shard.is_none();
     let paged = &tally.failed[..tally.failed.len().min(PAGES_MAX)];
     let directory = path_of(matches, "reports");
-    let results = results_of(tally, is_whole, |seed| directory.is_some() && paged.iter().any(|run| run.seed == seed));
+    let mut results =
+        results_of(tally, is_whole, |seed| directory.is_some() && paged.iter().any(|run| run.seed == seed));
+    if is_interrupted {
+        results.cases.push(Case::of_complaints(GROUP, "it ran to its end", &["it was interrupted".to_owned()]));
+    }
     for (number, failed) in paged.iter().enumerate() {
         let options = options(matches, failed.seed);
         let shrunk = if number == 0 && !is_interrupted { reduce(&options, failed, matches)? } else { None };

@@ -18,6 +18,7 @@ use quorate_sim::world::clock::SimTime;
 
 use super::arguments::{chosen_bug, number_of, switch};
 use super::output::{self, path_of};
+use crate::files::check_timers;
 use crate::real::Worlds;
 
 /// The number of seeds, unless it is given. One run says little about elections, because their timers are random.
@@ -29,18 +30,18 @@ pub fn seeds(matches: &ArgMatches) -> u64 {
     match matches.value_source("seeds") {
         Some(ValueSource::DefaultValue) if matches.contains_id("real") => REAL_SEEDS,
         Some(ValueSource::DefaultValue) => SEEDS,
-        _ => number_of(matches, "seeds").max(1),
+        _ => number_of(matches, "seeds"),
     }
 }
 
 fn seeds_of(scenario: &Scenario, matches: &ArgMatches) -> Range<u64> {
-    let first = matches.get_one("seed").copied().unwrap_or(scenario.seed);
+    let first = matches.get_one("seed").copied().unwrap_or(scenario.seed).min(u64::MAX - 1);
     first..first.saturating_add(seeds(matches))
 }
 
 /// The option `--find-cure`.
 pub fn find_cure_option() -> Arg {
-    switch("find-cure", "Search the smallest change of settings that keeps the file's budget").conflicts_with_all([
+    switch("find-cure", "Search for a setting with which the scenario keeps its budget").conflicts_with_all([
         "option",
         "bug",
         "bug-seeds",
@@ -80,7 +81,7 @@ pub fn option() -> Arg {
         .action(ArgAction::Append)
         .value_parser(setting)
         .conflicts_with_all(["bug-seeds", "junit", "reports", "story"])
-        .help("What if? Play the events also with this setting, and compare what they cost")
+        .help("Run the scenario with and without this setting, and compare elections and outages")
 }
 
 fn setting(text: &str) -> Result<Setting, String> {
@@ -89,21 +90,6 @@ fn setting(text: &str) -> Result<Setting, String> {
         true => format!("{name} does not take this value"),
         false => format!("there is no such setting. These exist: {}", options::names().collect::<Vec<_>>().join(", ")),
     })
-}
-
-/// Fails if a real member would refuse the timers of `scenario` with `changes`. A simulated one starts with any.
-pub fn check_start(scenario: &Scenario, changes: &[Setting]) -> Result<(), String> {
-    let mut config = options::defaults();
-    scenario.settings.iter().chain(changes).for_each(|setting| setting.apply(&mut config));
-    let (heartbeat, election) = (config.heartbeat_ms, config.election_ms);
-    if heartbeat > 0 && (heartbeat.saturating_mul(5)..=50_000).contains(&election) {
-        return Ok(());
-    }
-    Err(format!(
-        "{}: a member does not start with election-timeout {election} and heartbeat-interval {heartbeat}. \
-         The interval must be at least 1, and the timeout at least five intervals and at most 50000",
-        scenario.path
-    ))
 }
 
 /// The runs with one of the two sets of settings.
@@ -126,8 +112,10 @@ struct Side {
 pub fn compare(scenarios: &[Scenario], worlds: &Worlds, matches: &ArgMatches) -> Result<bool, String> {
     let changes: Vec<Setting> = matches.get_many("option").expect("it is given").cloned().collect();
     let seeds = seeds(matches);
-    scenarios.iter().try_for_each(|scenario| worlds.check_flags(scenario, &changes))?;
-    scenarios.iter().try_for_each(|scenario| check_start(scenario, &changes))?;
+    for scenario in scenarios {
+        worlds.check_flags(scenario, &changes)?;
+        check_timers(scenario.settings.iter().chain(&changes)).map_err(|why| format!("{}: {why}", scenario.path))?;
+    }
     if scenarios.len() > 1 && matches.contains_id("report") {
         return Err("a report compares the settings of one scenario: name only one file".to_owned());
     }

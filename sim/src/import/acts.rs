@@ -18,6 +18,9 @@ const SYNC: Micros = 700;
 /// The time after the last event in which its consequences are still measured.
 const AFTERMATH: Micros = 4 * SECOND;
 
+/// The time for two elections with the longest timeout, so that a file can be played with any settings.
+pub const SERVES_WITHIN_SECS: u64 = 240;
+
 /// One line of the timeline.
 pub struct Step {
     /// Its time in the logs.
@@ -185,8 +188,9 @@ fn timeline(night: &Night, cast: &Cast, mut acts: Vec<Act>) -> Vec<Step> {
     }
     steps.retain(|step| step.deed != "wait" || step.proof.is_some());
     steps.sort_by_key(|step| step.at);
-    let patience = 60 + 10 * night.election_timeout / SECOND;
-    steps.extend(Act::default().at(end + AFTERMATH, format!("expect all serves within {patience}s"), None).steps);
+    steps.extend(
+        Act::default().at(end + AFTERMATH, format!("expect all serves within {SERVES_WITHIN_SECS}s"), None).steps,
+    );
     steps
 }
 

@@ -1,4 +1,4 @@
-//! Searches the smallest change of settings with which a scenario keeps its budget.
+//! Searches a change of settings with which a scenario keeps its budget. It tries small changes first.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
@@ -12,8 +12,9 @@ use crate::scenario::budget::{BUDGET, Harm, Impact};
 use crate::scenario::{Scenario, Setting, options};
 use crate::world::lock;
 
-/// The longer election timeouts that are tried, in milliseconds.
-const TIMEOUTS_MS: [u64; 9] = [500, 1000, 1500, 2000, 3000, 4000, 5000, 7500, 10_000];
+/// The election timeouts that are tried, in milliseconds. A member takes no longer one than the last.
+const TIMEOUTS_MS: [u64; 12] = [500, 1000, 1500, 2000, 3000, 4000, 5000, 7500, 10_000, 15_000, 25_000, TIMEOUT_MS_MAX];
+const TIMEOUT_MS_MAX: u64 = 50_000;
 
 /// A quota is tried this many times as large: etcd's default is 2 GB, and it advises at most 8 GB.
 const QUOTA_FACTOR: u64 = 4;
@@ -78,9 +79,9 @@ impl Trial {
 
 /// The trials of a search, in their order.
 pub struct Search {
-    /// The changes that do not keep the budget.
+    /// The changes that do not keep the budget, or that keep it only for Quorate although the logs are of etcd.
     pub in_vain: Vec<Trial>,
-    /// The smallest change that keeps it on all seeds. A longer election timeout has a margin.
+    /// The first change that keeps it on all seeds. A longer election timeout has a margin, if the budget allows that.
     pub cure: Option<Trial>,
 }
 
@@ -117,6 +118,8 @@ impl Trials<'_> {
         let timeout = |ms: u64| setting("election-timeout", ms.to_string());
         let any = |is: fn(&Impact) -> bool, trial: &Trial| trial.impacts.iter().any(|(_, impact)| is(impact));
         let elects = |trial: &Trial| any(|impact| impact.elections > 0, trial);
+        let of_elections = budget.iter().copied().find(|limit| matches!(limit, Harm::Elections(_)));
+        let allowed_elections = of_elections.unwrap_or(Harm::Elections(u64::MAX));
 
         let mut switches = Vec::new();
         if !config.pre_vote && elects(as_written) {
@@ -136,36 +139,38 @@ impl Trials<'_> {
                 ladders.push(longer().map(|timeout| [&switches[..], &[timeout]].concat()).collect());
             }
             // A shorter timeout shortens outages, if the budget allows the elections.
-            let allows = |limit: &Harm| !matches!(limit, Harm::Elections(_)) || as_written.worst(*limit) <= *limit;
             let shorter =
                 TIMEOUTS_MS.into_iter().rev().filter(|ms| (5 * config.heartbeat_ms..config.election_ms).contains(ms));
-            if budget.iter().all(allows) {
+            if as_written.worst(Harm::Elections(0)) <= allowed_elections {
                 ladders.insert(0, shorter.map(|ms| vec![timeout(ms)]).collect());
             }
         }
         let with_margin = |change: &Setting| match change.value.parse::<u64>() {
             Ok(ms) if change.name == "election-timeout" && ms > config.election_ms => {
-                timeout((ms + ms * MARGIN_PERCENT / 100).next_multiple_of(100))
+                timeout((ms + ms * MARGIN_PERCENT / 100).next_multiple_of(100).min(TIMEOUT_MS_MAX))
             }
             _ => change.clone(),
         };
-        // An imported file begins at the first seed that breaks its budget.
-        let first = as_written.breaking(budget).first().copied().unwrap_or(self.seeds.start);
+        // An imported file begins at one of the seeds that break its budget.
+        let first = as_written.breaking(budget).last().copied().unwrap_or(self.seeds.start);
         let end = if self.world.is_none() { first.saturating_add(CI_SEEDS) } else { 0 };
         let check = Trials { world: self.world.clone(), seeds: self.seeds.start..self.seeds.end.max(end), ..*self };
         let mut in_vain = Vec::new();
-        for ladder in ladders {
-            for changes in ladder {
-                let mut trial = self.play_until(scenario, changes, true);
-                let proposal = Vec::from_iter(trial.changes.iter().map(with_margin));
-                if trial.keeps(budget) && (proposal != trial.changes || check.seeds != self.seeds) {
-                    trial = check.play_until(scenario, proposal, true);
+        for changes in ladders.into_iter().flatten() {
+            let mut trial = self.play_until(scenario, changes.clone(), true);
+            let proposal = Vec::from_iter(changes.iter().map(with_margin));
+            if trial.keeps(budget) && (proposal != changes || check.seeds != self.seeds) {
+                trial = check.play_until(scenario, proposal, true);
+                // The margin may itself break the budget, by a longer outage.
+                let is_too_short = trial.worst(Harm::Elections(0)) > allowed_elections;
+                if !trial.keeps(budget) && trial.changes != changes && !is_too_short {
+                    in_vain.push(std::mem::replace(&mut trial, check.play_until(scenario, changes, true)));
                 }
-                if trial.keeps(budget) {
-                    return Search { in_vain, cure: Some(trial) };
-                }
-                in_vain.push(trial);
             }
+            if trial.keeps(budget) {
+                return Search { in_vain, cure: Some(trial) };
+            }
+            in_vain.push(trial);
         }
         Search { in_vain, cure: None }
     }
@@ -173,11 +178,6 @@ impl Trials<'_> {
 
 /// Says whether the runs `as_written` keep `budget`, and what the search has found if they do not.
 pub fn verdict(budget: &[Harm], as_written: &Trial, search: Option<&Search>) -> String {
-    verdict_meaning("So the file fails.", budget, as_written, search)
-}
-
-/// A verdict in which the sentence `meaning` follows a broken budget.
-pub(super) fn verdict_meaning(meaning: &str, budget: &[Harm], as_written: &Trial, search: Option<&Search>) -> String {
     let worst =
         |trial: &Trial| budget.iter().map(|limit| trial.worst(*limit).to_string()).collect::<Vec<_>>().join(", ");
     let seeds = count(as_written.impacts.len(), "seed");
@@ -188,20 +188,28 @@ pub(super) fn verdict_meaning(meaning: &str, budget: &[Harm], as_written: &Trial
         );
     };
     let (broken, excess) = (as_written.breaking(budget).len(), as_written.excess(budget));
-    let mut lines = vec![format!("These settings break it on {broken} of {seeds}, with up to {excess}. {meaning}")];
+    let mut lines =
+        vec![format!("These settings break it on {broken} of {seeds}, with up to {excess}. So the file fails.")];
     if let Some(cure) = &search.cure {
-        lines.push(format!("The smallest change that keeps the budget: {}", cure.name()));
+        lines.push(format!("The first change that keeps the budget: {}", cure.name()));
         lines.push(format!("  With it, at worst on {}: {}.", count(cure.impacts.len(), "seed"), worst(cure)));
         if cure.changes.iter().any(|change| change.name == "quota-backend-bytes") {
             lines.push(format!("  For your cluster that means {QUOTA_FACTOR} times its quota. It only gains time if the data keep growing."));
         }
-    } else {
-        lines.push("No setting keeps the budget.".to_owned());
-        lines.extend(search.in_vain.iter().map(|trial| format!("  {}: {}", trial.name(), trial.excess(budget))));
-        if as_written.impacts.iter().all(|(_, impact)| impact.elections == 0) {
-            lines.push("  The election timeout and pre-vote cannot help, because there is no election.".to_owned());
-        }
-        lines.push("Remove the cause. To test that it gets no worse, raise the budget to what it costs.".to_owned());
+        return lines.join("\n");
     }
+    lines.push(format!("The search tried {}, and found no setting to propose.", count(search.in_vain.len(), "change")));
+    lines.extend(search.in_vain.iter().map(|trial| match trial.keeps(budget) {
+        true => {
+            format!("  {}: helps Quorate, but a leader of etcd waits for its disk. Check it with --real.", trial.name())
+        }
+        false => format!("  {}: {}", trial.name(), trial.excess(budget)),
+    }));
+    if as_written.impacts.iter().all(|(_, impact)| impact.elections == 0) {
+        lines.push("  It did not try the election timeout and pre-vote, because no run had an election.".to_owned());
+    }
+    lines.push(
+        "Try other settings with --option, or raise the budget to test that the incident gets no worse.".to_owned(),
+    );
     lines.join("\n")
 }

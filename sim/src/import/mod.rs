@@ -13,7 +13,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_explain::{Micros, Night, SECOND, count, span};
+use quorate_explain::{Micros, Night, SECOND, count};
 
 use self::acts::Step;
 use self::cast::Cast;
@@ -72,7 +72,7 @@ impl<'a> Draft<'a> {
 
     /// The draft as it is now.
     pub fn scenario(&self) -> Scenario {
-        self.parsed(&self.write(&[]).0)
+        self.parsed(&write(self, &[]).0)
     }
 
     fn parsed(&self, text: &str) -> Scenario {
@@ -96,69 +96,77 @@ impl<'a> Draft<'a> {
         let breaking = as_written.breaking(&self.budget);
         let mut search = (as_written.failure.is_none() && !breaking.is_empty())
             .then(|| trials.search(&self.scenario(), &as_written));
-        let stall = Duration::from_micros(acts::stall_of_etcd(self.night) as u64);
-        let mut hidden = None;
-        if let Some(search) =
-            search.as_mut().filter(|_| trials.world.is_none() && Harm::WithoutService(stall) > self.budget[1])
-        {
-            hidden = search.cure.take_if(|cure| cure.changes.iter().any(|change| change.name == "election-timeout"));
+        let stall = acts::stall_of_etcd(self.night);
+        let etcd_would_wait = Harm::WithoutService(Duration::from_micros(stall as u64)) > self.budget[1];
+        if let Some(search) = search.as_mut().filter(|_| trials.world.is_none() && etcd_would_wait) {
+            let waits = |cure: &mut Trial| cure.changes.iter().any(|change| change.name == "election-timeout");
+            search.in_vain.extend(search.cure.take_if(waits));
         }
-        let (text, _) = self.write(&self.remarks(&as_written, search.as_ref()));
-        let mut summary = summary(self.night, &self.cast, &self.steps, &self.left_out);
+        let (matching, verdict) = self.compare(&as_written);
+        // The file begins with a run that shows the incident.
+        let first = breaking.iter().find(|seed| matching.contains(seed)).or(breaking.first());
+        let mut remarks = Vec::from_iter(first.filter(|seed| **seed > 0).map(|seed| format!("seed:    {seed}")));
+        remarks.push(format!("# {verdict}"));
+        remarks.extend(search.iter().flat_map(|search| self.remarks(&as_written, search)));
+        let (text, _) = write(&self, &remarks);
+        let mut summary = summary(&self);
         if as_written.failure.is_none() {
             let budget = self.budget.map(|limit| limit.to_string()).join(", ");
-            let logged = Logged::of(self.night);
-            let meaning = if !acts::plays_cause(self.night, &self.cast) {
-                "The likely cause is not played, so this is not the incident.".to_owned()
-            } else if as_written.impacts.iter().any(|(_, impact)| logged.resembles(impact)) {
-                format!("This is the incident: the logs have {logged}.")
-            } else {
-                format!("But the logs have {logged}, so this is not shown to be the incident.")
-            };
-            let verdict = cure::verdict_meaning(&meaning, &self.budget, &as_written, search.as_ref());
-            let _ = write!(summary, "\nBudget: at most {budget}.\n{verdict}");
-        }
-        if let Some(trial) = hidden {
-            let (name, stall) = (trial.name(), span(stall.as_micros() as Micros));
-            let _ = write!(
-                summary,
-                "\n{name} helps only Quorate: etcd would keep its leader, and wait up to {stall} for that disk."
-            );
-        }
-        if search.is_none() && self.night.elections.iter().any(|election| !election.is_planned) {
-            summary += "\nThe elections of the logs did not come up again, so the file does not test this incident.";
+            let cure = cure::verdict(&self.budget, &as_written, search.as_ref());
+            let _ = write!(summary, "\n{verdict}\nBudget: at most {budget}.\n{cure}");
         }
         Imported { scenario: self.parsed(&text), text, summary, failure: as_written.failure }
+    }
+
+    /// The seeds on which the replay has cost what the logs show, and a verdict on whether it is their incident.
+    fn compare(&self, replay: &Trial) -> (Vec<u64>, String) {
+        let logged = Logged::of(self.night);
+        let why_not = if replay.failure.is_some() {
+            "the replay has failed a check"
+        } else if self.night.cause().is_none() {
+            "the logs show no incident"
+        } else if !acts::plays_cause(self.night, &self.cast) {
+            "the likely cause cannot be replayed, so the file does not test this incident"
+        } else if !logged.has_harm() {
+            "the logs show no election and no outage to compare the replay with"
+        } else {
+            let matching = replay.impacts.iter().filter(|(_, impact)| logged.resembles(impact));
+            let matching = Vec::from_iter(matching.map(|(seed, _)| *seed));
+            let shown = replay.impacts.iter().find(|(seed, _)| matching.first().is_none_or(|first| first == seed));
+            let kinds = [Harm::Elections(0), Harm::WithoutService(Duration::ZERO)];
+            let cost = shown.map(|(_, impact)| kinds.map(|kind| kind.in_impact(impact).to_string()).join(" and "));
+            let word = if matching.is_empty() { "Not reproduced" } else { "This is the incident" };
+            let (cost, seeds) = (cost.unwrap_or_default(), count(replay.impacts.len(), "seed"));
+            let verdict = format!(
+                "{word}: the logs have {logged}, the replay has {cost}. It matches on {} of {seeds}.",
+                matching.len()
+            );
+            return (matching, verdict);
+        };
+        (Vec::new(), format!("Not judged: {why_not}."))
     }
 
     /// The step whose line has failed in this run, and why.
     fn unmet_step(&self, report: &Report) -> Option<(usize, String)> {
         let violation = report.violations.first().filter(|violation| violation.checker == EXPECT)?;
         let (number, rest) = violation.what.strip_prefix("line ")?.split_once(": ")?;
-        let step = self.write(&[]).1.iter().position(|line| line.is_some_and(|line| line.to_string() == number))?;
+        let step = write(self, &[]).1.iter().position(|line| line.is_some_and(|line| line.to_string() == number))?;
         let why = rest.split_once(": ").map_or(rest, |(_, why)| why).lines().next().unwrap_or_default();
         Some((step, format!("seed {}: {why}", report.seed)))
     }
 
     /// The last lines of the header: what the runs have shown.
-    fn remarks(&self, as_written: &Trial, search: Option<&Search>) -> Vec<String> {
-        let Some(search) = search else { return Vec::new() };
-        let first = as_written.breaking(&self.budget).first().copied().filter(|seed| *seed > 0);
-        let mut lines: Vec<_> = first.map(|seed| format!("seed:    {seed}")).into_iter().collect();
-        lines.push(format!("# With the settings of the logs this file fails: {}.", as_written.excess(&self.budget)));
+    fn remarks(&self, as_written: &Trial, search: &Search) -> Vec<String> {
+        let excess = as_written.excess(&self.budget);
+        let mut lines = vec![format!("# With the settings of the logs this file fails: {excess}.")];
         match &search.cure {
             Some(cure) => {
                 lines.push("# It passes with this change. Remove the # once your members have it.".to_owned());
                 lines.extend(cure.changes.iter().map(|change| format!("#option:  {change}")));
             }
-            None => lines.push("# No setting keeps the budget.".to_owned()),
+            None => lines.push("# The search found no setting to propose.".to_owned()),
         }
         lines
-    }
-
-    fn write(&self, remarks: &[String]) -> (String, Vec<Option<usize>>) {
-        let budget = self.budget.iter().map(|limit| format!("budget:  at most {limit}"));
-        write(self.night, &self.cast, &self.steps, &self.left_out, budget.chain(remarks.iter().cloned()))
     }
 }
 
@@ -168,7 +176,7 @@ fn cause(night: &Night, cast: &Cast) -> String {
     format!("Likely cause: {}{whose}.", cause.cause.title())
 }
 
-fn summary(night: &Night, cast: &Cast, steps: &[Step], left_out: &[String]) -> String {
+fn summary(Draft { night, cast, steps, left_out, .. }: &Draft<'_>) -> String {
     let mut lines = vec![cause(night, cast)];
     let renamed = night.members.iter().enumerate().filter_map(|(at, member)| {
         cast.machine(at)
@@ -191,13 +199,8 @@ fn summary(night: &Night, cast: &Cast, steps: &[Step], left_out: &[String]) -> S
 }
 
 /// The text of the file, and the number of the line of each step that is played.
-fn write(
-    night: &Night,
-    cast: &Cast,
-    steps: &[Step],
-    left_out: &[String],
-    header: impl Iterator<Item = String>,
-) -> (String, Vec<Option<usize>>) {
+fn write(draft: &Draft<'_>, remarks: &[String]) -> (String, Vec<Option<usize>>) {
+    let Draft { night, cast, steps, left_out, budget, .. } = draft;
     let title = night.cause().map_or("no incident", |cause| cause.cause.title());
     let logs = count(night.members.iter().filter(|member| member.has_log()).count(), "member");
     let mut lines = vec![
@@ -211,12 +214,13 @@ fn write(
     lines.push(format!("cluster: {}{spares}", count(cast.founders, "member")));
     lines.extend(acts::settings(night).into_iter().map(|setting| format!("option:  {setting}")));
     lines.push("load:    2 register at 20 calls a second padding 100".to_owned());
-    lines.extend(header.chain([String::new()]));
+    lines.extend(budget.iter().map(|limit| format!("budget:  at most {limit}")));
+    lines.extend(remarks.iter().cloned().chain([String::new()]));
 
     // Longer pauses change nothing, and would only cost time.
     let pause_max = (20 * SECOND).max(12 * night.election_timeout);
     // Times are relative, so that the events strike a working cluster with any election timeout.
-    lines.push(format!("{:25} expect all serves within {}s", "then", 60 + 5 * night.election_timeout / SECOND));
+    lines.push(format!("{:25} expect all serves within {}s", "then", acts::SERVES_WITHIN_SECS));
     let (mut numbers, mut before) = (Vec::new(), None::<Micros>);
     for step in steps {
         let tenths = step.at.div_euclid(SECOND / 10);

@@ -177,21 +177,11 @@ fn can_call(call: &TimelineCall, programs: &[&Program]) -> bool {
 
 fn can_check(condition: &Condition, programs: &[&Program]) -> bool {
     use Condition::*;
-    if let Number(quantity, ..) | Same(quantity, _) = condition {
-        return can_read(quantity, programs);
+    match condition {
+        Number(quantity, ..) | Same(quantity, _) => can_read(quantity, programs),
+        SomeLeader | NoLeader | Leads(_) | Serves(_) | Ended(..) | Logged(..) => true,
+        Watch { .. } | OpenWatch(..) | Token(..) => true,
     }
-    matches!(
-        condition,
-        SomeLeader
-            | NoLeader
-            | Leads(_)
-            | Serves(_)
-            | Ended(..)
-            | Logged(..)
-            | Watch { .. }
-            | OpenWatch(..)
-            | Token(..)
-    )
 }
 
 fn can_read(quantity: &Quantity, programs: &[&Program]) -> bool {

@@ -32,18 +32,18 @@ use program::Programs;
 pub fn arguments() -> [Arg; 3] {
     [
         Arg::new("real").long("real").value_name("[MACHINE=]PATH").action(ArgAction::Append).help(
-            "Play on real processes of this quorate or etcd. Repeat it as in m3=/usr/bin/etcd for a mixed cluster",
+            "Run real processes of this quorate or etcd binary. For a mixed cluster, repeat it as in m3=/usr/bin/etcd",
         ),
         Arg::new("server")
             .long("server")
             .value_name("PATH")
             .conflicts_with("real")
-            .help("Play the scenarios that need real processes on this quorate [default: they are left out]"),
+            .help("Use this quorate binary for the scenarios that need real processes [default: skip them]"),
         Arg::new("logs")
             .long("logs")
             .value_name("DIR")
             .value_parser(value_parser!(PathBuf))
-            .help("Keep the logs of real processes below this directory [default: the one for temporary files]"),
+            .help("Keep the logs of real processes in this directory [default: the temporary directory]"),
     ]
 }
 

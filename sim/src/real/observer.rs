@@ -1,31 +1,27 @@
 //! Asks a real member about its state. The questions go past the proxies, so no fault of the network delays them, and
 //! they are not a part of the history that the checkers judge.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_client::Connection;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_runtime::Rt;
 use quorate_runtime::net::Address;
-use quorate_runtime::{BoxFuture, Rt};
 use quorate_sim::history::revision_of;
+use quorate_sim::question;
 use quorate_sim::scenario::Quantity;
-use quorate_sim::scenario::meter::needs_login;
-use quorate_sim::workloads::users::ROOT;
+use quorate_sim::scenario::session::{Question, Session};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tonic::{Response, Status};
 
 use super::links::Ports;
-use super::lock;
 
 /// How long a member may take for an answer. An etcd answers nothing until its cluster has had a leader.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -34,43 +30,30 @@ const PATIENCE: Duration = Duration::from_secs(3);
 pub struct Observer {
     rt: Rt,
     ports: Ports,
-    connection: Mutex<Option<Connection>>,
+    session: Session,
 }
-
-/// Makes the call `$method` of `$client`, and returns its answer.
-macro_rules! ask {
-    ($observer:expr, $client:ident . $method:ident ($request:expr)) => {
-        $observer.ask(&|connection| {
-            let (origin, request) = (connection.origin(), $request);
-            let mut client = $client::with_origin(connection, origin).max_decoding_message_size(usize::MAX);
-            Box::pin(async move { client.$method(request).await.map(Response::into_inner) })
-        })
-    };
-}
-
-type Question<'a, T> = &'a (dyn Fn(Connection) -> BoxFuture<'static, Result<T, Status>> + Sync);
 
 impl Observer {
     pub fn new(rt: Rt, ports: Ports) -> Self {
-        Self { rt, ports, connection: Mutex::default() }
+        Self { rt, ports, session: Session::default() }
     }
 
     pub async fn status(&self) -> Result<pb::StatusResponse, String> {
-        ask!(self, MaintenanceClient.status(pb::StatusRequest {})).await
+        self.ask(question!(MaintenanceClient.status(pb::StatusRequest {}))).await
     }
 
     pub async fn hash(&self, revision: i64) -> Result<pb::HashKvResponse, String> {
-        ask!(self, MaintenanceClient.hash_kv(pb::HashKvRequest { revision })).await
+        self.ask(question!(MaintenanceClient.hash_kv(pb::HashKvRequest { revision }))).await
     }
 
     /// True if the member answers a linearizable read.
     pub async fn serves(&self) -> bool {
-        ask!(self, KvClient.range(pb::RangeRequest { key: "x".into(), ..Default::default() })).await.is_ok()
+        self.ask(question!(KvClient.range(pb::RangeRequest { key: "x".into(), ..Default::default() }))).await.is_ok()
     }
 
     /// Ends a lease, unless it has ended.
     pub async fn revoke(&self, id: i64) -> Result<(), String> {
-        let revoked = ask!(self, LeaseClient.lease_revoke(pb::LeaseRevokeRequest { id })).await;
+        let revoked = self.ask(question!(LeaseClient.lease_revoke(pb::LeaseRevokeRequest { id }))).await;
         revoked.map(drop).or_else(|why| if why.contains("lease not found") { Ok(()) } else { Err(why) })
     }
 
@@ -79,10 +62,10 @@ impl Observer {
     pub async fn rewrite_one(&self, key: &[u8], end: &[u8]) -> Result<bool, String> {
         let [key, range_end] = [key, end].map(Bytes::copy_from_slice);
         let first = pb::RangeRequest { key, range_end, limit: 1, keys_only: true, ..Default::default() };
-        let Some(row) = ask!(self, KvClient.range(first.clone())).await?.kvs.pop() else { return Ok(false) };
+        let Some(row) = self.ask(question!(KvClient.range(first.clone()))).await?.kvs.pop() else { return Ok(false) };
         let key = KeyValue::decode(row).map_err(|error| error.to_string())?.key;
         let put = pb::PutRequest { key, ignore_value: true, ignore_lease: true, ..Default::default() };
-        let written = ask!(self, KvClient.put(put.clone())).await;
+        let written = self.ask(question!(KvClient.put(put.clone()))).await;
         written.map(|_| true).or_else(|why| if why.contains("key not found") { Ok(false) } else { Err(why) })
     }
 
@@ -105,11 +88,11 @@ impl Observer {
     pub async fn raise_no_space(&self) -> Result<(), String> {
         let member_id = self.status().await?.header.unwrap_or_default().member_id;
         let (action, alarm) = (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
-        ask!(self, MaintenanceClient.alarm(pb::AlarmRequest { action, member_id, alarm })).await.map(drop)
+        self.ask(question!(MaintenanceClient.alarm(pb::AlarmRequest { action, member_id, alarm }))).await.map(drop)
     }
 
     async fn alarms(&self) -> Result<Vec<pb::AlarmMember>, String> {
-        Ok(ask!(self, MaintenanceClient.alarm(pb::AlarmRequest::default())).await?.alarms)
+        Ok(self.ask(question!(MaintenanceClient.alarm(pb::AlarmRequest::default()))).await?.alarms)
     }
 
     pub async fn number(&self, quantity: &Quantity) -> Result<u64, String> {
@@ -120,15 +103,21 @@ impl Observer {
             Quantity::Members => self.members().await?.len() as u64,
             Quantity::Learners => self.members().await?.iter().filter(|it| it["isLearner"] == true).count() as u64,
             Quantity::Leases => {
-                ask!(self, LeaseClient.lease_leases(pb::LeaseLeasesRequest {})).await?.leases.len() as u64
+                self.ask(question!(LeaseClient.lease_leases(pb::LeaseLeasesRequest {}))).await?.leases.len() as u64
             }
             Quantity::LeasedKeys => {
-                let rows = ask!(self, KvClient.range(everything())).await?.kvs.into_iter();
+                let rows = self.ask(question!(KvClient.range(everything()))).await?.kvs.into_iter();
                 rows.filter(|row| KeyValue::decode(row.clone()).is_ok_and(|row| row.lease != 0)).count() as u64
             }
-            Quantity::AuthRevision => ask!(self, AuthClient.auth_status(pb::AuthStatusRequest {})).await?.auth_revision,
-            Quantity::Users => ask!(self, AuthClient.user_list(pb::AuthUserListRequest {})).await?.users.len() as u64,
-            Quantity::Roles => ask!(self, AuthClient.role_list(pb::AuthRoleListRequest {})).await?.roles.len() as u64,
+            Quantity::AuthRevision => {
+                self.ask(question!(AuthClient.auth_status(pb::AuthStatusRequest {}))).await?.auth_revision
+            }
+            Quantity::Users => {
+                self.ask(question!(AuthClient.user_list(pb::AuthUserListRequest {}))).await?.users.len() as u64
+            }
+            Quantity::Roles => {
+                self.ask(question!(AuthClient.role_list(pb::AuthRoleListRequest {}))).await?.roles.len() as u64
+            }
             Quantity::Alarms => self.alarms().await?.len() as u64,
             Quantity::OwnAlarms => {
                 let id = self.status().await?.header.unwrap_or_default().member_id;
@@ -153,32 +142,11 @@ impl Observer {
         serde_json::from_str(body).map_err(|_| format!("its list of members is {answer:?}"))
     }
 
-    /// Asks `question`, and logs in as `root` if the member demands it.
     async fn ask<T>(&self, question: Question<'_, T>) -> Result<T, String> {
-        let asking = async {
-            let connection = self.connect().await?;
-            match question(connection.clone()).await {
-                Err(status) if needs_login(&status) => {
-                    let connection = connection.log_in(ROOT, ROOT).await?;
-                    *lock(&self.connection) = Some(connection.clone());
-                    question(connection).await
-                }
-                answer => answer,
-            }
-        };
+        let asking = self.session.ask(&self.rt, Address::Tcp(self.ports.clients.listening), question);
         let answer = timeout(PATIENCE, asking).await.map_err(|_| NO_ANSWER.to_owned());
         let answer = answer.and_then(|answer| answer.map_err(|status| status.message().to_owned()));
-        answer.inspect_err(|_| *lock(&self.connection) = None)
-    }
-
-    async fn connect(&self) -> Result<Connection, Status> {
-        if let Some(connection) = lock(&self.connection).clone().filter(|connection| !connection.is_closed()) {
-            return Ok(connection);
-        }
-        let connection = Connection::connect(&self.rt, Address::Tcp(self.ports.clients.listening)).await;
-        let connection = connection.map_err(|error| Status::unavailable(error.to_string()))?;
-        *lock(&self.connection) = Some(connection.clone());
-        Ok(connection)
+        answer.inspect_err(|_| self.session.forget())
     }
 }
 

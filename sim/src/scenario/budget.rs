@@ -7,9 +7,9 @@ use quorate_explain::count;
 
 use super::Scenario;
 use super::read::{LineWords, ScenarioError};
+use super::values::{read_time as time, written_time as span};
 use crate::checkers::Violation;
 use crate::world::clock::SimTime;
-use crate::world::units::Span;
 
 /// The checker name of the violation that is reported if a run breaks its budget.
 pub const BUDGET: &str = "budget";
@@ -68,7 +68,6 @@ impl Harm {
 
     /// Reads the words after `budget:`.
     pub(super) fn read(words: &mut LineWords) -> Result<Self, ScenarioError> {
-        let time = |text: &str| Span::read(text).map(|Span(ns)| Duration::from_nanos(ns));
         words.need("at most")?;
         if let Ok(time) = words.value("a time", time) {
             words.need("without service")?;
@@ -92,7 +91,6 @@ impl Harm {
 
 impl fmt::Display for Harm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let span = |time: Duration| Span(time.as_nanos() as u64);
         match *self {
             Self::Elections(number) => f.write_str(&count(number as usize, "election")),
             Self::WithoutService(time) => write!(f, "{} without service", span(time)),
@@ -107,7 +105,7 @@ impl Scenario {
     pub fn judge(&self, impact: &Impact) -> Option<Violation> {
         let broken = self.budget.iter().flatten().filter(|limit| limit.is_exceeded_by(impact));
         let broken: Vec<_> = broken.map(|limit| format!("{} (budget: {limit})", limit.in_impact(impact))).collect();
-        let what = format!("this is the incident: with these settings it costs {}", broken.join(", "));
+        let what = format!("with these settings it costs {}", broken.join(", "));
         (!broken.is_empty()).then_some(Violation { checker: BUDGET, what })
     }
 }

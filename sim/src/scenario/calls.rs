@@ -190,11 +190,8 @@ impl TimelineCaller {
         at: Option<MachineId>,
     ) -> Result<(), String> {
         let limit = if matches!(call, TimelineCall::Reclaim(_)) { reclaim::LIMIT } else { self.client.options.timeout };
-        quorate_runtime::select! {
-            biased;
-            tried = self.attempt(call, about, at) => tried,
-            () = clock::sleep(limit) => Err("no answer in time".to_owned()),
-        }
+        let tried = clock::by(clock::now().plus(limit), Box::pin(self.attempt(call, about, at))).await;
+        tried.ok_or("no answer in time")?
     }
 
     async fn attempt(
@@ -258,8 +255,7 @@ impl TimelineCaller {
                 self.kv(KvRequest::Compact(compact), at).await.map(drop)
             }
             TimelineCall::Defragment(times) => {
-                let connection = self.connect(at).await?;
-                let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
+                let mut maintenance = self.maintenance(at).await?;
                 for _ in 0..*times {
                     answered(maintenance.defragment(pb::DefragmentRequest {}).await)?;
                 }
@@ -369,12 +365,15 @@ impl TimelineCaller {
         if !self.client.has_logged_in().await {
             return Err(self.client.last_error.clone());
         }
-        let connection = quorate_runtime::select! {
-            biased;
-            connected = quorate_client::Connection::connect(&self.rt, machine.client_address()) => connected.map_err(|error| error.to_string()),
-            () = clock::sleep(Duration::from_secs(1)) => Err("no connection in time".to_owned()),
-        };
-        Ok(Connection::new(connection?, self.client.token()))
+        let connecting = Box::pin(quorate_client::Connection::connect(&self.rt, machine.client_address()));
+        let connected = clock::by(clock::now().plus(Duration::from_secs(1)), connecting).await;
+        let connection = connected.ok_or("no connection in time")?.map_err(|error| error.to_string())?;
+        Ok(Connection::new(connection, self.client.token()))
+    }
+
+    async fn maintenance(&mut self, at: Option<MachineId>) -> Result<MaintenanceClient<Connection>, String> {
+        let connection = self.connect(at).await?;
+        Ok(MaintenanceClient::with_origin(connection.clone(), connection.origin()))
     }
 }
 

@@ -17,13 +17,15 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
-use quorate_runtime::{BoxFuture, Rt};
+use quorate_runtime::Rt;
 use tonic::Status;
 
 use super::Scenario;
 use super::budget::{Harm, Impact};
 use super::processes::Processes;
+use super::session::{Question, Session};
 use crate::history::queue;
+use crate::question;
 use crate::workloads::users::{ROOT, UserLogin};
 use crate::world::clock::{self, SimTime, by};
 use crate::world::cluster::{Cluster, MemberMachine};
@@ -45,9 +47,6 @@ const RENEWALS_PER_TTL: u32 = 10;
 /// The number of the meter's client machine.
 const CLIENT: u64 = 59;
 
-/// A call on one connection.
-type Call<'a, T> = &'a (dyn Fn(Connection) -> BoxFuture<'static, Result<T, Status>> + Sync);
-
 /// Measures one run.
 pub struct Meter {
     cluster: Arc<Cluster>,
@@ -55,7 +54,7 @@ pub struct Meter {
     rt: Rt,
     timeout: Duration,
     lease_ttl: Option<Duration>,
-    connections: Mutex<BTreeMap<MachineId, Connection>>,
+    sessions: BTreeMap<MachineId, Session>,
     seen: Mutex<Seen>,
 }
 
@@ -81,7 +80,7 @@ impl Meter {
             rt: processes.client_runtime(CLIENT),
             timeout: scenario.load.timeout.unwrap_or(CALL_TIMEOUT),
             lease_ttl: scenario.budget.iter().flatten().find_map(ttl),
-            connections: Mutex::default(),
+            sessions: cluster.machines.iter().map(|machine| (machine.machine, Session::default())).collect(),
             seen: Mutex::default(),
         }
     }
@@ -131,19 +130,12 @@ impl Meter {
     /// A transaction whose comparison fails. It goes through the log, and a full quota refuses it.
     async fn write(&self) {
         let counts = !lock(&self.seen).terms.is_empty();
-        let write: Call<'_, ()> = &|connection| {
-            let key = Bytes::from_static(b"meter");
-            let put = pb::request_op::Request::RequestPut(pb::PutRequest { key: key.clone(), ..Default::default() });
-            let request = pb::TxnRequest {
-                compare: vec![queue::created(&key, CompareResult::Less, 0)],
-                success: vec![pb::RequestOp { request: Some(put) }],
-                failure: Vec::new(),
-            };
-            let origin = connection.origin();
-            Box::pin(async move { KvClient::with_origin(connection, origin).txn(request).await.map(drop) })
-        };
-        match self.at_any(write).await {
-            Some(()) => lock(&self.seen).acks.push(clock::now()),
+        let key = Bytes::from_static(b"meter");
+        let put = pb::request_op::Request::RequestPut(pb::PutRequest { key: key.clone(), ..Default::default() });
+        let compare = vec![queue::created(&key, CompareResult::Less, 0)];
+        let txn = pb::TxnRequest { compare, success: vec![pb::RequestOp { request: Some(put) }], failure: Vec::new() };
+        match self.at_any(question!(KvClient.txn(txn.clone()))).await {
+            Some(_) => lock(&self.seen).acks.push(clock::now()),
             None => lock(&self.seen).failed_calls += u64::from(counts),
         }
     }
@@ -151,15 +143,11 @@ impl Meter {
     /// Holds one lease after the other. As for etcd's clients, a lease is lost if no renewal is answered for its time.
     async fn hold_leases(&self) {
         let Some(ttl) = self.lease_ttl else { return pending().await };
-        let grant: Call<'_, i64> = &|connection| {
-            let (origin, request) = (connection.origin(), pb::LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 });
-            Box::pin(async move {
-                Ok(LeaseClient::with_origin(connection, origin).lease_grant(request).await?.into_inner().id)
-            })
-        };
+        let grant = pb::LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 };
         loop {
             clock::sleep(WRITE_EVERY).await;
-            let Some(id) = self.at_any(grant).await else { continue };
+            let granted = self.at_any(question!(LeaseClient.lease_grant(grant))).await;
+            let Some(pb::LeaseGrantResponse { id, .. }) = granted else { continue };
             let deadline = Mutex::new(clock::now().plus(ttl));
             let renew = || async {
                 if self.at_any(&|connection| Box::pin(renew(connection, id))).await.is_some() {
@@ -179,37 +167,18 @@ impl Meter {
     }
 
     /// Makes the call at all members, and returns the first answer.
-    async fn at_any<T>(&self, call: Call<'_, T>) -> Option<T> {
+    async fn at_any<T>(&self, question: Question<'_, T>) -> Option<T> {
         let members = self.cluster.members();
         if members.is_empty() {
             return None;
         }
-        let calls = members.iter().map(|machine| Box::pin(self.at(machine, call)));
+        let calls =
+            members.iter().map(|to| Box::pin(self.sessions[&to.machine].ask(&self.rt, to.client_address(), question)));
         let answer = by(clock::now().plus(self.timeout), select_ok(calls)).await;
         if answer.is_none() {
-            // A machine that has lost its power closes no connection.
-            lock(&self.connections).clear();
+            self.sessions.values().for_each(Session::forget);
         }
         Some(answer?.ok()?.0)
-    }
-
-    async fn at<T>(&self, machine: &MemberMachine, call: Call<'_, T>) -> Result<T, Status> {
-        let keep = |connection: Connection| {
-            lock(&self.connections).insert(machine.machine, connection.clone());
-            connection
-        };
-        let open = lock(&self.connections).get(&machine.machine).filter(|open| !open.is_closed()).cloned();
-        let connection = match open {
-            Some(connection) => connection,
-            None => {
-                let connected = Connection::connect(&self.rt, machine.client_address()).await;
-                keep(connected.map_err(|error| Status::unavailable(error.to_string()))?)
-            }
-        };
-        match call(connection.clone()).await {
-            Err(status) if needs_login(&status) => call(keep(connection.log_in(ROOT, ROOT).await?)).await,
-            answer => answer,
-        }
     }
 }
 

@@ -30,15 +30,19 @@ pub mod budget;
 mod calls;
 pub mod catalogue;
 mod etcd_peer;
+mod grammar;
 pub mod meter;
 mod parse;
+mod phrase;
 pub mod play;
 mod print;
 pub mod processes;
 mod read;
 pub mod rot;
+pub mod session;
 mod simulated;
 mod swap;
+mod values;
 
 use std::time::Duration;
 
@@ -168,14 +172,6 @@ pub struct SeededBug {
 /// The features that a line may name as needed.
 pub const NEEDS: &[&str] = &["auth", "v2"];
 
-/// The features in [`NEEDS`] that the product lacks. Lines that need them are skipped.
-const MISSING: &[&str] = &[];
-
-/// True if `line` waits for a feature that the product lacks.
-fn must_wait(line: &TimelineLine) -> bool {
-    line.needs.as_ref().is_some_and(|feature| MISSING.contains(&feature.as_str()))
-}
-
 impl Scenario {
     /// All lines of the timeline in the order of the file, also those inside blocks.
     pub fn all_lines(&self) -> Vec<&TimelineLine> {
@@ -209,21 +205,9 @@ impl Scenario {
         })
     }
 
-    /// True if some lines are not played: they need a feature that the product lacks, or are only described in words
-    /// (`later`).
+    /// True if some lines are not played, because they are only described in words (`later`).
     pub fn is_partial(&self) -> bool {
-        fn waits(lines: &[TimelineLine]) -> bool {
-            lines.iter().any(|line| {
-                must_wait(line)
-                    || match &line.deed {
-                        Deed::Later(_) => true,
-                        Deed::Repeat(_, inner) => waits(inner),
-                        Deed::OneOf(lists) => lists.iter().any(|list| waits(list)),
-                        _ => false,
-                    }
-            })
-        }
-        waits(&self.lines)
+        self.all_lines().iter().any(|line| matches!(line.deed, Deed::Later(_)))
     }
 }
 

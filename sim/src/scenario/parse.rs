@@ -1,26 +1,14 @@
 //! Reads a scenario file: a header of `key: text` lines, an empty line, and a timeline. `quorate-sim` reads its files
 //! with it, and `run::shrink` reads back the scenarios that it writes.
 
-mod calls;
-mod conditions;
-mod failures;
-mod phrases;
-
 use std::mem::discriminant;
 use std::time::Duration;
 
-use calls::{CALLS, call, called};
-use conditions::{expectation, open_watch, quantity};
-use failures::{action, harm, mishap};
-use phrases::{name, range, span, who};
-
 use super::budget::Harm;
+use super::phrase::Phrase as _;
 use super::read::{LineWords, ScenarioError};
-use super::{
-    Deed, Load, NEEDS, NOBODY, ProgramDeed, Scenario, SeededBug, Setting, TimelineCall, TimelineLine, WantedResult,
-    When, options,
-};
-use crate::actions::Action;
+use super::values::{TIME, read_time};
+use super::{Deed, Load, NEEDS, NOBODY, Scenario, SeededBug, Setting, TimelineLine, When};
 use crate::checkers::AUDIT;
 use crate::thresholds::{self, ThresholdOverride};
 use crate::world::cluster::Depth;
@@ -88,19 +76,11 @@ pub fn parse(path: &str, source: &str) -> Result<Scenario, ScenarioError> {
     }
     let mut numbered = numbered.into_iter();
     scenario.lines = block(&mut numbered, None)?.0;
-    match unknown_catchers.into_iter().find(|(caught_by, _)| !has_deed(&scenario.lines, caught_by)) {
+    let deeds = Vec::from_iter(scenario.all_lines().iter().map(|line| line.deed.to_string()));
+    match unknown_catchers.into_iter().find(|(caught_by, _)| !deeds.contains(caught_by)) {
         Some((_, error)) => Err(error),
         None => Ok(scenario),
     }
-}
-
-/// True if some line of the timeline, without its time, prints as `text`.
-fn has_deed(lines: &[TimelineLine], text: &str) -> bool {
-    lines.iter().any(|line| match &line.deed {
-        Deed::Repeat(_, inner) => has_deed(inner, text),
-        Deed::OneOf(lists) => lists.iter().any(|list| has_deed(list, text)),
-        deed => deed.to_string() == text,
-    })
 }
 
 const KEYS: [&str; 10] = ["title", "source", "then", "cluster", "option", "limit", "load", "budget", "bug", "seed"];
@@ -151,7 +131,7 @@ fn header_words(scenario: &mut Scenario, key: &str, mut words: LineWords) -> Res
                 }
             }
         }
-        "option" => scenario.settings.push(setting(&mut words)?),
+        "option" => scenario.settings.push(Setting::read(&mut words)?),
         "limit" => scenario.thresholds.push(threshold(&mut words)?),
         "budget" => {
             let twice = words.expected("only one budget of each kind", []);
@@ -192,9 +172,9 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
                 calls_per_second = words.number("a number of calls")?.max(1);
                 words.need("calls a second")?;
             }
-            "every" => think = Some(span(words)?),
+            "every" => think = Some((TIME.read)(words)?),
             "keys" => load.keys = words.number("a number of keys")?.max(1),
-            "timeout" => load.timeout = Some(span(words)?),
+            "timeout" => load.timeout = Some((TIME.read)(words)?),
             "pods" => load.writes_pods = true,
             _ => load.padding_bytes_max = words.number("a number of bytes")?.max(1),
         }
@@ -217,11 +197,6 @@ fn seeded_bug(scenario: &mut Scenario, mut words: LineWords) -> Result<Option<(S
     let is_checker = checkers.contains(&caught_by.as_str());
     scenario.bugs.push(SeededBug { name, caught_by: caught_by.clone() });
     Ok((!is_checker).then_some((caught_by, error)))
-}
-
-fn setting(words: &mut LineWords) -> Result<Setting, ScenarioError> {
-    let name = words.one_of("a setting of a member, by the name of its flag", options::names())?;
-    words.value(&format!("a value of {name}"), |value| Setting::new(name, value))
 }
 
 fn threshold(words: &mut LineWords) -> Result<ThresholdOverride, ScenarioError> {
@@ -258,24 +233,22 @@ fn block(
             }
         }
         let (when, maybe) = when(&mut words)?;
-        let deed = if words.take("repeat") {
-            let times = words.number("how many times")?;
-            words.need("times")?;
-            words.finish()?;
-            Deed::Repeat(times, block(numbered, Some((&words, false)))?.0)
-        } else if words.take("one of") {
-            words.finish()?;
-            let mut lists = Vec::new();
-            loop {
+        let mut deed = Deed::read(&mut words)?;
+        match &mut deed {
+            Deed::Repeat(_, inner) => {
+                words.finish()?;
+                *inner = block(numbered, Some((&words, false)))?.0;
+            }
+            Deed::OneOf(lists) => loop {
+                words.finish()?;
                 let (list, end) = block(numbered, Some((&words, true)))?;
                 lists.push(list);
                 if end == BlockEnd::End {
-                    break Deed::OneOf(lists);
+                    break;
                 }
-            }
-        } else {
-            deed(&mut words)?
-        };
+            },
+            _ => {}
+        }
         if matches!(deed, Deed::Later(_)) && words.peek() != Some("needs") {
             return Err(words.expected("`needs` and a feature", []));
         }
@@ -298,7 +271,7 @@ fn when(words: &mut LineWords) -> Result<(When, bool), ScenarioError> {
             When::At(from, to)
         }
         "at" => {
-            let at = span(words)?;
+            let at = (TIME.read)(words)?;
             When::At(at, at)
         }
         _ => {
@@ -309,137 +282,11 @@ fn when(words: &mut LineWords) -> Result<(When, bool), ScenarioError> {
     Ok((when, words.take("maybe")))
 }
 
-const VERBS: [&str; 68] = [
-    "raise",
-    "disconnect",
-    "reconnect",
-    "revoke",
-    "save",
-    "wait",
-    "let",
-    "start",
-    "kill",
-    "crash",
-    "pause",
-    "resume",
-    "cut",
-    "mend",
-    "network",
-    "reset",
-    "slow",
-    "fail",
-    "leave",
-    "free",
-    "run",
-    "move",
-    "leap",
-    "partition",
-    "isolate",
-    "heal",
-    "stop",
-    "lose",
-    "wipe",
-    "restore",
-    "convert",
-    "replace",
-    "rehearse",
-    "erase",
-    "copy",
-    "swap",
-    "open",
-    "lock",
-    "list",
-    "disarm",
-    "reclaim",
-    "meanwhile",
-    "back",
-    "update",
-    "set",
-    "declare",
-    "flip",
-    "put",
-    "get",
-    "local",
-    "delete",
-    "compact",
-    "defragment",
-    "add",
-    "remove",
-    "promote",
-    "enable",
-    "disable",
-    "give",
-    "take",
-    "allow",
-    "forbid",
-    "change",
-    "try",
-    "expect",
-    "one",
-    "repeat",
-    "do",
-];
-
-fn deed(words: &mut LineWords) -> Result<Deed, ScenarioError> {
-    if let Some((deed, _)) = ProgramDeed::WORDS.into_iter().find(|(_, phrase)| words.take(phrase)) {
-        return Ok(Deed::Program(deed));
-    }
-    if words.take("wait for the calls") {
-        return Ok(Deed::WaitForCalls);
-    }
-    if words.take("meanwhile") {
-        let error = words.expected("a call other than `start`", CALLS);
-        return match deed(words)? {
-            Deed::Call { call: TimelineCall::Start(..), .. } => Err(error),
-            call @ Deed::Call { .. } => Ok(Deed::Meanwhile(Box::new(call))),
-            _ => Err(error),
-        };
-    }
-    if words.take("open watch") {
-        return open_watch(words);
-    }
-    if words.take("wait") {
-        return Ok(Deed::Wait);
-    }
-    if words.take("later") {
-        return Ok(Deed::Later(words.text("what is to come, in quotes")?));
-    }
-    if words.take("let") {
-        let name = name(words)?;
-        words.need("be")?;
-        return Ok(match quantity(words) {
-            Some(quantity) => {
-                words.need("of")?;
-                Deed::LetNumber(name, quantity, who(words)?)
-            }
-            None => Deed::LetWho(name, who(words)?),
-        });
-    }
-    if words.take("try") {
-        return match call(words)? {
-            Some(call) => called(words, call, WantedResult::Anything),
-            None => Err(words.expected("a call", CALLS)),
-        };
-    }
-    if words.take("expect") {
-        return expectation(words);
-    }
-    // Before the calls, one of which deletes a key.
-    if let Some(action) = mishap(words)? {
-        return Ok(Deed::Act(action));
-    }
-    if let Some(call) = call(words)? {
-        // A start without flags is an action.
-        return match call {
-            TimelineCall::Start(who, flags) if flags.is_empty() => Ok(Deed::Act(Action::Start(who))),
-            call => called(words, call, WantedResult::Success),
-        };
-    }
-    if let Some(action) = action(words)? {
-        return Ok(Deed::Act(action));
-    }
-    if let Some(deed) = harm(words)? {
-        return Ok(deed);
-    }
-    Err(words.expected("something that happens", VERBS))
+/// Reads a time such as `5s`, or two such as `5s..20s`.
+fn range(words: &mut LineWords) -> Result<(Duration, Duration), ScenarioError> {
+    words.value("a time, or two as in 5s..20s", |text| {
+        let (from, to) = text.split_once("..").unwrap_or((text, text));
+        let range = (read_time(from)?, read_time(to)?);
+        (range.0 <= range.1).then_some(range)
+    })
 }

@@ -4,6 +4,7 @@ mod expectations;
 mod selectors;
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,9 @@ use super::etcd_peer::EtcdPeer;
 use super::meter::Meter;
 use super::processes::Processes;
 use super::simulated::Simulated;
-use super::{Deed, MachineSelector, Scenario, TimelineCall, TimelineLine, WantedResult, When, must_wait, swap};
+use super::{
+    Condition, Deed, MachineSelector, Patience, Scenario, TimelineCall, TimelineLine, WantedResult, When, swap,
+};
 use crate::actions::Action;
 use crate::faults::Stage;
 use crate::log::LogCollector;
@@ -105,7 +108,7 @@ impl Player {
     async fn play_all(&mut self, lines: &[TimelineLine]) -> LineResult {
         for line in lines {
             self.wait(line.when).await;
-            if (line.maybe && self.dice.percent(50)) || must_wait(line) {
+            if line.maybe && self.dice.percent(50) {
                 continue;
             }
             match &line.deed {
@@ -148,6 +151,17 @@ impl Player {
         }
     }
 
+    /// Looks again and again until `look` finds something, for at most `limit`.
+    async fn look_for<T, F: Future<Output = Option<T>>>(&self, limit: Duration, look: impl Fn() -> F) -> Option<T> {
+        let deadline = clock::now().plus(limit);
+        loop {
+            match look().await {
+                None if clock::now() < deadline => clock::sleep(self.processes.look_every()).await,
+                found => return found,
+            }
+        }
+    }
+
     async fn act(&mut self, line_number: usize, deed: &Deed) -> LineResult {
         match deed {
             Deed::Wait | Deed::Later(_) => {}
@@ -187,15 +201,12 @@ impl Player {
                     self.handed_over(led);
                 }
             }
-            Deed::Lose(who) => {
+            Deed::Lose(who) | Deed::Wipe(who) => {
                 for machine in self.machines_of(who).await? {
                     self.processes.wipe(machine.machine, Death::PowerFailure).await;
-                    self.stage.cluster.retire(&machine);
-                }
-            }
-            Deed::Wipe(who) => {
-                for machine in self.machines_of(who).await? {
-                    self.processes.wipe(machine.machine, Death::PowerFailure).await;
+                    if matches!(deed, Deed::Lose(_)) {
+                        self.stage.cluster.retire(&machine);
+                    }
                 }
             }
             Deed::RestoreBackup(who) => {
@@ -254,14 +265,14 @@ impl Player {
             Deed::DeclareLost(who) => {
                 let survivor = self.one(who).await?;
                 let survivor = self.stage.cluster.machine(survivor);
-                let (kept, end) =
-                    (|| self.processes.kept_when_forced(survivor.machine), clock::now().plus(FORCED_WITHIN));
-                while kept().is_none() && clock::now() < end {
-                    clock::sleep(self.processes.look_every()).await;
-                }
-                let name = &survivor.name;
-                let kept = kept()
-                    .ok_or_else(|| format!("{name} was not started with --force-new-cluster, or does not serve"))?;
+                let kept = self.look_for(FORCED_WITHIN, || ready(self.processes.kept_when_forced(survivor.machine)));
+                let kept = kept.await.ok_or_else(|| {
+                    format!(
+                        "{} does not serve after a start with --force-new-cluster or a restore. `start` has no effect on a \
+                         member that runs, so stop the member first",
+                        survivor.name
+                    )
+                })?;
                 // From here on, the survivor's history differs from that of the lost members.
                 witness::forget();
                 self.stage.recorder.declare_lost(kept);
@@ -372,7 +383,8 @@ impl Player {
                 }
                 self.processes.start(machine.machine, flags, *wanted != WantedResult::Success).await?;
                 if let WantedResult::Failure(words) = wanted {
-                    self.has_ended(&machine, words.as_deref()).await?;
+                    let has_ended = Condition::Ended(MachineSelector::Machine(machine.machine), words.clone());
+                    Box::pin(self.expect(&has_ended, Patience::Within(END_WAIT))).await?;
                     self.processes.forget(machine.machine);
                 }
             }
@@ -441,22 +453,6 @@ impl Player {
             first = first.and(call.await);
         }
         first
-    }
-
-    async fn has_ended(&self, machine: &MemberMachine, words: Option<&str>) -> LineResult {
-        let deadline = clock::now().plus(END_WAIT);
-        loop {
-            if let Some(last_words) = self.processes.last_words(machine.machine, words) {
-                return match words {
-                    Some(words) if !last_words.contains(words) => Err(format!("it said \"{last_words}\"")),
-                    _ => Ok(()),
-                };
-            }
-            if clock::now() >= deadline {
-                return Err(format!("{} has not ended after {END_WAIT:?}", machine.name));
-            }
-            clock::sleep(self.processes.look_every()).await;
-        }
     }
 }
 

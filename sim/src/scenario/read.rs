@@ -137,18 +137,43 @@ impl LineWords {
 
     /// Takes the words of `phrase`. It is an error if other words come next.
     pub fn need(&mut self, phrase: &str) -> Result<(), ScenarioError> {
-        if self.take(phrase) {
-            return Ok(());
+        // Takes the words that are correct, so that the error is at the first wrong one.
+        let rest = Vec::from_iter(phrase.split_whitespace().skip_while(|word| self.take(word)));
+        rest.first().map_or(Ok(()), |first| Err(self.expected(format!("`{}`", rest.join(" ")), [*first])))
+    }
+
+    /// Reads the next words as each of `forms`, and keeps the result that gets furthest. Among equals a value wins over
+    /// an error, and the first value over the others. If no form takes a word, the error says that `what` was expected.
+    pub fn longest<F, T>(
+        &mut self,
+        what: &str,
+        forms: impl IntoIterator<Item = F>,
+        read: impl Fn(F, &mut Self) -> Result<T, ScenarioError>,
+    ) -> Result<T, ScenarioError> {
+        let (start, mut values, mut errors) = (self.next, Vec::new(), Vec::new());
+        for form in forms {
+            self.next = start;
+            match read(form, self) {
+                Ok(value) => values.push((self.next, value)),
+                Err(error) => errors.push((self.words.partition_point(|word| word.column < error.column), error)),
+            }
         }
-        // Take the words that are correct, so that the error is at the first wrong one.
-        let mut words = phrase.split(' ').peekable();
-        while let Some(word) = words.peek()
-            && self.take(word)
+        self.next = errors.iter().map(|(at, _)| *at).max().unwrap_or(start);
+        if let Some((end, value)) = values.into_iter().rev().max_by_key(|(end, _)| *end)
+            && end >= self.next
         {
-            words.next();
+            self.next = end;
+            return Ok(value);
         }
-        let rest: Vec<_> = words.collect();
-        Err(self.expected(format!("`{}`", rest.join(" ")), rest.first().copied()))
+        errors.retain(|(at, _)| *at == self.next);
+        let mut wanted = Vec::from_iter(errors.iter().map(|(_, error)| error.expected.as_str()));
+        wanted.dedup();
+        let expected = match &wanted[..] {
+            [only] if self.next > start => (*only).to_owned(),
+            [others @ .., last] if self.next > start => format!("{} or {last}", others.join(", ")),
+            _ => what.to_owned(),
+        };
+        Err(self.expected(expected, errors.iter().filter_map(|(_, error)| error.suggestion.as_deref())))
     }
 
     /// Takes the next word and parses it with `read`. If that fails, the error says that `what` was expected.
@@ -169,13 +194,7 @@ impl LineWords {
         known: impl IntoIterator<Item = &'a str> + Clone,
     ) -> Result<&'a str, ScenarioError> {
         let found = known.clone().into_iter().find(|known| self.peek() == Some(known));
-        match found {
-            Some(found) => {
-                self.next += 1;
-                Ok(found)
-            }
-            None => Err(self.expected(what, known)),
-        }
+        self.value(what, |_| found).map_err(|_| self.expected(what, known))
     }
 
     /// Takes a number.

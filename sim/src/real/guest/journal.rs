@@ -94,7 +94,7 @@ impl Effect {
 }
 
 /// How a call or a watch has ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
     #[default]
     Open,
@@ -115,6 +115,8 @@ pub struct Call {
     pub at: Duration,
     pub end: End,
     pub ended_at: Duration,
+    /// When the program itself would have ended it.
+    pub deadline: Option<Duration>,
     /// The hash of the request.
     pub request: u64,
     /// For a transaction: the branch that was taken, or else the first one.
@@ -142,6 +144,11 @@ impl Call {
 
     pub fn tries_to_write(&self) -> bool {
         self.effect.writes() || self.otherwise.writes()
+    }
+
+    /// The first key that it writes, in either branch.
+    pub fn written(&self) -> Option<&Keys> {
+        self.effect.puts.first().or(self.otherwise.puts.first()).map(|put| &put.key)
     }
 
     fn close(&mut self, end: End, now: Duration) {
@@ -249,8 +256,8 @@ impl Journal {
     }
 
     fn request(&mut self, stream: &mut Stream, member: MachineId, bytes: Bytes, at: Duration) {
-        let (method, requires_leader) = (stream.method.clone(), stream.requires_leader);
-        let mut call = Call { method, member, at, requires_leader, request: hash(&bytes), ..Call::default() };
+        let (method, requires_leader, deadline) = (stream.method.clone(), stream.requires_leader, stream.deadline);
+        let mut call = Call { method, member, at, requires_leader, deadline, request: hash(&bytes), ..Call::default() };
         let queued = |name: &[u8], lease| Put { key: Keys::of(name, b""), value: 0, lease };
         stream.has_request = true;
         match &*stream.method {

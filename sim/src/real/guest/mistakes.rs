@@ -175,8 +175,9 @@ fn never_watched_again(journal: &Journal) -> Option<(Duration, String)> {
         let reads_min = if keys.end.is_empty() { 1 } else { 2 };
         let goes_on = journal.successors(watch, keys).next().is_some()
             || journal.reads_since(watch.ended_at, keys).count() >= reads_min;
+        let was_to_last = watch.deadline.is_none_or(|deadline| deadline > journal.ended_at);
         // A program that is still refused has tried, and `compacted_revision` says so.
-        (!goes_on && journal.had_time_after(watch.ended_at)).then(|| {
+        (!goes_on && was_to_last && journal.had_time_after(watch.ended_at)).then(|| {
             let (why, time) = (why(watch), seconds(journal.ended_at - watch.ended_at));
             (watch.ended_at, format!("Its watch of {keys} ended ({why}), and it never watched again in {time}."))
         })
@@ -184,12 +185,17 @@ fn never_watched_again(journal: &Journal) -> Option<(Duration, String)> {
 }
 
 fn skipped_changes(journal: &Journal) -> Option<(Duration, String)> {
+    gap_in_a_watch(journal).filter(|(at, _)| journal.had_time_after(*at))
+}
+
+/// A watch that the program has resumed with a gap, and whose keys it has not read yet.
+pub(super) fn gap_in_a_watch(journal: &Journal) -> Option<(Duration, String)> {
     journal.last_cut_watches().find_map(|(watch, keys)| {
         let next = journal.successors(watch, keys).next().filter(|next| next.at >= watch.ended_at)?;
         let is_compacted = watch.has_failed_with(COMPACTED);
         let skips = next.asked_revision == 0 || (is_compacted && next.asked_revision > watch.asked_revision);
         let has_read = journal.reads_since(watch.at.max(watch.ended_at.saturating_sub(PATIENCE / 10)), keys).next();
-        (skips && next.told_revision > 0 && has_read.is_none() && journal.had_time_after(next.at)).then(|| {
+        (skips && next.told_revision > 0 && has_read.is_none()).then(|| {
             let what =
                 "It watched again from a later revision and did not read the keys, so it misses changes in between.";
             (next.at, format!("Its watch of {keys} ended ({}). {what}", why(watch)))
@@ -340,8 +346,8 @@ fn gave_up(journal: &Journal) -> Option<(Duration, String)> {
     let mut folders = BTreeMap::<_, Vec<_>>::new();
     // These two wait for other clients, for any time.
     for call in journal.calls.iter().filter(|call| !["Lock", "Campaign"].contains(&&*call.method)) {
-        if let Some(put) = call.effect.puts.first().or(call.otherwise.puts.first()) {
-            folders.entry(put.key.folder()).or_default().push((call, &put.key));
+        if let Some(key) = call.written() {
+            folders.entry(key.folder()).or_default().push((call, key));
         }
     }
     folders.values().find_map(|writes| {

@@ -2,16 +2,20 @@
 //! has worked again.
 //!
 //! The tap cannot tell a program's clients apart. So it counts: if two leases, or two watches of the same keys, end together,
-//! two must later be held together.
+//! two must later be held together. And each read or write that the program made regularly must be made again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::journal::{Call, End, Journal, Keys};
-use super::mistakes::PATIENCE;
+use super::mistakes::{PATIENCE, gap_in_a_watch};
 
 /// A call that takes this long has waited for the cluster.
 const DELAY: Duration = Duration::from_secs(1);
+
+/// A call is regular if it was made this often, and for this long.
+const REGULAR_TIMES: usize = 3;
+const REGULAR_FOR: Duration = Duration::from_secs(2);
 
 /// The time in which the program has held a lease or a watch.
 struct Hold {
@@ -96,13 +100,17 @@ fn watches(journal: &Journal, began: Duration) -> Recovery {
             ));
         }
     }
+    if let Some((_, what)) = gap_in_a_watch(journal) {
+        return Err(format!("{what} It may still have read them later: raise --grace."));
+    }
     by_keys.into_iter().try_fold(false, |is_any_hit, (keys, holds)| {
         let (lost, regained) = lost_and_regained(&holds);
         let last = holds.iter().filter(|hold| hold.is_hit).map(|hold| hold.until).max().unwrap_or_default();
-        // One client may go on in another way.
+        // One client may go on in another way. What went on beside its watch belongs to another client.
         let goes_on = || {
             let is_other = |(watch, its): (&Call, &Keys)| watch.at >= last && its != keys && its.overlap(keys);
-            regained == 0 && (journal.reads_since(last, keys).next().is_some() || journal.watches().any(is_other))
+            let mut reads = journal.reads_since(holds[0].from, keys).filter(|read| read.at > holds[0].from);
+            regained == 0 && (reads.next().is_some_and(|read| read.ended_at >= last) || journal.watches().any(is_other))
         };
         if regained >= lost || (lost == 1 && goes_on()) {
             return Ok(is_any_hit || lost > 0);
@@ -111,34 +119,76 @@ fn watches(journal: &Journal, began: Duration) -> Recovery {
     })
 }
 
-/// Demands a later answer for each kind of call that has failed. A key that the program writes again and again is a kind, as is
-/// the folder of any other key.
-fn calls(journal: &Journal, began: Duration) -> Recovery {
-    fn written(call: &Call) -> Option<&Keys> {
-        call.effect.puts.first().or(call.otherwise.puts.first()).map(|put| &put.key)
-    }
+/// What the calls of one loop of the program have in common: the method, and the key or its folder.
+type Activity<'a> = (&'a str, &'a [u8]);
+
+fn key_of(call: &Call) -> Option<&Keys> {
+    call.written().or(call.effect.reads.first())
+}
+
+fn described(call: &Call) -> String {
+    format!("{}{}", call.method.escape_debug(), key_of(call).map(|key| format!(" of {key}")).unwrap_or_default())
+}
+
+/// The calls of the v3 API other than watches, by their activity. A key that is used again and again has its own.
+fn activities(journal: &Journal, began: Duration) -> BTreeMap<Activity<'_>, Vec<&Call>> {
+    let is_judged = |call: &&Call| call.watched.is_none() && !call.method.contains(['/', ' ']);
     let mut times = BTreeMap::<_, usize>::new();
-    let earlier = journal.calls.iter().filter(|call| call.at < began && call.end == End::Answered);
-    earlier.filter_map(written).for_each(|key| *times.entry(key).or_default() += 1);
-    let (mut failed, mut is_hit) = (BTreeMap::new(), false);
-    for call in journal.calls.iter().filter(|call| call.watched.is_none()) {
-        let kind = written(call).map(|key| if times.get(key) > Some(&2) { &key.key[..] } else { key.folder() });
-        // These wait for other clients, for any time.
-        let queues = ["Lock", "Campaign", "Observe"].contains(&&*call.method);
-        let is_during = call.at <= journal.healed_at && (call.end == End::Open || call.ended_at >= began);
-        match call.end {
-            End::Open if !queues && call.at + PATIENCE > journal.ended_at => {}
-            End::Answered | End::Open if queues || call.end == End::Answered => {
-                is_hit |= failed.remove(&kind).is_some() | failed.remove(&None).is_some();
-                is_hit |= is_during && !queues && call.ended_at >= call.at + DELAY;
-            }
-            _ if is_during => drop(failed.insert(kind, call)),
-            _ => {}
+    for call in journal.calls.iter().filter(|call| call.at < began && call.end == End::Answered) {
+        *times.entry((&call.method, key_of(call))).or_default() += 1;
+    }
+    let mut activities = BTreeMap::<_, Vec<_>>::new();
+    for call in journal.calls.iter().filter(is_judged) {
+        let is_repeated = times.get(&(&call.method, key_of(call))) >= Some(&REGULAR_TIMES);
+        let place = key_of(call).map(|key| if is_repeated { &key.key[..] } else { key.folder() });
+        activities.entry((&*call.method, place.unwrap_or_default())).or_default().push(call);
+    }
+    activities
+}
+
+/// True if these calls were answered regularly until the incident, and not after it. Their failure need not show: a
+/// client that cannot connect makes no call.
+fn has_stopped(journal: &Journal, began: Duration, calls: &[&Call]) -> bool {
+    let answered = Vec::from_iter(calls.iter().filter(|call| call.end == End::Answered));
+    let [first, .., last] = answered[..] else { return false };
+    let pause = answered.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default();
+    let is_regular = answered.len() >= REGULAR_TIMES && last.at - first.at >= REGULAR_FOR.max(pause * 3 / 2);
+    let was_due = (began..journal.ended_at).contains(&(last.at + 2 * pause));
+    is_regular && was_due && first.at < began && answered.iter().all(|call| call.ended_at < journal.healed_at)
+}
+
+/// Judges all other calls. Each activity that was regular must go on, and each failure needs a later answer.
+fn calls(journal: &Journal, began: Duration) -> Recovery {
+    // These wait for other clients, for any time.
+    let queues = |call: &Call| ["Lock", "Campaign", "Observe"].contains(&&*call.method);
+    let works = |call: &Call| call.end == End::Answered || (call.end == End::Open && queues(call));
+    let is_troubled = |call: &&Call| match call.end {
+        End::Answered => !queues(call) && call.ended_at >= call.at + DELAY,
+        End::Open => !queues(call) && call.at + PATIENCE <= journal.ended_at,
+        _ => true,
+    };
+    let is_before = |call: &&Call| call.end != End::Open && call.ended_at < began;
+    let (activities, mut is_hit) = (activities(journal, began), false);
+    for ((_, place), calls) in &activities {
+        if has_stopped(journal, began, calls) {
+            return Err(format!("It made its {} regularly until the incident, and not after it.", described(calls[0])));
+        }
+        let (before, later): (Vec<_>, Vec<_>) = calls.iter().copied().filter(is_troubled).partition(is_before);
+        // What went wrong in the same way without a fault is no sign of one.
+        let usual = BTreeSet::from_iter(before.iter().map(|call| &call.end));
+        let mut hit = later.into_iter().filter(|call| call.at <= journal.healed_at && !usual.contains(&call.end));
+        is_hit |= hit.clone().next().is_some();
+        let Some(failed) = hit.rfind(|call| call.end != End::Answered) else { continue };
+        // A single read or other call need not be repeated, but a write must be.
+        let makes_up = |call: &Call| match failed.written() {
+            Some(key) => call.written().is_some_and(|its| its == key || its.folder() == *place),
+            None => failed.effect.reads.is_empty() || key_of(call).is_some(),
+        };
+        if !activities.values().flatten().any(|call| call.at > failed.at && works(call) && makes_up(call)) {
+            return Err(format!("Its {} failed, and no later call of that kind was answered.", described(failed)));
         }
     }
-    let Some(call) = failed.into_values().next() else { return Ok(is_hit) };
-    let key = written(call).map(|key| format!(" of {key}")).unwrap_or_default();
-    Err(format!("Its {}{key} failed, and no later call of that kind was answered.", call.method.escape_debug()))
+    Ok(is_hit)
 }
 
 #[cfg(test)]
@@ -185,7 +235,7 @@ mod tests {
     #[test]
     fn each_lost_watch_needs_a_successor_and_a_restore_a_lost_change() {
         let watch = |times, end| Call { watched: Some(Keys::of(b"a", b"b")), ..call("Watch", times, end) };
-        let (cut, new) = (watch((1, 11), broke()), watch((12, 0), End::Open));
+        let (cut, new) = (watch((1, 11), broke()), Call { asked_revision: 2, ..watch((12, 0), End::Open) });
         assert_eq!(lacking(&of(vec![cut.clone(), new.clone()]), BEGAN), None);
         assert!(lacking(&of(vec![cut.clone(), cut.clone(), new.clone()]), BEGAN).unwrap().contains("lost 2"));
         assert!(lacking(&of(vec![cut.clone(), watch((1, 0), End::Open)]), BEGAN).unwrap().contains("lost 1"));
@@ -204,5 +254,35 @@ mod tests {
         assert!(lacking(&of(calls.clone()), BEGAN).unwrap().contains("/w/b"));
         calls.push(put("/w/b", 22, End::Answered));
         assert_eq!(lacking(&of(calls), BEGAN), None);
+    }
+
+    fn get(key: &str, at: u64, end: End) -> Call {
+        let effect = Effect { reads: vec![Keys::of(key.as_bytes(), b"")], ..Effect::default() };
+        Call { effect, ..call("Range", (at, at), end) }
+    }
+
+    #[test]
+    fn a_client_that_falls_silent_is_missed_and_an_error_of_the_program_is_no_hit() {
+        let polls = |key, until| (1..until).map(move |at| get(key, at, End::Answered));
+        let with = |more: Vec<Call>| lacking(&of(polls("a", 40).chain(more).collect()), BEGAN);
+        assert_eq!(with(polls("b", 5).chain([get("a", 11, broke())]).collect()), None);
+        assert!(with(polls("b", 11).chain([get("a", 11, broke())]).collect()).unwrap().contains("\"b\" regularly"));
+        assert!(with(vec![get("a", 5, broke()), get("a", 11, broke())]).unwrap().contains("did not hit"));
+    }
+
+    #[test]
+    fn a_watch_is_not_replaced_by_another_client_that_polls_or_by_a_watch_with_a_gap() {
+        let watch = |times, end| Call { watched: Some(Keys::of(b"a", b"")), ..call("Watch", times, end) };
+        let with = |more: &[Call]| lacking(&of([&[watch((1, 11), broke())], more].concat()), BEGAN);
+        assert_eq!(with(&[get("a", 12, End::Answered)]), None);
+        assert!(with(&[get("a", 5, End::Answered), get("a", 12, End::Answered)]).unwrap().contains("lost 1"));
+        assert!(with(&[watch((35, 0), End::Open)]).unwrap().contains("did not read the keys"));
+    }
+
+    #[test]
+    fn a_watch_that_was_to_end_soon_is_not_accused() {
+        let cut = Call { watched: Some(Keys::of(b"a", b"")), ..call("Watch", (1, 11), broke()) };
+        let mistakes = |deadline| super::super::mistakes::find(&of(vec![Call { deadline, ..cut.clone() }])).len();
+        assert_eq!([mistakes(None), mistakes(Some(2 * BEGAN))], [1, 0]);
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
-use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::{TimelineCaller, answered};
 use crate::workloads::connection::Connection;
@@ -47,8 +46,7 @@ impl TimelineCaller {
         }
         // Spare machines may form a cluster of their own.
         let leader = self.first_who_leads(to.is_spare()).await.ok_or("no member leads")?;
-        let connection = self.connect(Some(leader)).await?;
-        let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
+        let mut maintenance = self.maintenance(Some(leader)).await?;
         answered(maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await).map(drop)
     }
 

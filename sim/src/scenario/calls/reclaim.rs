@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use quorate_client::reclaim::{self, AlarmOutcome, ClusterCalls};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_runtime::clock::timeout;
 
 use super::{TimelineCaller, answered};
 use crate::history::Outcome;
-use crate::workloads::connection::Connection;
 use crate::workloads::tap;
 use crate::world::net::MachineId;
 
@@ -45,11 +43,6 @@ impl TimelineCaller {
         let machine = self.stage.cluster.machines.iter().find(|machine| member.peer_ur_ls.contains(&machine.peer_url));
         machine.map(|machine| machine.machine).ok_or_else(|| format!("no machine has {:?}", member.peer_ur_ls))
     }
-
-    async fn maintenance_of(&mut self, member: &pb::Member) -> Result<MaintenanceClient<Connection>, String> {
-        let connection = self.connect(Some(self.machine_of(member)?)).await?;
-        Ok(MaintenanceClient::with_origin(connection.clone(), connection.origin()))
-    }
 }
 
 fn in_time<T, E>(result: Result<Result<T, String>, E>) -> Result<T, String> {
@@ -69,7 +62,7 @@ impl ClusterCalls for TimelineCaller {
     }
 
     async fn status(&mut self, member: &pb::Member) -> Result<pb::StatusResponse, String> {
-        let mut maintenance = self.maintenance_of(member).await?;
+        let mut maintenance = self.maintenance(Some(self.machine_of(member)?)).await?;
         in_time(timeout(&*self.rt, CALL_LIMIT, maintenance.status(pb::StatusRequest {})).await.map(answered))
     }
 
@@ -90,7 +83,7 @@ impl ClusterCalls for TimelineCaller {
     }
 
     async fn defragment(&mut self, member: &pb::Member) -> Result<(), String> {
-        let mut maintenance = self.maintenance_of(member).await?;
+        let mut maintenance = self.maintenance(Some(self.machine_of(member)?)).await?;
         let done = timeout(&*self.rt, CALL_LIMIT, maintenance.defragment(pb::DefragmentRequest {})).await;
         in_time(done.map(answered)).map(drop)
     }

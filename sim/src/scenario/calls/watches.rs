@@ -44,13 +44,9 @@ impl TimelineCaller {
             while !watch.read().await {}
             watch.told
         };
-        let told = quorate_runtime::select! {
-            biased;
-            told = reading => told,
-            () = clock::sleep(limit) => Err("the watch did not catch up in time".to_owned()),
-        };
+        let told = clock::by(clock::now().plus(limit), Box::pin(reading)).await;
         self.become_root(root);
-        told
+        told.ok_or("the watch did not catch up in time")?
     }
 
     /// Opens a watch that stays open, and reads its first responses. `stream` must be unique in the timeline.
@@ -64,11 +60,8 @@ impl TimelineCaller {
     ) -> Result<OpenWatch, String> {
         let client = self.client_for(Some(at));
         let (number, recorder, limit) = (client.number, client.recorder.clone(), client.options.timeout);
-        let mut watch = quorate_runtime::select! {
-            biased;
-            watch = self.open(request(key, from), at, requires_leader) => watch?,
-            () = clock::sleep(limit) => return Err("no answer in time".to_owned()),
-        };
+        let opening = Box::pin(self.open(request(key, from), at, requires_leader));
+        let mut watch = clock::by(clock::now().plus(limit), opening).await.ok_or("no answer in time")??;
         let ticket = recorder.begin_watch(number, number << 32 | stream, request(key, from));
         watch.record = Some((recorder, ticket));
         watch.read().await;
@@ -113,11 +106,7 @@ impl OpenWatch {
     async fn read(&mut self) -> bool {
         self.stream.request_progress();
         while self.told.is_ok() {
-            let next = quorate_runtime::select! {
-                biased;
-                next = self.stream.next() => next,
-                () = clock::sleep(RETRY_AFTER) => return false,
-            };
+            let Some(next) = clock::by(clock::now().plus(RETRY_AFTER), self.stream.next()).await else { return false };
             let response = next.map_err(|status| status.message().to_owned());
             let response = response.and_then(|next| next.ok_or_else(|| "the stream of watches ended".to_owned()));
             match response.and_then(|response| self.take(response)) {

@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 use super::Player;
 use crate::scenario::MachineSelector;
 use crate::scenario::processes::RaftView;
-use crate::world::clock;
 use crate::world::cluster::MemberMachine;
 use crate::world::net::MachineId;
 
@@ -49,6 +48,12 @@ impl Player {
     pub(super) async fn which(&mut self, who: &MachineSelector) -> Result<Vec<MachineId>, String> {
         let members = || -> Vec<MachineId> { self.running().map(|machine| machine.machine).collect() };
         Ok(match who {
+            // Clients have machines too, whose names begin with `c`.
+            MachineSelector::Machine(machine)
+                if *machine > self.stage.cluster.machines.len() as u64 && who.to_string().starts_with('m') =>
+            {
+                return Err(format!("there is no machine {who}: add spare machines in the line `cluster:`"));
+            }
             MachineSelector::Machine(machine) => vec![*machine],
             MachineSelector::All => members(),
             MachineSelector::AnyMember => {
@@ -85,15 +90,7 @@ impl Player {
     }
 
     pub(super) async fn some_leader(&self) -> Result<MachineId, String> {
-        let deadline = clock::now().plus(LEADER_WAIT);
-        loop {
-            if let Some(leader) = self.leader().await {
-                return Ok(leader);
-            }
-            if clock::now() >= deadline {
-                return Err(format!("no member has led for {LEADER_WAIT:?}"));
-            }
-            clock::sleep(self.processes.look_every()).await;
-        }
+        let leader = self.look_for(LEADER_WAIT, || self.leader()).await;
+        leader.ok_or_else(|| format!("no member has led for {LEADER_WAIT:?}"))
     }
 }
