@@ -1,6 +1,8 @@
 //! Reads scenario files from the disk, for the commands `scenario` and `bugs` of `quorate-sim`.
+#![expect(clippy::disallowed_methods, reason = "outside the simulated world")]
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
 
 use quorate_sim::scenario::budget::Harm;
 use quorate_sim::scenario::catalogue::{self, Coverage};
@@ -20,9 +22,13 @@ pub fn read_all<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<Scenario
     let mut files = Vec::new();
     for path in paths.map(Path::new) {
         if path.is_dir() {
-            let mut found = scenarios_in(path).map_err(|error| format!("cannot list {}: {error}", path.display()))?;
-            found.sort();
-            files.extend(found);
+            let listed = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+            let listed = listed.map_err(|error| format!("cannot list {}: {error}", path.display()))?;
+            let found = listed
+                .iter()
+                .map(|entry| entry.path())
+                .filter(|file| file.extension().is_some_and(|it| it == EXTENSION));
+            files.extend(BTreeSet::from_iter(found));
         } else {
             files.push(path.to_path_buf());
         }
@@ -38,21 +44,12 @@ pub fn catalogue_in<'a>(paths: impl Iterator<Item = &'a String>) -> Result<Optio
     let Some(file) = paths.map(|path| Path::new(path).join(catalogue::FILE_NAME)).find(|file| file.is_file()) else {
         return Ok(None);
     };
-    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     let text = std::fs::read_to_string(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
     Ok(Some(Coverage::of(&text)))
 }
 
-fn scenarios_in(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
-    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
-    let entries = std::fs::read_dir(directory)?.collect::<Result<Vec<_>, _>>()?;
-    let paths = entries.into_iter().map(|entry| entry.path());
-    Ok(paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)).collect())
-}
-
 fn read(file: &Path) -> Result<Scenario, String> {
     let path = file.display().to_string();
-    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     let source = std::fs::read_to_string(file).map_err(|error| format!("cannot read {path}: {error}"))?;
     // `parse` reads no files, so it gets that line as a comment.
     let config = source.lines().take_while(|line| !line.trim().is_empty()).find(|line| line.starts_with(CONFIG));
@@ -81,7 +78,6 @@ fn configure(scenario: &mut Scenario, config: &Path) -> Result<(), String> {
     if let Some(own) = scenario.settings.iter().find(|own| configuration::decides(own.name) && !is_scaled(own.name)) {
         return Err(format!("remove the line `option: {own}`, which would hide a change of this file"));
     }
-    #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     let text = std::fs::read_to_string(config).map_err(|error| error.to_string())?;
     let mut settings = configuration::settings(&text)?;
     settings.retain(|setting| !is_scaled(setting.name));

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, ArgMatches};
 use indicatif::ProgressBar;
 use quorate_report::{Body, Lane, Page, Section, Span, Timeline, Verdict};
 use quorate_sim::import::cure::{self, Trials};
-use quorate_sim::run::soak::soak;
+use quorate_sim::run::soak::each;
 use quorate_sim::run::what_if::{Impact, OUTAGE_MIN, events_of};
 use quorate_sim::run::{EXPECT, Options, OtherWorld, page};
 use quorate_sim::scenario::budget::{BUDGET, Harm};
@@ -172,8 +172,8 @@ fn play(scenario: Scenario, world: Option<OtherWorld>, matches: &ArgMatches, bar
     let seeds = seeds_of(&scenario, matches);
     let options = Options { bug: chosen_bug(matches), world, ..Options::of_scenario(Arc::new(scenario), seeds.start) };
     let reports = Mutex::new(Vec::new());
-    soak(seeds, number_of(matches, "jobs") as usize, &options, |report| {
-        reports.lock().expect("nothing panics here").push(report.clone());
+    each(seeds, number_of(matches, "jobs") as usize, &options, |report| {
+        reports.lock().expect("nothing panics here").push(report);
         bar.inc(1);
         ControlFlow::Continue(())
     });

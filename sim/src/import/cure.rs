@@ -198,7 +198,8 @@ pub fn verdict(budget: &[Harm], as_written: &Trial, search: Option<&Search>) -> 
         }
         return lines.join("\n");
     }
-    lines.push(format!("The search tried {}, and found no setting to propose.", count(search.in_vain.len(), "change")));
+    let tried = if search.in_vain.is_empty() { "" } else { " It tried only these:" };
+    lines.push(format!("The search found no setting to propose.{tried}"));
     lines.extend(search.in_vain.iter().map(|trial| match trial.keeps(budget) {
         true => {
             format!("  {}: helps Quorate, but a leader of etcd waits for its disk. Check it with --real.", trial.name())

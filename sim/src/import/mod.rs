@@ -106,7 +106,7 @@ impl<'a> Draft<'a> {
         // The file begins with a run that shows the incident.
         let first = breaking.iter().find(|seed| matching.contains(seed)).or(breaking.first());
         let mut remarks = Vec::from_iter(first.filter(|seed| **seed > 0).map(|seed| format!("seed:    {seed}")));
-        remarks.push(format!("# {verdict}"));
+        remarks.extend(verdict.lines().map(|line| format!("# {}", line.trim())));
         remarks.extend(search.iter().flat_map(|search| self.remarks(&as_written, search)));
         let (text, _) = write(&self, &remarks);
         let mut summary = summary(&self);
@@ -138,7 +138,7 @@ impl<'a> Draft<'a> {
             let word = if matching.is_empty() { "Not reproduced" } else { "This is the incident" };
             let (cost, seeds) = (cost.unwrap_or_default(), count(replay.impacts.len(), "seed"));
             let verdict = format!(
-                "{word}: the logs have {logged}, the replay has {cost}. It matches on {} of {seeds}.",
+                "{word}: the logs have {logged}.\n  The replay has {cost}, and matches on {} of {seeds}.",
                 matching.len()
             );
             return (matching, verdict);

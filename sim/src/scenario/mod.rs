@@ -1,21 +1,6 @@
 //! Scenario files. A scenario is one incident, told in an operator's words, that the simulator plays. `quorate-sim
 //! scenario` plays the files in `scenarios/`, and `run::shrink` writes a failing run as such a file.
-//!
-//! ```text
-//! title:   A survivor becomes the whole cluster
-//! source:  F-01
-//! then:    The two others were lost with their disks.
-//! cluster: 3 members and 2 spare machines
-//! option:  snapshot-count 50
-//! load:    2 register, 1 txns
-//!
-//! at some time in 5s..9s   let S be a member
-//! then                     lose all but S
-//! after 1s                 expect put x = 1 at S fails
-//! then                     kill S
-//! then                     start S with --force-new-cluster
-//! then                     expect members of S is 1 within 10s
-//! ```
+//! `scenarios/README.md` has examples and all phrases.
 //!
 //! A file has a header and a timeline ([`crate::timeline`]). Each line of the timeline says when something happens and
 //! what. [`When`] counts from the start of the members, or from the end of the line before. The seed makes the choices

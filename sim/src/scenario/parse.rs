@@ -5,9 +5,9 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use super::budget::Harm;
-use super::phrase::Phrase as _;
+use super::phrase::{Phrase as _, read_part, read_rows};
 use super::read::{LineWords, ScenarioError};
-use super::values::{TIME, read_time};
+use super::values::{TIME, TIMES};
 use super::{Deed, Load, NEEDS, NOBODY, Scenario, SeededBug, Setting, TimelineLine, When};
 use crate::checkers::AUDIT;
 use crate::thresholds::{self, ThresholdOverride};
@@ -232,7 +232,7 @@ fn block(
                 return Ok((lines, end));
             }
         }
-        let (when, maybe) = when(&mut words)?;
+        let (when, maybe) = (when(&mut words)?, words.take("maybe"));
         let mut deed = Deed::read(&mut words)?;
         match &mut deed {
             Deed::Repeat(_, inner) => {
@@ -263,30 +263,11 @@ fn block(
     }
 }
 
-fn when(words: &mut LineWords) -> Result<(When, bool), ScenarioError> {
-    let when = match words.one_of("`at`, `after` or `then`", ["at", "after", "then"])? {
-        "then" => When::After(Duration::ZERO, Duration::ZERO),
-        "at" if words.take("some time in") => {
-            let (from, to) = range(words)?;
-            When::At(from, to)
-        }
-        "at" => {
-            let at = (TIME.read)(words)?;
-            When::At(at, at)
-        }
-        _ => {
-            let (from, to) = range(words)?;
-            When::After(from, to)
-        }
-    };
-    Ok((when, words.take("maybe")))
-}
-
-/// Reads a time such as `5s`, or two such as `5s..20s`.
-fn range(words: &mut LineWords) -> Result<(Duration, Duration), ScenarioError> {
-    words.value("a time, or two as in 5s..20s", |text| {
-        let (from, to) = text.split_once("..").unwrap_or((text, text));
-        let range = (read_time(from)?, read_time(to)?);
-        (range.0 <= range.1).then_some(range)
-    })
+fn when(words: &mut LineWords) -> Result<When, ScenarioError> {
+    read_rows! { words, "`at`, `after` or `then`";
+        When::At(at, at) => ["at" (at: TIME)],
+        When::At(times.0, times.1) => ["at some time in" (times: TIMES)],
+        When::After(times.0, times.1) => ["after" (times: TIMES)],
+        When::After(Duration::ZERO, Duration::ZERO) => ["then"],
+    }
 }

@@ -2,10 +2,11 @@
 //! `quorate-sim` write a shrunk run with it.
 
 use std::fmt::{self, Display, Formatter};
+use std::time::Duration;
 
 use quorate_explain::count;
 
-use super::values::{quoted_if_needed, written_time as span};
+use super::values::{TIMES, quoted_if_needed, written_time as span};
 use super::{Deed, Load, NOBODY, Scenario, TimelineLine, When};
 use crate::world::cluster::Depth;
 
@@ -115,10 +116,9 @@ impl Display for When {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match *self {
             When::At(from, to) if from == to => write!(f, "at {}", span(from)),
-            When::At(from, to) => write!(f, "at some time in {}..{}", span(from), span(to)),
-            When::After(from, to) if from == to && from.is_zero() => write!(f, "then"),
-            When::After(from, to) if from == to => write!(f, "after {}", span(from)),
-            When::After(from, to) => write!(f, "after {}..{}", span(from), span(to)),
+            When::At(from, to) => write!(f, "at some time in {}", (TIMES.write)(&(from, to))),
+            When::After(Duration::ZERO, Duration::ZERO) => write!(f, "then"),
+            When::After(from, to) => write!(f, "after {}", (TIMES.write)(&(from, to))),
         }
     }
 }

@@ -78,6 +78,17 @@ pub const SIGNED_TIME: Value<i64> = Value {
     write: |ns| Signed(*ns).to_string(),
 };
 
+/// A time such as `5s`, or two such as `5s..20s`.
+pub const TIMES: Value<(Duration, Duration)> = Value {
+    read: |words| {
+        words.value("a time, or two as in 5s..20s", |text| {
+            let (from, to) = text.split_once("..").unwrap_or((text, text));
+            Some((read_time(from)?, read_time(to)?)).filter(|(from, to)| from <= to)
+        })
+    },
+    write: |&(from, to)| if from == to { written_time(to) } else { [from, to].map(written_time).join("..") },
+};
+
 pub fn read_time(text: &str) -> Option<Duration> {
     Span::read(text).map(|Span(ns)| Duration::from_nanos(ns))
 }
