@@ -1,21 +1,6 @@
 //! Scenario files. A scenario is one incident, told in an operator's words, that the simulator plays. `quorate-sim
 //! scenario` plays the files in `scenarios/`, and `run::shrink` writes a failing run as such a file.
-//!
-//! ```text
-//! title:   A survivor becomes the whole cluster
-//! source:  F-01
-//! then:    The two others were lost with their disks.
-//! cluster: 3 members and 2 spare machines
-//! option:  snapshot-count 50
-//! load:    2 register, 1 txns
-//!
-//! at some time in 5s..9s   let S be a member
-//! then                     lose all but S
-//! after 1s                 expect put x = 1 at S fails
-//! then                     kill S
-//! then                     start S with --force-new-cluster
-//! then                     expect members of S is 1 within 10s
-//! ```
+//! `scenarios/README.md` has examples and all phrases.
 //!
 //! A file has a header and a timeline ([`crate::timeline`]). Each line of the timeline says when something happens and
 //! what. [`When`] counts from the start of the members, or from the end of the line before. The seed makes the choices
@@ -30,15 +15,19 @@ pub mod budget;
 mod calls;
 pub mod catalogue;
 mod etcd_peer;
+mod grammar;
 pub mod meter;
 mod parse;
+mod phrase;
 pub mod play;
 mod print;
 pub mod processes;
 mod read;
 pub mod rot;
+pub mod session;
 mod simulated;
 mod swap;
+mod values;
 
 use std::time::Duration;
 
@@ -168,14 +157,6 @@ pub struct SeededBug {
 /// The features that a line may name as needed.
 pub const NEEDS: &[&str] = &["auth", "v2"];
 
-/// The features in [`NEEDS`] that the product lacks. Lines that need them are skipped.
-const MISSING: &[&str] = &[];
-
-/// True if `line` waits for a feature that the product lacks.
-fn must_wait(line: &TimelineLine) -> bool {
-    line.needs.as_ref().is_some_and(|feature| MISSING.contains(&feature.as_str()))
-}
-
 impl Scenario {
     /// All lines of the timeline in the order of the file, also those inside blocks.
     pub fn all_lines(&self) -> Vec<&TimelineLine> {
@@ -209,21 +190,9 @@ impl Scenario {
         })
     }
 
-    /// True if some lines are not played: they need a feature that the product lacks, or are only described in words
-    /// (`later`).
+    /// True if some lines are not played, because they are only described in words (`later`).
     pub fn is_partial(&self) -> bool {
-        fn waits(lines: &[TimelineLine]) -> bool {
-            lines.iter().any(|line| {
-                must_wait(line)
-                    || match &line.deed {
-                        Deed::Later(_) => true,
-                        Deed::Repeat(_, inner) => waits(inner),
-                        Deed::OneOf(lists) => lists.iter().any(|list| waits(list)),
-                        _ => false,
-                    }
-            })
-        }
-        waits(&self.lines)
+        self.all_lines().iter().any(|line| matches!(line.deed, Deed::Later(_)))
     }
 }
 
