@@ -115,7 +115,12 @@ pub async fn sit(mut bench: Bench) -> Verdict {
         _ => return odd_one_is_repaired(&mut bench).await,
     }
     cure(&bench).await?;
-    examiner.ask(Method::Alarm, &json!({"action": "DEACTIVATE", "memberID": member_id, "alarm": "CORRUPT"})).await
+    // As in etcd, an odd leader with a single peer accuses that peer.
+    for alarm in examiner.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await?.alarms {
+        let request = json!({"action": "DEACTIVATE", "memberID": alarm.member_id, "alarm": "CORRUPT"});
+        examiner.ask(Method::Alarm, &request).await?;
+    }
+    Ok(())
 }
 
 /// Does `work` with both names of the odd member's database. The member must not run.

@@ -37,7 +37,7 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("request cluster ID mismatch", "pages", &[]),
     ("error unmarshalling raft message", "pages peers", &[]),
     ("error processing raft message", "peers", &["members"]),
-    ("ignored streaming request; ID mismatch", "peers", &[]),
+    ("ignored streaming request; ID mismatch", "peers", &["mending"]),
     // Power failures.
     ("repaired WAL", "", &[V3, "times failover v2_keys"]),
     ("the log ended in a write that was never acknowledged", "", &[V3, "times failover v2_keys"]),
