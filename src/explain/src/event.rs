@@ -93,6 +93,8 @@ pub enum Kind {
     Mismatch,
     /// A connection was refused for its certificate.
     TlsRefused,
+    /// A request was refused for its token, its password or its permissions.
+    AuthRefused,
     /// The database has reached its quota.
     OverQuota,
     /// The disk is full, or nearly.
@@ -132,6 +134,8 @@ pub enum Act {
     /// The peer gets another peer URL.
     PeerUrl,
     AuthEnabled,
+    /// A password is changed, or a user, a role or a permission is taken away.
+    AuthChanged,
 }
 
 /// How far a member has come with mending itself.
@@ -210,6 +214,8 @@ pub enum Failure {
     Silent,
     /// A new connection or a request got no answer.
     NoAnswer,
+    /// A request was sent on a connection, and no response came. A peer that hangs looks the same as a dead link.
+    Unserved,
     /// The peer's name cannot be resolved.
     Name,
     Tls,
@@ -290,6 +296,7 @@ impl Kind {
                 | ClockAhead
                 | Mismatch
                 | TlsRefused
+                | AuthRefused
                 | OverQuota
                 | DiskFull
                 | NoSpace

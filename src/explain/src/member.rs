@@ -97,9 +97,12 @@ impl Member {
 
     /// The program and the version with which it was last started.
     pub fn program(&self) -> Option<&str> {
-        self.notes()
-            .filter_map(|note| if let Note::Program(program) = note { Some(program.as_str()) } else { None })
-            .last()
+        self.program_at(Micros::MAX)
+    }
+
+    pub(crate) fn program_at(&self, at: Micros) -> Option<&str> {
+        let mut notes = self.between(Micros::MIN, at).rev().flat_map(|(_, event)| &event.fact.notes);
+        notes.find_map(|note| if let Note::Program(program) = note { Some(program.as_str()) } else { None })
     }
 
     /// True if it counts for the majority at this time.

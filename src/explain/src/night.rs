@@ -38,6 +38,8 @@ pub struct Night {
     /// The times in which requests waited, in the order of their beginning.
     pub(crate) stalls: Vec<Stall>,
     pub(crate) calendar: Calendar,
+    /// A sentence about the settings in which the members differ.
+    pub(crate) differences: Option<String>,
     /// Sentences about the clocks and the files.
     pub(crate) remarks: Vec<String>,
     /// What the logs cannot show.
@@ -85,6 +87,7 @@ impl Night {
             cluster,
             members,
             calendar,
+            differences: None,
             remarks,
             doubts,
             election_timeout: SECOND,
@@ -107,6 +110,17 @@ impl Night {
     pub fn setting(&self, flag: &str) -> Option<u64> {
         let set = self.members.iter().filter_map(|member| member.setting(flag, Micros::MAX));
         set.max_by_key(|set| (set.at, set.value)).map(|set| set.value)
+    }
+
+    /// The election timeout of one member at this time.
+    pub(crate) fn timeout_of(&self, member: usize, at: Micros) -> Micros {
+        let own = self.members[member].setting("election-timeout", at);
+        own.map_or(self.election_timeout, |set| set.value.clamp(1, 50_000) as Micros * 1000)
+    }
+
+    /// The longest of the election timeouts with which the members were last started.
+    pub(crate) fn longest_timeout(&self) -> Micros {
+        (0..self.members.len()).map(|at| self.timeout_of(at, Micros::MAX)).fold(self.election_timeout, Micros::max)
     }
 
     /// The number of voters at this time, and how many of them are a majority.

@@ -16,7 +16,8 @@ fn each_staged_incident_gets_its_cause_and_its_members() {
         reader.read_paths(&[file], &mut |_, _| {}).unwrap();
         let night = reader.explain(None).unwrap();
         let text = night.text(false);
-        assert_eq!(night.cause().map_or("healthy", |cause| cause.cause.name()), *kind, "{name}\n{text}");
+        let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
+        assert_eq!(json["cause"]["kind"].as_str().unwrap_or("healthy"), *kind, "{name}\n{text}");
         if let Some(cause) = night.cause().filter(|_| !culprits.is_empty()) {
             let blamed: Vec<_> = cause.members.iter().map(|&member| night.members[member].name.as_str()).collect();
             assert_eq!(blamed, culprits, "{name}\n{text}");

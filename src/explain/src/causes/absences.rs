@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::pauses::{self, Silence};
 use super::processes::RESTART;
-use super::trouble::{LAG, STALL};
+use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, names};
-use crate::event::{Event, Failure, Kind, Micros, SECOND};
+use crate::event::{Failure, Kind, Micros, SECOND};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
 use crate::words::span;
@@ -108,10 +109,9 @@ fn complaints(night: &Night) -> Vec<Complaint> {
 pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
     let all = complaints(night);
     let (mut troubles, mut rest) = (Vec::new(), Vec::new());
-    let mut together = frozen_together(night);
+    let mut paused = pauses::find(night);
     for about in 0..night.members.len() {
-        let mut frozen = Vec::from_iter(together.extract_if(.., |trouble| trouble.members == [about]));
-        frozen.extend(deposed_in_silence(night, about));
+        let mut frozen = Vec::from_iter(paused.extract_if(.., |trouble| trouble.members == [about]));
         let mut until = Micros::MIN;
         let own: Vec<&Complaint> = all.iter().filter(|complaint| complaint.about == about).collect();
         for group in own.chunk_by(|before, next| {
@@ -135,6 +135,9 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
         frozen.dedup_by(|next, earlier| {
             let is_same = next.from <= earlier.until;
             if is_same {
+                if next.cause == Cause::FrozenMember && earlier.cause != next.cause {
+                    std::mem::swap(earlier, next);
+                }
                 *earlier = earlier.clone().shown_by(next.proofs.iter().copied());
             }
             is_same
@@ -142,69 +145,6 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
         troubles.extend(frozen);
     }
     (troubles, rest)
-}
-
-/// The stalls in which no member logged anything, so that none could miss another. Each member gets a trouble.
-fn frozen_together(night: &Night) -> Vec<Trouble> {
-    let timeouts = night.members.iter().filter_map(|own| own.setting("election-timeout", Micros::MAX));
-    let timeout = timeouts.map(|set| set.value.min(50_000) as Micros * 1000).fold(night.election_timeout, Micros::max);
-    let slack = if night.members.iter().any(|own| own.is_coarse) { 5 * SECOND / 4 } else { SECOND / 2 };
-    let mut troubles = Vec::new();
-    for stall in &night.stalls {
-        let longest = night.event(stall.proof);
-        let (from, until) = (longest.at - longest.fact.value, longest.at);
-        let running = (0..night.members.len()).filter(|&member| night.members[member].runs_at(from));
-        let wake = |member| {
-            let wake = silent_until(night, member, from + slack)?;
-            wake.is_none_or(|wake| night.event(wake).at > until - slack).then_some((member, wake))
-        };
-        let still = running.map(wake).collect::<Option<Vec<_>>>().filter(|_| until - from >= STALL.max(3 * slack));
-        let Some(still) = still else { continue };
-        let logs = |member: usize, kind| night.members[member].logged(kind, until - slack, until + STALL);
-        // Streams carry heartbeats of their own, which wait neither for the disk nor for a lock.
-        let has_timed_out = still.iter().any(|(member, _)| logs(*member, Kind::Unreachable(Failure::Silent)));
-        // Followers that run, and do not wait for their disks, would have replaced so late a leader.
-        let is_late =
-            |(_, event): (usize, &Event)| event.fact.kind == Kind::LateHeartbeat && event.fact.value > 2 * timeout;
-        let is_spared = still.len() >= night.voters_and_quorum(from).1
-            && night.leader_at(from) == night.leader_at(until + 2 * timeout)
-            && still
-                .iter()
-                .any(|(member, _)| night.members[*member].between(until - slack, until + slack).any(is_late))
-            && still.iter().any(|(member, wake)| wake.is_some() && !logs(*member, Kind::SlowSync));
-        if (has_timed_out && until - from >= 2 * STALL) || is_spared {
-            troubles.extend(still.iter().map(|(member, _)| stood_still(night, vec![*member], (from, until))));
-        }
-    }
-    troubles
-}
-
-fn stood_still(night: &Night, members: Vec<usize>, (from, until): (Micros, Micros)) -> Trouble {
-    let (role, they) = match members[..] {
-        [member] => (if night.leader_at(from) == Some(member) { "The leader " } else { "" }, "it"),
-        _ => ("", "they"),
-    };
-    let (names, time) = (names(night, &members), span(until - from));
-    let what = format!("{role}{names} stood still for about {time}: {they} sent nothing, and logged nothing.");
-    Trouble::new(Cause::FrozenMember, members, (from, until), Gravity::Fault, what)
-        .doubting("What held it up: a process that stands still cannot log why.")
-}
-
-/// Makes one trouble of the members that woke up at the same moment.
-pub fn joined(night: &Night, mut absences: Vec<Trouble>) -> Vec<Trouble> {
-    let mut frozen = Vec::from_iter(absences.extract_if(.., |trouble| trouble.cause == Cause::FrozenMember));
-    frozen.sort_by_key(|trouble| trouble.until);
-    absences.extend(frozen.chunk_by(|one, next| next.until - one.until < SECOND).map(|all| {
-        let members = Vec::from_iter(all.iter().map(|trouble| trouble.members[0]).collect::<BTreeSet<_>>());
-        if members.len() == 1 {
-            return all[0].clone();
-        }
-        let from = all.iter().map(|trouble| trouble.from).fold(all[0].from, Micros::min);
-        stood_still(night, members, (from, all[0].until))
-            .shown_by(all.iter().filter_map(|trouble| trouble.proofs.first().copied()))
-            .advising("Look for what their machines share: a host or a storage that paused, a snapshot of the VMs, or a CPU limit.")
-    }));
-    absences
 }
 
 /// True if `member` lost the leadership shortly before `at`, and was awake to see it.
@@ -226,7 +166,10 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
     by.dedup();
     let (name, by) = (night.name(about), names(night, &by));
     let time = if until - from >= SECOND { format!(" for {}", span(until - from)) } else { String::new() };
-    let kinds = [Failure::Tls, Failure::Refused, Failure::Name, Failure::NoAnswer, Failure::Silent, Failure::Closed];
+    let kinds = {
+        use Failure::*;
+        [Tls, Refused, Name, NoAnswer, Unserved, Silent, Closed]
+    };
     let (cause, what) = match kinds.into_iter().find(|failure| proof(*failure).is_some()) {
         Some(Failure::Tls) => {
             (Cause::TlsFailure, format!("{by} could not connect to {name}{time}, because the TLS handshake failed."))
@@ -259,7 +202,7 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
         false => "its log of that time is missing",
     };
     let doubt = match cause {
-        Cause::MemberUnreachable => format!("Whether {name} was down, frozen or cut off: {why}."),
+        Cause::MemberUnreachable => format!("Whether {name} was down, frozen or partitioned: {why}."),
         Cause::UnresolvedName => format!("Whether the name is gone because {name} does not run: {why}."),
         _ => format!("What {name} did: {why}."),
     };
@@ -272,88 +215,22 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
     Trouble { is_over, ..trouble.shown_by(kinds.into_iter().filter_map(proof)).doubting(doubt) }
 }
 
-/// The first line of `member` after `at`, if it logs nothing at that time. The inner `None` means that its log ends.
-fn silent_until(night: &Night, member: usize, at: Micros) -> Option<Option<Proof>> {
-    let is_busy = night.members[member].between(at - 60 * SECOND, at).any(|(_, event)| event.until >= at);
-    (!is_busy).then(|| night.lines_between(member, at, Micros::MAX).next().map(|(proof, _)| proof))
-}
-
-fn frozen(night: &Night, member: usize, from: Micros, wake: Option<Proof>, until: Option<Micros>) -> Trouble {
-    let last = night.members[member].between(from - 60 * SECOND, from).map(|(_, event)| event.until).max();
-    let (name, woke) = (night.name(member), wake.map(|wake| night.event(wake).at));
-    let end = until.into_iter().chain(woke).min();
-    let role = if night.leader_at(from) == Some(member) { "The leader " } else { "" };
-    let from = from.max(last.unwrap_or(from)).min(end.unwrap_or(from));
-    // A gap in an excerpt is silent too. A member that wakes up finds at once that it has missed something.
-    let finds_out = |woke: Micros| {
-        night.members[member].between(woke, woke + 2 * SECOND).any(|(_, event)| match event.fact.kind {
-            Kind::SlowRequest | Kind::SlowSync | Kind::LateHeartbeat | Kind::TimedOut | Kind::Unreachable(_) => true,
-            kind => matches!(kind, Kind::Heard | Kind::QuorumLost | Kind::LostLeader | Kind::Leader | Kind::Reachable),
-        })
-    };
-    let has_woken = woke.zip(end).is_some_and(|(woke, end)| woke <= end + LAG / 2 && finds_out(woke));
-    let unreachable = |what: String, doubt: &str| {
-        let times = (from, end.unwrap_or(night.end));
-        Trouble::new(Cause::MemberUnreachable, vec![member], times, Gravity::Fault, what).doubting(doubt)
-    };
-    let trouble = match end {
-        Some(end) if has_woken => stood_still(night, vec![member], (from, end)),
-        Some(end) => unreachable(
-            format!("{role}{name} did not answer for about {}. Its log has no line of that time.", span(end - from)),
-            "Whether it stood still or was cut off, and whether lines of its log are missing.",
-        ),
-        None => unreachable(
-            format!("{role}{name} stopped answering, and has logged nothing since."),
-            "Whether it is frozen, or its machine is gone, or its log was just cut off.",
-        ),
-    };
-    let wake = wake.filter(|wake| woke == end && !night.event(*wake).text.is_empty());
-    Trouble { is_over: end.is_some(), ..trouble.shown_by(wake) }
-}
-
-/// The times at which the leader `member` was replaced and noticed it only later.
-fn deposed_in_silence(night: &Night, member: usize) -> impl Iterator<Item = Trouble> {
-    let deposed =
-        night.elections.iter().filter(move |election| !election.is_planned && election.previous == Some(member));
-    deposed.filter_map(move |election| {
-        let (own, lost) = (&night.members[member], (election.missed + night.election_timeout).min(election.at));
-        let wake = silent_until(night, member, lost).filter(|_| own.runs_at(lost) && own.runs_at(election.at))?;
-        let Some(woke) = wake.map(|wake| night.event(wake).at) else {
-            return Some(frozen(night, member, election.missed, None, None));
-        };
-        let slack = if own.is_coarse { SECOND } else { SECOND / 4 };
-        // A leader that is cut off steps down within two election timeouts. One whose disk hangs says so afterwards.
-        let steps_down = own.logged(
-            Kind::QuorumLost,
-            election.missed - night.election_timeout,
-            lost + 2 * night.election_timeout + slack,
-        );
-        let has_slow_disk = own
-            .between(woke, woke + 3 * (woke - election.missed))
-            .filter(|(_, event)| event.fact.kind == Kind::SlowSync)
-            .count()
-            > 1
-            || own.logged(Kind::SlowSync, lost - LAG, lost);
-        (woke > election.at + slack && !steps_down && !has_slow_disk)
-            .then(|| frozen(night, member, election.missed, wake, None))
-    })
-}
-
 /// A member that all others miss, while it logs nothing.
 fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -> Option<Trouble> {
     let (about, from) = (group[0].about, group[0].from);
     let has = |failure| group.iter().any(|complaint| complaint.failures.contains_key(&failure));
     let last = group.iter().map(|complaint| complaint.until).max()?;
     let back = group.iter().filter(|complaint| complaint.is_over).map(|complaint| complaint.until).min();
-    let is_missed = has(Failure::Silent) || (has(Failure::NoAnswer) && last - from > 3 * SECOND);
+    let is_unanswered = has(Failure::NoAnswer) || has(Failure::Unserved);
+    let is_missed = has(Failure::Silent) || (is_unanswered && last - from > 3 * SECOND);
     if !is_missed {
         return None;
     }
     // It takes some seconds until a silent connection is given up.
     let began = from - if has(Failure::Silent) { 4 * SECOND } else { 2 * SECOND };
-    let wake = silent_until(night, about, began + SECOND)?;
-    let is_silent =
-        wake.is_none_or(|wake| night.event(wake).at >= back.unwrap_or(last - LAG / 2).max(from) - 3 * SECOND / 2);
+    let silence = Silence::at(night, about, began + SECOND)?;
+    let lasts = silence.until >= back.unwrap_or(last - LAG / 2).max(from) - 3 * SECOND / 2;
+    let is_silent = silence.wake.is_none() || (lasts && silence.outlasts_timer(night, began));
     let is_content = |(at, other): (usize, &crate::member::Member)| {
         let could_notice =
             at != about && other.standing == Standing::Member && other.runs_at(began) && other.runs_at(last);
@@ -367,7 +244,7 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -
     let is_one_link =
         has(Failure::Silent) && last - from > 2 * SECOND && night.members.iter().enumerate().any(is_content);
     let proofs = group.iter().filter_map(|complaint| {
-        complaint.failures.get(&Failure::Silent).or(complaint.failures.get(&Failure::NoAnswer))
+        [Failure::Silent, Failure::NoAnswer, Failure::Unserved].iter().find_map(|how| complaint.failures.get(how))
     });
-    (is_silent && !is_one_link).then(|| frozen(night, about, began, wake, back).shown_by(proofs.copied().take(2)))
+    (is_silent && !is_one_link).then(|| silence.judge(night, began, back).shown_by(proofs.copied().take(2)))
 }

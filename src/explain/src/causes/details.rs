@@ -93,14 +93,14 @@ pub fn certificate(text: &str) -> Option<Detail> {
     const NAMES: &str = "Issue the certificate again with that name or address, or correct the URL.";
     let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
     let (what, advice) = if let Some(date) = word_after(text, " is after ") {
-        (format!("A certificate ended on {date}."), RENEW)
+        (format!("A certificate expired on {date}."), RENEW)
     } else if let Some(date) = word_after(text, " is before ") {
         (format!("A certificate is valid only from {date} on."), "Correct the clock of this machine, or of the issuer.")
     } else if has(&["certificate has expired", "expired certificate", "certificate expired", "CertificateExpired"]) {
-        ("A certificate has ended, or is not valid yet.".to_owned(), RENEW)
+        ("A certificate has expired, or is not valid yet.".to_owned(), RENEW)
     } else if has(&["unknown authority", "unknown certificate authority", "UnknownIssuer"]) {
         let advice = "Compare its issuer with --trusted-ca-file and --peer-trusted-ca-file on both sides.";
-        ("A certificate is from an issuer that the other side does not trust.".to_owned(), advice)
+        ("A certificate is from a CA that the other side does not trust.".to_owned(), advice)
     } else if let Some(name) = word_after(text, ", not ").filter(|_| has(&["certificate is valid for"])) {
         (format!("A certificate lacks the name {name}."), NAMES)
     } else if let Some(name) = word_after(text, "cannot validate certificate for ") {

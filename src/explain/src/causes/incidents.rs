@@ -103,7 +103,7 @@ fn close_in_time(troubles: &[Trouble]) -> Vec<Vec<usize>> {
 fn findings(troubles: &[Trouble], indexes: &[usize]) -> Vec<(Micros, Finding)> {
     let mut groups = BTreeMap::<_, Vec<usize>>::new();
     for &at in indexes {
-        groups.entry((troubles[at].cause, &troubles[at].members)).or_default().push(at);
+        groups.entry((troubles[at].cause, troubles[at].reason, &troubles[at].members)).or_default().push(at);
     }
     let weight = |gravity, harm: Micros| {
         harm.saturating_add(match gravity {

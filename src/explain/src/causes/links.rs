@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::absences::{Away, Complaint};
-use super::trouble::LAG;
+use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Trouble, details, names};
-use crate::event::{Failure, Kind, Micros, SECOND};
+use crate::event::{Event, Failure, Kind, Micros, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::{count, span};
@@ -74,7 +74,9 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
             troubles.push(Trouble { is_over, ..trouble.shown_by([proof]) });
         } else if let Some(proof) = proof(Failure::Silent) {
             signs.push(sign(Strength::Certain, proof, night.event(proof).at - 4 * SECOND));
-        } else if let Some(proof) = [Failure::NoAnswer, Failure::Refused, Failure::Closed].into_iter().find_map(proof) {
+        } else if let Some(proof) =
+            [Failure::NoAnswer, Failure::Refused, Failure::Unserved, Failure::Closed].into_iter().find_map(proof)
+        {
             signs.push(sign(Strength::Either, proof, from));
         }
     }
@@ -287,6 +289,51 @@ fn campaigns_in_vain(night: &Night, member: usize, away: &Away) -> Vec<Sign> {
     signs
 }
 
+/// True if a connection failed between two members that both ran at full speed.
+fn blames_network(night: &Night, signs: &[Sign]) -> bool {
+    let (from, until) = (signs[0].from, signs.iter().map(|sign| sign.until).max().unwrap_or(0));
+    let kind = |sign: &Sign| night.event(sign.proof).fact.kind;
+    let has_lost_votes = signs.iter().any(|sign| kind(sign) == Kind::Campaign);
+    let has_lost_leader = signs.iter().any(|sign| kind(sign) == Kind::LostLeader);
+    signs.iter().any(|sign| {
+        let at = night.event(sign.proof).at;
+        // The timeouts of a member that lacks CPU time expire although the answer has arrived.
+        let is_late = |(_, event): (usize, &Event)| {
+            matches!(event.fact.kind, Kind::LateHeartbeat | Kind::SlowSync) && event.fact.value > SECOND / 2
+        };
+        let has_logged = |member: usize| night.members[member].between(from - SECOND, until + LAG).next().is_some();
+        let is_punctual = |member: usize, from, until| !night.members[member].between(from, until).any(is_late);
+        let runs = |member: usize| has_logged(member) && is_punctual(member, at - STALL, at + STALL);
+        let is_of_link = match kind(sign).failure() {
+            // A process may close a connection itself.
+            None | Some(Failure::Closed) => false,
+            // A member whose disk hangs does not respond either, and says so only when the sync has ended.
+            Some(Failure::Unserved) => {
+                has_lost_votes
+                    || (has_lost_leader && until + LAG < night.end && is_punctual(sign.sender, from, until + LAG))
+            }
+            Some(_) => true,
+        };
+        is_of_link && runs(sign.sender) && runs(sign.receiver)
+    })
+}
+
+/// True if the logs show that messages of `peer` reached `member` in this time.
+fn hears(night: &Night, member: usize, peer: usize, (from, until): (Micros, Micros)) -> bool {
+    let (own, other) = (&night.members[member], &night.members[peer]);
+    let slack = if own.is_coarse || other.is_coarse { 5 * SECOND / 4 } else { SECOND / 2 };
+    // Messages that waited behind a cut link arrive too, but late.
+    let arrives = |at: Micros| {
+        own.between(at - slack, at + slack)
+            .any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == other.id)
+    };
+    let mut campaigns = other.between(from, until - SECOND).filter(|(_, event)| event.fact.kind == Kind::Campaign);
+    let follows = [from, until].iter().all(|at| night.leader_at(*at) == Some(peer))
+        && own.shows_raft()
+        && !own.logged(Kind::Campaign, from, until);
+    follows || campaigns.any(|(_, campaign)| arrives(campaign.at))
+}
+
 /// The trouble that some signs show together, if they are more than a connection that was made anew.
 fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let (from, until) = (signs[0].from, signs.iter().map(|sign| sign.until).max()?);
@@ -301,16 +348,14 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     }
     links.retain(|_, sign| sign.strength == strongest);
     let is_mutual = |&(sender, receiver): &(usize, usize)| links.contains_key(&(receiver, sender));
+    let is_one_way = |&(sender, receiver): &(usize, usize)| hears(night, sender, receiver, (from, until));
     let involved: BTreeSet<usize> = links.keys().flat_map(|&(sender, receiver)| [sender, receiver]).collect();
     let is_in_all = |member: &usize| links.keys().all(|(sender, receiver)| [sender, receiver].contains(&member));
     let centre: Vec<usize> = involved.iter().copied().filter(is_in_all).collect();
     let time = span(until - from);
     let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
     let proofs = || links.values().map(|sign| sign.proof).take(3);
-    // Only a connection that times out or is refused is evidence against the network. A process may close one itself.
-    let is_of_network =
-        |sign: &Sign| night.event(sign.proof).fact.kind.failure().is_some_and(|how| how != Failure::Closed);
-    if !signs.iter().any(is_of_network) {
+    if !blames_network(night, signs) {
         let members = if centre.is_empty() { Vec::from_iter(involved.iter().copied()) } else { centre.clone() };
         let all = names(night, &Vec::from_iter(involved.iter().copied()));
         let lines = involved.iter().flat_map(|&member| night.lines_between(member, from - LAG / 2, until));
@@ -327,7 +372,9 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             let trouble = Trouble::new(Cause::TlsFailure, members, (from, until), gravity, what);
             Some(trouble.detailed(details::certificate(&event.text)).shown_by([*proof]))
         } else {
-            let what = format!("For about {time}, messages between {all} had no effect, but no connection timed out.");
+            let what = format!(
+                "For about {time}, messages between {all} had no effect, but no line shows a fault of the network."
+            );
             let trouble = Trouble::new(Cause::Unknown, members, (from, until), Gravity::Fault, what);
             (strongest == Strength::Certain)
                 .then(|| trouble.doubting("Whether the network lost them, or a member did not handle them."))
@@ -336,24 +383,28 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             return Some(Trouble { is_over, ..trouble.shown_by(proofs()) });
         }
     }
-    let (cause, members, what) = if links.keys().any(is_mutual) {
+    let is_cut = links.keys().any(is_mutual) || (strongest == Strength::Certain && !links.keys().any(is_one_way));
+    let (cause, members, what) = if is_cut {
         let sides = match centre[..] {
             [one] => format!(
-                "{} was cut off from {}",
+                "{} was partitioned from {}",
                 night.name(one),
                 names(night, &Vec::from_iter(involved.iter().copied().filter(|other| *other != one)))
             ),
-            [one, other] => format!("{} and {} were cut off from each other", night.name(one), night.name(other)),
-            _ => format!("The network was cut between {}", names(night, &Vec::from_iter(involved.iter().copied()))),
+            [one, other] => format!("{} and {} were partitioned from each other", night.name(one), night.name(other)),
+            _ => format!(
+                "The network was partitioned between {}",
+                names(night, &Vec::from_iter(involved.iter().copied()))
+            ),
         };
         let members = if centre.is_empty() { Vec::from_iter(involved) } else { centre };
-        (Cause::Partition, members, format!("{sides} for about {time}. The processes ran on."))
+        (Cause::Partition, members, format!("{sides} for about {time}. The processes kept running."))
     } else {
         let side = |pick: fn(&(usize, usize)) -> usize| Vec::from_iter(links.keys().map(pick).collect::<BTreeSet<_>>());
         let (senders, receivers) = (names(night, &side(|link| link.0)), names(night, &side(|link| link.1)));
         let what = match strongest {
             Strength::Certain => format!(
-                "For about {time}, messages from {senders} did not reach {receivers}. The other direction shows no loss."
+                "For about {time}, messages from {senders} did not reach {receivers}. The other direction worked."
             ),
             Strength::Either => {
                 let ran = ran(night, &side(|link| link.0), from);
@@ -376,6 +427,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     Some(Trouble {
         links: Vec::from_iter(links),
         is_over,
-        ..trouble.doubting("Where between the machines the messages were lost.")
+        ..trouble
+            .doubting("Where between the machines the messages were lost, and whether the link was down or saturated.")
     })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::absences::Away;
 use super::processes::RESTART;
 use super::trouble::LAG;
-use super::{Cause, ELECTION_HARM, Gravity, Trouble, names};
+use super::{Cause, ELECTION_HARM, Gravity, Reason, Trouble, names};
 use crate::event::{Kind, Micros, SECOND};
 use crate::leaders::Election;
 use crate::member::{Exit, Proof, Standing};
@@ -99,16 +99,16 @@ fn judge(night: &Night, run: &[Lack]) -> Option<Trouble> {
     let is_known = |member: &usize| night.members[*member].has_log();
     let trouble = if missing.iter().any(is_known) {
         let what = format!(
-            "Of the {voters} voters, {} took no part. For {time} there was no majority to elect a leader.",
+            "Of the {voters} voters, {} took no part. For {time} there was no quorum to elect a leader.",
             names(night, &missing)
         );
         let advice = advice(night, &missing, last.proof.member, back.is_some());
         Trouble::new(Cause::LostMajority, missing, (began, until), Gravity::Fault, what).advising(advice)
     } else {
         let silent = if missing.is_empty() { "the others".to_owned() } else { names(night, &missing) };
-        let what = format!("For {time}, {name} found no majority: it heard nothing from {silent}.");
+        let what = format!("For {time}, {name} found no quorum: it heard nothing from {silent}.");
         let doubt = format!(
-            "Whether the others were down, or {name} was cut off from them: their logs of that time are missing."
+            "Whether the others were down, or {name} was partitioned from them: their logs of that time are missing."
         );
         Trouble::new(Cause::LostMajority, missing, (began, until), Gravity::Fault, what).doubting(doubt)
     };
@@ -125,7 +125,33 @@ fn judge(night: &Night, run: &[Lack]) -> Option<Trouble> {
         downs.iter().map(|down| down.proof).chain(probes).take(2).chain([first.proof, campaign.proof]).collect();
     let lasts = back.is_none() && !is_shut_down && night.end - last.at < LAG;
     let harm = until - began + if lasts { LASTING_HARM } else { ELECTION_HARM };
-    Some(Trouble { is_over: back.is_some(), harm, ..trouble.shown_by(proofs) })
+    let trouble = Trouble { is_over: back.is_some(), harm, ..trouble };
+    Some(blame_change(night, trouble, first.at).shown_by(proofs))
+}
+
+/// Blames the change of the voters just before the quorum was first missed at `at`, unless a member failed after it.
+fn blame_change(night: &Night, loss: Trouble, at: Micros) -> Trouble {
+    let changes = night.members.iter().flat_map(|own| {
+        let added = own.joined.filter(|_| own.learner_until.is_none());
+        let all = [
+            (added, Kind::Added, "added"),
+            (own.learner_until, Kind::Promoted, "promoted"),
+            (own.left, Kind::Removed, "removed"),
+        ];
+        all.into_iter().filter_map(move |(when, kind, verb)| Some((when?, kind, verb, own)))
+    });
+    let recent = changes.filter(|(when, ..)| (at - 4 * night.longest_timeout() - SECOND..=at).contains(when));
+    let Some((when, kind, verb, changed)) = recent.max_by_key(|(when, ..)| *when) else { return loss };
+    let fails_later = |&member: &usize| night.members[member].down_near(at, 0, 0).is_some_and(|down| down.from > when);
+    if loss.members.iter().any(fails_later) {
+        return loss;
+    }
+    let (voters, quorum) = night.voters_and_quorum(at);
+    let what = format!("{} was {verb}, which made the quorum {quorum} of {voters} voters. {}", changed.name, loss.what);
+    let mut lines = (0..night.members.len()).flat_map(|member| night.lines_between(member, when, when));
+    let line = lines.find(|(_, event)| event.fact.kind == kind).map(|(proof, _)| proof);
+    Trouble { reason: Some(Reason::MembershipChange), from: when, what, advice: None, doubt: None, ..loss }
+        .shown_by(line)
 }
 
 /// A forced start beside members that still run splits the cluster. So it is named only if their logs show their end.
@@ -162,7 +188,8 @@ pub fn take_over_harm(troubles: &mut [Trouble]) {
             {
                 continue;
             }
-            if trouble.is_absence() || (trouble.cause == Cause::MemberCrashed && trouble.gravity < Gravity::Lasting) {
+            let is_symptom = trouble.is_absence() && trouble.cause != Cause::FrozenMember;
+            if is_symptom || (trouble.cause == Cause::MemberCrashed && trouble.gravity < Gravity::Lasting) {
                 trouble.gravity = Gravity::Normal;
                 loss.doubt = loss.doubt.take().or(trouble.doubt.clone());
             } else if trouble.gravity >= Gravity::Lasting
@@ -234,7 +261,9 @@ pub fn unexplained(night: &Night, elections: &[Election], troubles: &[Trouble]) 
         } else if is_long {
             let what =
                 format!("After a stop of {} there was no leader for {}.", names(night, &stopped), span(until - from));
-            let trouble = Trouble::new(Cause::Unknown, stopped, (from, until), Gravity::Fault, what);
+            let (voters, quorum) = night.voters_and_quorum(from);
+            let cause = if voters < stopped.len() + quorum { Cause::LostMajority } else { Cause::Unknown };
+            let trouble = Trouble::new(cause, stopped, (from, until), Gravity::Fault, what);
             trouble
                 .doubting("Who sent the signal.")
                 .advising("If nobody meant to stop it, read the log of its supervisor (systemd, kubelet).")

@@ -66,7 +66,7 @@ fn judge(night: &Night, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
     } else if line(Step::Damaged).or(line(Step::Repairing)).or(line(Step::Repaired)).is_some() {
         (Cause::CorruptData, format!("The database of {name} was damaged or missing."))
     } else if line(Step::LogShed).is_some() {
-        (Cause::CorruptData, format!("The log of {name} was damaged."))
+        (Cause::CorruptData, format!("The WAL of {name} was damaged."))
     } else if line(Step::Waiting).is_some() && !is_over {
         (Cause::WipedMember, format!("{name} has no data."))
     } else {
@@ -87,19 +87,16 @@ fn judge(night: &Night, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
             "It had its old id removed, to join anew. The logs do not show the end of that.".to_owned(),
             "Look whether `member list` has it as a voter, and add its log.",
         ),
-        _ if line(Step::GaveUp).is_some() => ("It cannot mend itself.".to_owned(), cause.advice()),
+        _ if line(Step::GaveUp).is_some() => ("It cannot repair itself.".to_owned(), cause.advice()),
         _ if line(Step::Waiting).is_some() => (
-            "It waits for a majority of the cluster, or for all founders.".to_owned(),
+            "It waits for a majority of the cluster, or for all initial members.".to_owned(),
             "Start the other members with their data: it then goes on by itself. If most have lost theirs, restore a backup.",
         ),
         Kind::Mending(Step::Damaged) => (
             "It runs on, and no repair has begun.".to_owned(),
-            "A repair needs --auto-repair, and a sound majority among the others. Without one, restore a backup.",
+            "A repair needs --auto-repair, and a healthy majority among the others. Without one, restore a backup.",
         ),
-        _ => (
-            "It is mending itself, and the logs end before that does.".to_owned(),
-            "Wait, and run `quoratectl doctor`.",
-        ),
+        _ => ("It is repairing itself when the logs end.".to_owned(), "Wait, and run `quoratectl doctor`."),
     };
     let gravity = match line(Step::GaveUp) {
         _ if is_over => Gravity::Fault,

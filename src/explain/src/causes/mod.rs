@@ -10,7 +10,9 @@ mod kinds;
 mod links;
 mod majority;
 mod mending;
+mod pauses;
 mod processes;
+mod refusals;
 mod rules;
 mod settings;
 mod stalls;
@@ -18,6 +20,7 @@ mod trouble;
 mod warnings;
 
 pub use kinds::Cause;
+pub(crate) use kinds::Reason;
 pub use trouble::{Finding, Incident, Trouble, Verdict};
 pub(crate) use trouble::{Gravity, Stall};
 
@@ -35,6 +38,7 @@ impl Trouble {
         let (links, proofs, until) = (Vec::new(), Vec::new(), until.max(from));
         Self {
             cause,
+            reason: None,
             members,
             from,
             until,
@@ -78,7 +82,7 @@ impl Trouble {
 
     /// What an operator can do. A step that destroys data names its member, or is left out.
     pub(crate) fn advice(&self, night: &Night) -> String {
-        let advice = self.advice.as_deref().unwrap_or(self.cause.advice());
+        let advice = self.advice.as_deref().unwrap_or(self.words().2);
         let member = match self.members[..] {
             [member] if night.members[member].id != 0 && night.members.len() > 1 => &night.members[member],
             _ => return advice.to_owned(),
@@ -94,6 +98,16 @@ impl Trouble {
             ),
             _ => advice.to_owned(),
         }
+    }
+
+    /// Its kind for programs, a few words for a heading, and the usual advice.
+    pub(crate) fn words(&self) -> (&'static str, &'static str, &'static str) {
+        self.reason.map_or(self.cause.words(), Reason::words)
+    }
+
+    /// True if the logs show only its effect, and not its reason.
+    pub(crate) fn is_symptom(&self) -> bool {
+        self.reason.is_none() && self.cause.is_symptom()
     }
 
     /// True if its members took no part in the cluster, although their processes were not seen to end.
@@ -130,13 +144,14 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     let spans: Vec<_> =
         spans.map(|trouble| (trouble.members[0], trouble.from, trouble.is_over.then_some(trouble.until))).collect();
     night.outages = leaders::outages(night, &spans);
-    troubles.extend(absences::joined(night, absences).into_iter().chain(warnings).chain(majority::find(night, &away)));
+    troubles.extend(pauses::joined(night, absences).into_iter().chain(warnings).chain(majority::find(night, &away)));
     mending::find(night, &mut troubles);
     let unexplained = share_out_elections(night, &mut troubles);
     majority::take_over_harm(&mut troubles);
     let unknown = majority::unexplained(night, &unexplained, &troubles);
     troubles.extend(unknown);
     stalls::share_out(night, &mut troubles);
+    troubles.extend(refusals::find(night));
     troubles.extend(warnings::floods(night, &away, &troubles));
     warnings::stress_the_last(night, &mut troubles);
     troubles.extend(majority::open_campaign(night, &troubles));
@@ -149,8 +164,7 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     night.stalls.retain(|stall| stall.until >= since);
     (night.incidents, night.verdict) = incidents::find(night, &troubles);
     night.troubles = troubles;
-    let differences = settings::differences(night, night.cause().map_or(night.end, |cause| cause.until));
-    night.remarks.splice(..0, differences);
+    night.differences = settings::differences(night, night.cause().map_or(night.end, |cause| cause.until));
 }
 
 /// Adds each unplanned election to the harm of the troubles that explain it. Returns the elections that none explains.
@@ -164,7 +178,7 @@ fn share_out_elections(night: &Night, troubles: &mut [Trouble]) -> Vec<Election>
     };
     let mut ranks = vec![None; elections.len()];
     troubles.sort_by_key(rank);
-    let after = 3 * night.election_timeout + 2 * SECOND;
+    let after = 3 * night.longest_timeout() + 2 * SECOND;
     // A refused client or a name that resolves a moment later deposes no leader.
     let is_aside = |trouble: &Trouble| {
         matches!(trouble.cause, Cause::TlsFailure | Cause::UnresolvedName | Cause::FileLimit) && !trouble.matters()
@@ -196,9 +210,13 @@ fn explains(night: &Night, trouble: &Trouble, election: &Election) -> bool {
         night.members[member].logged(kind, election.missed - 3 * night.election_timeout, election.at)
     };
     let is_of_leader = election.previous.is_some_and(|previous| trouble.members.contains(&previous));
-    let lacked_followers = election.previous.is_some_and(|previous| logged(previous, Kind::QuorumLost));
     let is_of_all = trouble.members.iter().all(|&member| night.members[member].id == 0);
     let before = night.elections[..night.elections.partition_point(|earlier| earlier.at < election.at)].last();
+    // The election comes only when the followers are back, which may be long after their leader has stepped down.
+    let lacked_followers = election.previous.is_some_and(|previous| {
+        let since = before.map_or(Micros::MIN, |before| before.at).max(trouble.from - SECOND);
+        logged(previous, Kind::QuorumLost) || night.members[previous].logged(Kind::QuorumLost, since, election.at)
+    });
     match trouble.cause {
         // The first election after a start is the last that the start or the end before it can cause.
         Cause::WipedMember | Cause::MemberCrashed

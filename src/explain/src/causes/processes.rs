@@ -3,7 +3,7 @@
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, names, warnings};
 use crate::event::{Ending, Kind, Micros, Note, SECOND, Start, Step};
-use crate::member::{Down, Exit, Proof, Standing};
+use crate::member::{Down, Exit, Member, Proof, Standing};
 use crate::night::Night;
 use crate::read::phrases::is_panic;
 use crate::words::span;
@@ -75,14 +75,14 @@ fn ended_together(night: &Night) -> Vec<Trouble> {
         };
         let members: Vec<usize> = (0..night.members.len()).filter(|&member| down_of(member).is_some()).collect();
         let what = format!(
-            "{} ended without a word, and none saw the others go. They logged nothing for {}.",
+            "{} exited without a log line, and none saw the others exit. They logged nothing for {}.",
             names(night, &members),
             span(from - earliest)
         );
         let proofs: Vec<Proof> = members.iter().filter_map(|&member| down_of(member)?.back).collect();
         let trouble = Trouble::new(Cause::MemberCrashed, members, (earliest, until), Gravity::Fault, what)
             .shown_by(proofs)
-            .doubting("When in that time they ended, and why: a process that is killed or loses power logs nothing.")
+            .doubting("When in that time they exited, and why: a process that is killed or loses power logs nothing.")
             .advising("Look for what they have in common: the power, a host, or a job that kills them. `last -x` shows reboots.");
         (trouble.members.len() > 1).then_some(Trouble { harm: RESTART / 2 + until - from, ..trouble })
     };
@@ -139,6 +139,15 @@ fn forced(night: &Night, proof: Proof) -> Trouble {
     Trouble::new(Cause::ForcedNewCluster, vec![proof.member], (at, at), gravity, what).shown_by([proof])
 }
 
+/// True if `member` and another one ran, and then ended together with the same kind of error.
+fn panics_with_another(night: &Night, member: usize, down: &Down) -> bool {
+    let ends_so = |own: &Member| {
+        let end = own.down_near(down.from, SECOND, 0).filter(|end| end.from >= down.from - SECOND);
+        end.is_some_and(|end| end.exit == down.exit) && own.runs_at(down.from - 3 * SECOND)
+    };
+    ends_so(&night.members[member]) && night.members.iter().filter(|own| ends_so(own)).count() > 1
+}
+
 fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let (member, until) = (&night.members[at], down.until.unwrap_or(night.end));
     let name = &member.name;
@@ -190,7 +199,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             (
                 Cause::MemberDown,
                 Gravity::Fault,
-                format!("{name} was told to stop{when}. It did not fail by itself."),
+                format!("{name} got a signal to stop{when}. It did not fail by itself."),
                 "Who stopped it.",
             )
         }
@@ -212,14 +221,13 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         }
         Exit::Vanished if member.left.is_some_and(|left| left <= down.from + SECOND) => return None,
         Exit::Vanished => {
-            let doubt =
-                "Why it ended: a process that is killed or loses power logs nothing, and an excerpt may lack its stop.";
-            (Cause::MemberCrashed, Gravity::Fault, format!("{name} ended without a word.{how_long}"), doubt)
+            let doubt = "Why it exited: a process that is killed or loses power logs nothing, and an excerpt may lack its stop.";
+            (Cause::MemberCrashed, Gravity::Fault, format!("{name} exited without a log line.{how_long}"), doubt)
         }
         Exit::Failed(Ending::Killed) if text.contains("code=exited") => (
             Cause::MemberCrashed,
             Gravity::Fault,
-            format!("{name} ended with an error status.{how_long}"),
+            format!("{name} exited with an error status.{how_long}"),
             "Why: no line of its own has a reason that is known here.",
         ),
         Exit::Failed(Ending::Other) if has_panicked && detail.is_none() => {
@@ -237,10 +245,10 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::Other)
             if start.is_some() && !member.logged(Kind::Leader, down.from - 30 * SECOND, down.from) =>
         {
-            (Cause::MemberCrashed, lasting(), format!("{name} ended with an error while it started."), "")
+            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error while it started."), "")
         }
         Exit::Failed(Ending::Other) => {
-            (Cause::MemberCrashed, lasting(), format!("{name} ended with an error.{how_long}"), "")
+            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error.{how_long}"), "")
         }
         Exit::Failed(Ending::Configuration) => {
             (Cause::BadConfiguration, lasting(), format!("{name} refused to start."), "")
@@ -252,11 +260,17 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             "",
         ),
         Exit::Failed(Ending::DiskFull) => {
-            (Cause::DiskFull, Gravity::Grave, format!("{name} ended because its disk was full."), "")
+            (Cause::DiskFull, Gravity::Grave, format!("{name} exited because its disk was full."), "")
         }
         Exit::Failed(Ending::DiskError) => {
-            (Cause::DiskError, Gravity::Grave, format!("{name} ended because its disk failed."), "")
+            (Cause::DiskError, Gravity::Grave, format!("{name} exited because its disk failed."), "")
         }
+        Exit::Failed(Ending::Damaged) if has_panicked && panics_with_another(night, at, down) => (
+            Cause::Panic,
+            lasting(),
+            format!("{name} panicked at the same moment as another member.{how_long}"),
+            "Which entry or message made them panic. Files are not damaged on two machines at once.",
+        ),
         Exit::Failed(Ending::Damaged) => (
             Cause::CorruptData,
             Gravity::Grave,
@@ -274,11 +288,11 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             let is_empty = start.is_some_and(|(_, event)| event.fact.kind == Kind::Started(Start::Empty));
             if is_empty || night.event(down.proof).fact.value <= 9 {
                 let what = format!(
-                    "{name} came back with an empty log, but the leader knows that it had acknowledged entries."
+                    "{name} came back with an empty WAL, but the leader knows that it had acknowledged entries."
                 );
                 (Cause::WipedMember, Gravity::Grave, what, "Why its data were gone.")
             } else {
-                let what = format!("The log of {name} lacks entries that it had acknowledged to the leader.");
+                let what = format!("The WAL of {name} lacks entries that it had acknowledged to the leader.");
                 (
                     Cause::LostWrites,
                     Gravity::Violation,
@@ -296,7 +310,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             (
                 Cause::RemovedMember,
                 Gravity::Lasting,
-                format!("{name} ended because it has been removed from the cluster."),
+                format!("{name} exited because it has been removed from the cluster."),
                 doubt,
             )
         }

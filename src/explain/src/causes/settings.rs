@@ -5,28 +5,32 @@ use std::collections::BTreeMap;
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, names};
 use crate::event::{Kind, Micros};
-use crate::member::Proof;
+use crate::member::{Member, Proof};
 use crate::night::Night;
 use crate::words::count;
 
 /// The flags that should be equal on all members.
 const SHARED: [&str; 4] = ["election-timeout", "heartbeat-interval", "pre-vote", "quota-backend-bytes"];
 
-/// A sentence about the flags that differ between the voters at this time.
+/// A sentence about the flags and versions that differ between the voters at this time.
 pub fn differences(night: &Night, at: Micros) -> Option<String> {
-    let of = |flag: &str| {
-        let mut by_value = BTreeMap::<u64, Vec<usize>>::new();
+    let of = |what: String, value: &dyn Fn(&Member) -> Option<(u64, String)>| {
+        let mut by_value = BTreeMap::<_, Vec<usize>>::new();
         for (member, own) in night.members.iter().enumerate().filter(|(_, own)| own.votes_at(at)) {
-            own.setting(flag, at).into_iter().for_each(|set| by_value.entry(set.value).or_default().push(member));
+            value(own).into_iter().for_each(|value| by_value.entry(value).or_default().push(member));
         }
-        let values = Vec::from_iter(by_value.iter().map(|(value, all)| format!("{value} on {}", names(night, all))));
-        (values.len() > 1).then(|| format!("--{flag} is {}", values.join(", ")))
+        let values =
+            Vec::from_iter(by_value.iter().map(|((_, value), all)| format!("{value} on {}", names(night, all))));
+        (values.len() > 1).then(|| format!("{what} is {}", values.join(", ")))
     };
-    let all = Vec::from_iter(SHARED.into_iter().filter_map(of));
+    let flag =
+        |flag| of(format!("--{flag}"), &|own| own.setting(flag, at).map(|set| (set.value, set.value.to_string())));
+    let version = of("the version".to_owned(), &|own| Some((0, own.program_at(at)?.to_owned())));
+    let all = Vec::from_iter(SHARED.into_iter().filter_map(flag).chain(version));
     (!all.is_empty()).then(|| format!("The settings differ: {}.", all.join("; ")))
 }
 
-/// The campaigns of members whose election timeout ends before the leader's second heartbeat is due.
+/// The campaigns of members whose election timeout is too short for their leader's heartbeats.
 pub fn find(night: &Night) -> Vec<Trouble> {
     let mut troubles = Vec::new();
     for (member, own) in night.members.iter().enumerate() {
@@ -35,16 +39,28 @@ pub fn find(night: &Night) -> Vec<Trouble> {
             let leader = night.leader_at(event.at - 1).filter(|leader| night.members[*leader].runs_at(event.at))?;
             let timeout = own.setting("election-timeout", event.at)?;
             let heartbeat = night.members[leader].setting("heartbeat-interval", event.at)?;
-            (timeout.value / 2 < heartbeat.value).then_some((event.at, proof, timeout, leader, heartbeat.value))
+            // The others are still patient with the leader when this member hears it again.
+            let patience = night.timeout_of(leader, event.at);
+            let is_hasty = 2 * night.timeout_of(member, event.at) <= patience
+                && night.leader_at(event.at + patience) == Some(leader)
+                && own.logged(Kind::Leader, event.at, event.at + patience / 2);
+            (timeout.value / 2 < heartbeat.value || is_hasty).then_some((
+                event.at,
+                proof,
+                timeout,
+                leader,
+                heartbeat.value,
+            ))
         }));
         for run in early.chunk_by(|one, next| next.0 - one.0 < 6 * LAG) {
             let ((from, proof, timeout, leader, heartbeat), until) = (run[0], run[run.len() - 1].0);
             let what = format!(
-                "{} has an election timeout of {} ms, but the leader {} sends a heartbeat only every {heartbeat} ms. \
-                 So {0} began {}.",
+                "{} has an election timeout of {} ms, but the leader {} has one of {} ms, and sends a heartbeat every \
+                 {heartbeat} ms. So {0} began {}.",
                 own.name,
                 timeout.value,
                 night.name(leader),
+                night.timeout_of(leader, from) / 1000,
                 count(run.len(), "election")
             );
             let gravity = if run.len() >= 3 { Gravity::Fault } else { Gravity::Warning };

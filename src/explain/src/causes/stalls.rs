@@ -173,8 +173,9 @@ pub fn doubt(night: &Night, trouble: &Trouble) -> Option<&'static str> {
         }
         _ if night.leader_at(trouble.from).is_none() => Some("No line shows a leader at that time."),
         Cause::Overload if trouble.amount < SECOND / 2 && trouble.until - trouble.from < LAG => None,
-        _ if is_slowness => Some("Whether clients could wait so long is not logged."),
-        Cause::SlowDisk | Cause::ForeignCluster | Cause::RemovedMember => None,
+        _ if is_slowness || trouble.cause == Cause::SlowDisk => {
+            Some("Whether clients could wait so long is not logged.")
+        }
         _ => Some("Its effect on clients is not logged."),
     }
 }

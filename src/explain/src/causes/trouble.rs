@@ -1,6 +1,6 @@
 //! A trouble that the logs show, and the verdict on all of them.
 
-use super::kinds::Cause;
+use super::kinds::{Cause, Reason};
 use crate::event::{Micros, SECOND};
 use crate::member::Proof;
 
@@ -40,6 +40,8 @@ pub struct Incident {
 pub struct Trouble {
     /// Its kind.
     pub cause: Cause,
+    /// The reason behind `cause`, if that is a symptom and the logs show its reason.
+    pub(crate) reason: Option<Reason>,
     /// The members that it struck.
     pub members: Vec<usize>,
     /// When it began.

@@ -11,15 +11,15 @@ use crate::night::Night;
 use crate::words::{count, span};
 
 /// Warnings with a longer pause between them belong to two troubles.
-const PAUSE: Micros = 40 * SECOND;
+pub const PAUSE: Micros = 40 * SECOND;
 
 /// The like for troubles that last until an operator acts, and that may be logged seldom.
-const LONG_PAUSE: Micros = 3600 * SECOND;
+pub const LONG_PAUSE: Micros = 3600 * SECOND;
 
 /// So many warnings of one kind that nothing explains are an incident.
-const FLOOD: u64 = 20;
+pub const FLOOD: u64 = 20;
 
-type Lines<'a> = [(Proof, &'a Event)];
+pub type Lines<'a> = [(Proof, &'a Event)];
 
 pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     let mut troubles = Vec::new();
@@ -116,7 +116,7 @@ pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> 
                 continue;
             }
             let what = format!(
-                "{} logged {} like this, which is not understood here.",
+                "{} logged {} like this, which explain does not know.",
                 night.name(member),
                 count(total(lines), "warning")
             );
@@ -142,7 +142,7 @@ fn times(lines: &Lines<'_>) -> (Micros, Micros) {
     (lines[0].1.at, lines.iter().map(|(_, event)| event.until).max().unwrap_or(0))
 }
 
-fn total(lines: &Lines<'_>) -> u64 {
+pub fn total(lines: &Lines<'_>) -> u64 {
     lines.iter().map(|(_, event)| u64::from(event.count)).sum()
 }
 
@@ -152,7 +152,7 @@ fn worst<'a>(lines: &Lines<'a>, kind: Kind) -> Option<(Proof, &'a Event)> {
 }
 
 /// True if `lines` are a large part of all logs, as in an excerpt that was made for them.
-fn fill_the_logs(night: &Night, lines: &Lines<'_>) -> bool {
+pub fn fill_the_logs(night: &Night, lines: &Lines<'_>) -> bool {
     4 * total(lines) >= night.files.iter().map(|file| file.lines - file.unplaced).sum()
 }
 
@@ -161,19 +161,14 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
     let (proof, longest) = worst(lines, Kind::SlowSync).unwrap_or(lines[0]);
     let took = longest.fact.value;
     let what = match total(lines) {
-        1 => format!("A sync of the log of {} took {}.", night.name(member), span(took)),
+        1 => format!("A WAL fsync of {} took {}.", night.name(member), span(took)),
         many => format!(
-            "The disk of {} was slow: {many} syncs of its log took more than 1 s, up to {}.",
+            "The disk of {} was slow: {many} WAL fsyncs took more than 1 s, up to {}.",
             night.name(member),
             span(took)
         ),
     };
-    // A process that lacks CPU time is late at any step, and only now and then in a sync.
-    let is_apart = |(_, late): &(Proof, &Event)| {
-        let is_late = late.fact.kind == Kind::LateHeartbeat && late.fact.is_long_wait();
-        is_late && !night.members[member].logged(Kind::SlowSync, late.at - late.fact.value, late.at + SECOND)
-    };
-    if night.lines_between(member, from - took - LAG, until + LAG).filter(is_apart).count() > lines.len() {
+    if may_lack_cpu(night, lines) {
         let trouble = Trouble::new(Cause::Overload, vec![member], (from, until), Gravity::Normal, what);
         return trouble.shown_by([proof]);
     }
@@ -192,10 +187,33 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
         amount: took,
         harm,
         ..trouble.shown_by([proof, lines[0].0]).doubting(match lines.len() {
-            1 => "Whether the disk was slow, or the whole process stood still during this sync.",
+            1 => "Whether the disk was slow, or the whole process was frozen during this fsync.",
             _ => "Whether the disk itself is slow, or other programs keep it busy.",
         })
     }
+}
+
+/// True if these slow syncs of a member may be a lack of CPU time. Then it logs nothing during them, and is as late
+/// between them.
+fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
+    let (own, (from, until)) = (&night.members[syncs[0].0.member], times(syncs));
+    let ran_during = |(_, sync): &&(Proof, &Event)| {
+        let inside = sync.at - sync.fact.value + SECOND / 4..=sync.at - SECOND / 4;
+        let mut near = own.between(inside.start() - LAG, *inside.end());
+        near.any(|(_, event)| inside.contains(&event.at) || inside.contains(&event.until))
+    };
+    let mut took = Vec::from_iter(syncs.iter().map(|(_, sync)| sync.fact.value));
+    took.sort_unstable();
+    let usual = took[took.len() / 2];
+    let is_apart = |(_, late): &(usize, &Event)| {
+        let next = syncs.get(syncs.partition_point(|(_, sync)| sync.at <= late.at - late.fact.value + SECOND / 4));
+        matches!(late.fact.kind, Kind::LateHeartbeat | Kind::SlowRequest)
+            && 3 * late.fact.value >= 2 * usual
+            && next.is_none_or(|(_, sync)| sync.at - sync.fact.value > late.at - SECOND / 4)
+    };
+    let apart = own.between(from - usual - LAG, until + LAG).filter(is_apart).map(|(_, late)| late.at / SECOND);
+    let apart = BTreeSet::from_iter(apart).len();
+    2 * syncs.iter().filter(ran_during).count() < syncs.len() && apart >= 2 && 4 * apart >= syncs.len()
 }
 
 fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
@@ -225,11 +243,11 @@ fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
     // A request times out without a leader too, however idle the member is.
     if lines.iter().all(|(_, event)| event.fact.kind == Kind::TimedOut) {
         let trouble = Trouble::new(Cause::Unknown, vec![member], times, gravity, what).shown_by([lines[0].0]);
-        return trouble.doubting("Whether it had no leader, was cut off, or was slow.");
+        return trouble.doubting("Whether it had no leader, was partitioned, or was slow.");
     }
     let trouble = Trouble::new(Cause::Overload, vec![member], times, gravity, what);
     let proofs = kinds.into_iter().filter_map(|(kind, _)| worst(lines, kind)).map(|(proof, _)| proof);
-    Trouble { amount, ..trouble.shown_by(proofs).doubting("Whether its CPU, its disk, the network or another member was slow: a sync is logged only if it takes more than 1 s.") }
+    Trouble { amount, ..trouble.shown_by(proofs).doubting("Whether its CPU, its disk, the network or another member was slow: an fsync is logged only if it takes more than 1 s.") }
 }
 
 /// The prefix that weighs most in `lines`, and the line of it with the largest value.
@@ -262,7 +280,7 @@ fn large_reads(night: &Night, lines: &Lines<'_>) -> Trouble {
     let what = format!("{} logged {}", night.name(member), reads(lines));
     let trouble = Trouble::new(Cause::LargeReads, vec![member], times(lines), Gravity::Warning, what);
     let proof = heaviest(lines).map_or(lines[0].0, |(_, proof)| proof);
-    trouble.shown_by([proof]).doubting("Which client sent them, and whether the disk or the processor was short too.")
+    trouble.shown_by([proof]).doubting("Which client sent them, and whether the disk or the CPU was short too.")
 }
 
 fn unresolved(night: &Night, lines: &Lines<'_>) -> Trouble {
@@ -275,7 +293,7 @@ fn unresolved(night: &Night, lines: &Lines<'_>) -> Trouble {
         true if until - from > PAUSE || fill_the_logs(night, lines) => Gravity::Warning,
         true => Gravity::Slight,
     };
-    let what = format!("{} logged {}.", own.name, count(total(lines), "failed look-up"));
+    let what = format!("{} logged {}.", own.name, count(total(lines), "failed DNS lookup"));
     let trouble = Trouble::new(Cause::UnresolvedName, vec![proof.member], (from, until), gravity, what);
     Trouble { is_over, ..trouble.detailed(details::name(&last.text)).shown_by([proof]) }
 }
@@ -320,7 +338,7 @@ fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
 
 fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
     let member = lines[0].0.member;
-    let what = format!("The disk of {} ran out of room.", night.name(member));
+    let what = format!("The disk of {} ran out of space.", night.name(member));
     until_disarmed(
         night,
         Trouble::new(Cause::DiskFull, vec![member], times(lines), Gravity::Grave, what).shown_by([lines[0].0]),

@@ -148,6 +148,8 @@ impl Found<'_> {
             Failure::Refused
         } else if has(&["x509", "tls: ", "certificate", "HTTP response to HTTPS", "malformed HTTP response"]) {
             Failure::Tls
+        } else if has(&["deadline exceeded (Client.Timeout exceeded while awaiting", "timeout awaiting response"]) {
+            Failure::Unserved
         } else if has(&[
             "timeout",
             "timed out",

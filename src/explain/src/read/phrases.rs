@@ -138,6 +138,8 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["sending database snapshot to client"], |_| just(Kind::Act(Act::Backup))),
     (&["updated member"], |m| m.with_peer(Kind::Act(Act::PeerUrl))),
     (&["enabled authentication", "Authentication enabled"], |_| just(Kind::Act(Act::AuthEnabled))),
+    (&["changed a password of a user", "deleted a user", "deleted a role", "auth: deleted role ", "revoked a role from a user",
+       "revoked a permission", "auth: revoked "], |_| just(Kind::Act(Act::AuthChanged))),
     // Alarms.
     (&["message exceeded backend quota"], |_| just(Kind::OverQuota)),
     (&["alarm raised", "alarm NOSPACE raised", "alarm CORRUPT raised", "/health false due to an alarm", "/health error due to "], |m| {
@@ -150,12 +152,13 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["failed to apply request", "retrying of unary invoker failed"], |m| {
         let error = m.fields.get("error").or(m.after.rsplit_once("err is ").map(|parts| parts.1))?;
         let is_full = error.contains("etcdserver: no space") || error.contains("database space exceeded");
-        is_full.then(|| m.with_prefix(Kind::NoSpace))
+        if is_full { Some(m.with_prefix(Kind::NoSpace)) } else { just(Kind::AuthRefused).filter(|_| is_auth_error(error)) }
     }),
     (&["the disk is nearly full", "no room on the disk"], |_| just(Kind::DiskFull)),
     (&["found different hash values", "found hash mismatch", "mismatched hashes", "Detected compaction hash mismatch", "alarm CORRUPT raised by peer ",
        "same compact revision then hashes must match", "failed compaction hash check", "raising a CORRUPT alarm", "etcdserver: corrupt cluster"],
         |m| m.with_peer(Kind::Diverged)),
+    (&[", expected hash "], |m| Some(Fact::new(Kind::Diverged).peer(past(m.before, " from member ").and_then(id)))),
     // Mending.
     (&["found damage in the database"], |_| just(Kind::Mending(Step::Damaged))),
     (&["starting again, to mend this member"], |_| just(Kind::Mending(Step::Again))),
@@ -210,6 +213,7 @@ const COMMON: &[(&[&str], Meaning)] = &[
         |m| m.failed(Kind::Unreachable, false).filter(|fact| fact.peer != 0 && m.after.contains(" on "))),
     (&["no such host", "server misbehaving", "failure in name resolution", "dial tcp: lookup "], |_| just(Kind::Unresolved)),
     (&["x509: ", "tls: bad certificate", "HTTP response to HTTPS client"], |_| just(Kind::TlsRefused)),
+    (&AUTH_ERRORS, |_| just(Kind::AuthRefused)),
     (&["too many open files"], |_| just(Kind::FileLimit)),
     (&["no space left on device", "No space left on device", "disk quota exceeded"], |_| just(Kind::DiskFull)),
     (&["input/output error", "Input/output error", "read-only file system"], |_| ended(Ending::DiskError)),
@@ -220,6 +224,23 @@ const COMMON: &[(&[&str], Meaning)] = &[
        "wal error: unexpected EOF"],
         |_| ended(Ending::Damaged)),
 ];
+
+/// The errors with which a member refuses credentials.
+const AUTH_ERRORS: [&str; 9] = [
+    "invalid auth token",
+    "invalid password",
+    "invalid user ID or password",
+    "user name is empty",
+    "auth: permission denied",
+    "etcdserver: permission denied",
+    "revision in header is old",
+    "failed to parse a JWT token",
+    "failed to parse jwt token",
+];
+
+fn is_auth_error(error: &str) -> bool {
+    AUTH_ERRORS.iter().any(|known| error.contains(known))
+}
 
 /// Words that make a line without a level a warning.
 const COMPLAINTS: [&str; 10] =
@@ -309,7 +330,9 @@ pub fn fact_of(line: &Line<'_>, is_members: bool) -> Option<Fact> {
             fact => fact,
         }
     } else {
-        let states_cause = |fact: &Fact| matches!(fact.kind, Kind::Unresolved | Kind::TlsRefused | Kind::FileLimit);
+        let states_cause = |fact: &Fact| {
+            matches!(fact.kind, Kind::Unresolved | Kind::TlsRefused | Kind::AuthRefused | Kind::FileLimit)
+        };
         search(line.message).or_else(|| in_error().filter(|fact| is_end(fact) || states_cause(fact)))
     };
     let mut fact = fact.or_else(|| is_members.then(|| unknown(line)))?;

@@ -90,8 +90,8 @@ impl Night {
     }
 
     pub(super) fn end_heading(&self, end: &End) -> String {
-        let times = if end.times > 1 { format!(" (the last of {} such ends)", end.times) } else { String::new() };
-        format!("The last lines of {} before it ended{times}:", self.name(end.member))
+        let times = if end.times > 1 { format!(" (the last of {} such exits)", end.times) } else { String::new() };
+        format!("The last lines of {} before it exited{times}:", self.name(end.member))
     }
 
     /// A line with its place and its time.

@@ -63,6 +63,7 @@ impl Night {
         // Written field by field: a tree of a long story would take many times the memory of its text.
         let fields = [
             ("state", json!({"cluster": format!("{state:?}").to_lowercase(), "text": state_text}).to_string()),
+            ("verdict", json!(self.verdict_word()).to_string()),
             ("cause", json!(self.verdict.cause.map(|finding| self.finding(finding))).to_string()),
             ("also", findings(&self.verdict.also)),
             ("not_to_blame", findings(&self.verdict.harmless)),
@@ -72,7 +73,7 @@ impl Night {
             ("commonest", array(commonest)),
             ("exits", array(exits)),
             ("cannot_know", json!(self.unknowns()).to_string()),
-            ("remarks", json!(self.remarks).to_string()),
+            ("remarks", json!(Vec::from_iter(self.differences.iter().chain(&self.remarks))).to_string()),
             ("cluster", json!(self.cluster.and_then(hex)).to_string()),
             ("from", self.stamp(self.begin).to_string()),
             ("until", self.stamp(self.end).to_string()),
@@ -108,11 +109,11 @@ impl Night {
         let trouble = &self.troubles[finding.worst];
         let evidence = self.evidence(trouble, usize::MAX).into_iter().map(|proof| self.line(proof));
         json!({
-            "kind": trouble.cause.name(),
+            "kind": trouble.words().0,
             "members": Vec::from_iter(trouble.members.iter().map(|&member| self.name(member))),
             "text": self.sentence(finding),
             "advice": trouble.advice(self),
-            "is_symptom": trouble.cause.is_symptom(),
+            "is_symptom": trouble.is_symptom(),
             "from": self.stamp(trouble.from),
             "until": if trouble.is_over { self.stamp(trouble.until) } else { Value::Null },
             "times": finding.times,

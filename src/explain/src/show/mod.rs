@@ -17,6 +17,10 @@ use crate::night::Night;
 use crate::read::stamp::civil;
 use crate::words::{count, list, span};
 
+/// What shows more than logs without a cause do.
+const TO_COLLECT: &str = "What to collect: the errors of the clients with their times, the logs of all members from some minutes \
+    before, and the metrics grpc_server_handled_total and etcd_server_proposals_committed_total.";
+
 impl Night {
     /// The trouble that is the likely cause.
     pub fn cause(&self) -> Option<&Trouble> {
@@ -66,7 +70,7 @@ impl Night {
             text += &format!(" Requests waited for up to {}.", span(trouble.waited));
         }
         if finding.times > 1 {
-            text += &format!(" The like happened {} times.", finding.times);
+            text += &format!(" This happened {} times.", finding.times);
         }
         if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
             text += &format!(" That cost {}.", count(finding.elections, "election"));
@@ -87,30 +91,45 @@ impl Night {
         (!acts.is_empty()).then(|| format!("Just before: {}.", acts.join("; ")))
     }
 
-    fn headline(&self) -> String {
-        let is_warning = |proof: &Proof| self.event(*proof).fact.kind == Kind::Warning;
+    /// The verdict for programs. No log proves that clients were served, so there is no good verdict.
+    fn verdict_word(&self) -> &'static str {
         match self.cause() {
-            Some(trouble) if trouble.cause == Cause::Unknown && trouble.proofs.first().is_some_and(is_warning) => {
-                "The cause is open. The logs show a warning that may name it".to_owned()
-            }
-            Some(trouble) if trouble.cause == Cause::Unknown => "The cause is not in these logs".to_owned(),
-            Some(trouble) if trouble.cause.is_symptom() => {
-                format!("The cause is open. The logs show {}", trouble.cause.title())
-            }
-            Some(trouble) => format!("Likely cause: {}", trouble.cause.title()),
-            None if self.is_quiet() => "These logs show no incident".to_owned(),
-            None if self.state().0 == state::State::Up => {
-                "Not judged: these logs show warnings, but no outage and no cause".to_owned()
-            }
-            None => "Not judged: these logs show no cause, but neither that the cluster serves".to_owned(),
+            Some(trouble) if trouble.is_symptom() => "cause-unknown",
+            Some(_) => "cause-found",
+            None => "not-judged",
         }
     }
 
-    /// True if a leader is known at the end, and if the warnings are few.
-    fn is_quiet(&self) -> bool {
-        let warnings: u64 = self.commonest().iter().map(|common| common.count).sum();
-        let has_findings = !self.verdict.harmless.is_empty() || !self.verdict.not_judged.is_empty();
-        self.state().0 == state::State::Up && warnings < 20 && !has_findings && self.stalls.is_empty()
+    fn headline(&self) -> String {
+        let is_warning = |proof: &Proof| self.event(*proof).fact.kind == Kind::Warning;
+        match self.cause() {
+            Some(trouble) if !trouble.is_symptom() => format!("Likely cause: {}", trouble.words().1),
+            Some(trouble) if trouble.cause == Cause::Unknown && trouble.proofs.first().is_some_and(is_warning) => {
+                "Cause unknown: the logs show a warning that may name it".to_owned()
+            }
+            Some(trouble) => format!("Cause unknown: the logs show {}", trouble.words().1),
+            None => "Not judged: no line shows a fault".to_owned(),
+        }
+    }
+
+    /// For logs without a cause: what they measure, and what they cannot show.
+    fn why_not_judged(&self) -> String {
+        let waits = self.lines().map(|(_, event)| event).filter(|event| event.until >= self.begin);
+        let waits = waits.filter(|event| matches!(event.fact.kind, Kind::SlowRequest | Kind::TimedOut));
+        let slowest = match waits.map(|event| event.fact.value).max() {
+            Some(longest @ 1..) => format!("The slowest logged request took {}.", span(longest)),
+            Some(_) => "Requests timed out.".to_owned(),
+            None => "No slow request is logged.".to_owned(),
+        };
+        let leader = match self.leader_at(self.end) {
+            None => "No line shows that the cluster had a leader.".to_owned(),
+            Some(_) if self.outages.is_empty() => "No line shows a time without a leader.".to_owned(),
+            Some(_) => format!("There was no leader for {}.", span(self.leaderless())),
+        };
+        format!(
+            "{leader} {slowest} That does not prove that clients were served: a member logs neither requests that do \
+             not reach it, nor most requests that it refuses, nor a short pause of its process."
+        )
     }
 
     fn is_main(&self, incident: &Incident) -> bool {
@@ -128,7 +147,7 @@ impl Night {
             until if until == from => format!(" ({from})"),
             until => format!(" ({from} to {until})"),
         };
-        let title = if trouble.cause == Cause::Unknown { "no cause in these logs" } else { trouble.cause.title() };
+        let title = trouble.words().1;
         match self.cause() {
             _ if self.is_main(incident) => self.headline() + &time,
             Some(main) if main.from < trouble.from => format!("Later: {title}{time}"),
@@ -161,7 +180,9 @@ impl Night {
     /// The elections and the time without a leader.
     fn totals(&self) -> String {
         let unplanned = self.own_elections().iter().filter(|election| !election.is_planned).count();
-        let elections = format!("{}, {unplanned} unplanned.", count(self.own_elections().len(), "election"));
+        let stall = self.stalls.iter().map(|stall| stall.until - stall.from).max();
+        let stall = stall.map_or(String::new(), |longest| format!(" The longest stall took {}.", span(longest)));
+        let elections = format!("{}, {unplanned} unplanned.{stall}", count(self.own_elections().len(), "election"));
         let longest = self.outages.iter().map(|(from, until)| until - from).max();
         let end = if self.open_outage().is_some() { "; none at the end" } else { "" };
         let unseen: Micros = self.outages.iter().filter_map(|(from, _)| Some(from - self.earliest(*from)?)).sum();
@@ -169,7 +190,7 @@ impl Night {
         match longest.filter(|_| self.calendar != Calendar::NoTimes) {
             None => elections,
             Some(_) if unseen > 0 => format!(
-                "{elections} No leader for something between {} and {}: no line shows when the members ended{end}.",
+                "{elections} No leader for something between {} and {}: no line shows when the members exited{end}.",
                 span(self.leaderless()),
                 span(self.leaderless() + unseen)
             ),
@@ -199,10 +220,10 @@ impl Night {
             (true, _) if self.troubles.iter().any(is_reset) => {
                 "they do not hold across a restore or a forced start.".to_owned()
             }
-            (false, _) => format!("BROKEN: {}.", list(broken)),
+            (false, _) => format!("VIOLATED: {}.", list(broken)),
             (true, 0) => "not checked; the logs have no election.".to_owned(),
             (true, terms) => {
-                format!("no line shows a broken one, in {} and {}.", count(terms, "term"), count(restarts, "restart"))
+                format!("no line shows a violation, in {} and {}.", count(terms, "term"), count(restarts, "restart"))
             }
         }
     }
@@ -244,6 +265,6 @@ impl Night {
     fn reading(&self) -> String {
         let (lines, unplaced) = self.files.iter().fold((0, 0), |sum, file| (sum.0 + file.lines, sum.1 + file.unplaced));
         let read = format!("Read {} in {}", count(lines, "line"), count(self.files.len(), "file"));
-        if unplaced == 0 { read + "." } else { format!("{read}; {unplaced} not placed (--unplaced lists them).") }
+        if unplaced == 0 { read + "." } else { format!("{read}; {unplaced} not recognised (--unplaced lists them).") }
     }
 }

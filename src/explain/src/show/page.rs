@@ -27,11 +27,18 @@ impl Night {
         let moment = cause.map(|cause| Moment {
             from: cause.from.max(self.begin),
             to: cause.until,
-            text: cause.cause.title().to_owned(),
+            text: cause.words().1.to_owned(),
         });
-        let advice = cause.map(|cause| format!("What to do: {}", cause.advice(self)));
-        let sentence = self.verdict.cause.map(|finding| self.sentence(finding));
-        let summary = [Some(self.state().1), sentence, self.preceded_by(), advice, Some(self.totals())];
+        let advice = cause.map_or(super::TO_COLLECT.to_owned(), |cause| format!("What to do: {}", cause.advice(self)));
+        let sentence = self.verdict.cause.map_or_else(|| self.why_not_judged(), |finding| self.sentence(finding));
+        let summary = [
+            Some(self.state().1),
+            Some(sentence),
+            self.preceded_by(),
+            self.differences.clone(),
+            Some(advice),
+            Some(self.totals()),
+        ];
         let mut sections = Vec::new();
         let mut add = |heading: &str, body| sections.push(Section { heading: heading.to_owned(), body });
         let quoted = |proofs: &[Proof]| Body::Code(proofs.iter().map(|proof| self.quoted(*proof) + "\n").collect());
@@ -52,15 +59,15 @@ impl Night {
         let commonest: String =
             self.commonest().iter().take(LISTED_MAX).map(|common| self.common_line(common) + "\n").collect();
         if !commonest.is_empty() {
-            add("The commonest warnings and errors", Body::Code(commonest));
+            add("The most frequent warnings and errors", Body::Code(commonest));
         }
         let sentences =
             |findings: &[Finding]| findings.iter().map(|finding| self.sentence(*finding)).collect::<Vec<_>>();
-        let about_logs = [self.overview() + ".", format!("Raft's rules: {}", self.rules()), self.reading()];
+        let about_logs = [self.overview() + ".", format!("Raft's safety rules: {}", self.rules()), self.reading()];
         for (heading, sentences) in [
             ("Also", sentences(&self.verdict.also)),
             ("Not judged", sentences(&self.not_judged())),
-            ("Did no visible harm", sentences(&self.verdict.harmless)),
+            ("Not the cause", sentences(&self.verdict.harmless)),
             ("What the logs cannot show", self.unknowns()),
             ("The logs", about_logs.into_iter().chain(self.remarks.iter().cloned()).collect()),
         ] {
@@ -78,10 +85,9 @@ impl Night {
         );
         Page {
             title: self.overview(),
-            verdict: match cause.map(|cause| cause.cause) {
-                None if self.is_quiet() => Verdict::Good,
-                None | Some(Cause::Unknown) => Verdict::Open,
-                Some(_) => Verdict::Bad,
+            verdict: match cause {
+                Some(cause) if cause.cause != Cause::Unknown || cause.reason.is_some() => Verdict::Bad,
+                _ => Verdict::Open,
             },
             headline: self.headline(),
             summary: summary.into_iter().flatten().collect::<Vec<_>>().join("\n"),
@@ -134,11 +140,8 @@ impl Night {
             let own = self.troubles.iter().filter(|trouble| {
                 trouble.members.contains(&at) && (trouble.matters() || trouble.cause == Cause::FrozenMember)
             });
-            let spans = own.map(|trouble| Span {
-                from: trouble.from,
-                to: trouble.until,
-                text: trouble.cause.title().to_owned(),
-            });
+            let spans =
+                own.map(|trouble| Span { from: trouble.from, to: trouble.until, text: trouble.words().1.to_owned() });
             let detail = match (member.standing, member.has_log()) {
                 (Standing::Foreign, _) => "another cluster".to_owned(),
                 (_, false) => "no log".to_owned(),

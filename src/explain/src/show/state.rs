@@ -1,6 +1,6 @@
 //! Whether the cluster serves at the end of the logs.
 
-use crate::causes::{Cause, Trouble};
+use crate::causes::{Cause, Reason, Trouble};
 use crate::event::{Kind, Micros, SECOND};
 use crate::member::Exit;
 use crate::night::Night;
@@ -48,7 +48,7 @@ impl Night {
                 && !self.elections.iter().any(|election| election.leader == 0);
             return match is_alone {
                 true => (State::Unknown, ends + "If it has no peers, so is the cluster."),
-                false => (State::Down, ends + "No majority runs."),
+                false => (State::Down, ends + "It has no quorum."),
             };
         }
         if let Some((from, _)) = self.open_outage() {
@@ -110,10 +110,15 @@ impl Night {
                 && trouble.until >= recent
                 && (is_open || trouble.cause == Cause::Defragmentation && !trouble.is_over)
         });
+        let refuses = self
+            .troubles
+            .iter()
+            .any(|trouble| trouble.reason == Some(Reason::Authentication) && trouble.matters() && !trouble.is_over);
         let has_majority = count >= ended.len() + missed.len() + quorum;
         let runs = |at: &usize| self.members[*at].has_log() && !ended.contains(at);
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {
             _ if times_out => (State::Unknown, ends + "Requests time out."),
+            _ if refuses => (State::Unknown, ends + "It refuses the credentials of clients."),
             _ if stalls => (State::Unknown, ends + "Requests wait in the last lines."),
             _ if !has_majority || !voters().any(|at| runs(&at)) => (State::Unknown, ends.trim_end().to_owned()),
             Some(leader) => (State::Up, format!("{ends}{} leads.", self.name(leader))),

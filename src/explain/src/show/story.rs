@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::causes::Cause;
+use crate::causes::{Cause, Reason};
 use crate::event::{Act, Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Exit, Standing};
 use crate::night::Night;
@@ -69,6 +69,7 @@ impl Night {
                     // A member that starts applies old entries again.
                     _ if !member.runs_at(event.at) => {}
                     Kind::Act(Act::AuthEnabled) => add(event.at, "authentication is enabled".to_owned()),
+                    Kind::Act(Act::AuthChanged) => add(event.at, "a password or a permission is changed".to_owned()),
                     Kind::Act(Act::PeerUrl) if let Some(peer) = self.index_of(event.fact.peer) => {
                         add(event.at, format!("the peer URL of {} is updated", self.name(peer)));
                     }
@@ -107,19 +108,19 @@ impl Night {
             for down in &member.downs {
                 let how = match down.exit {
                     Exit::Stopped if self.event(down.proof).fact.kind == Kind::Mending(Step::Again) => {
-                        "stops to mend itself"
+                        "restarts to repair itself"
                     }
                     Exit::Stopped => "is stopped",
                     Exit::Vanished if member.blind.binary_search_by_key(&down.from, |(_, gone)| *gone).is_ok() => {
-                        "has ended by now"
+                        "has exited by now"
                     }
                     Exit::Vanished => "is gone",
-                    Exit::Failed(Ending::Removed) => "ends: it is no member",
+                    Exit::Failed(Ending::Removed) => "exits: it was removed",
                     Exit::Failed(Ending::Killed) if self.event(down.proof).text.contains("code=exited") => {
-                        "ends with an error"
+                        "exits with an error"
                     }
                     Exit::Failed(Ending::Killed | Ending::OutOfMemory) => "is killed",
-                    Exit::Failed(_) => "ends with an error",
+                    Exit::Failed(_) => "exits with an error",
                 };
                 // A start that fails may log nothing but its error.
                 let failed = self.event(down.proof).at;
@@ -139,7 +140,7 @@ impl Night {
                     {
                         add(event.at, format!("{name} sends a snapshot to {}", self.name(peer)));
                     }
-                    Kind::QuorumLost => add(event.at, format!("{name} steps down: it hears no majority")),
+                    Kind::QuorumLost => add(event.at, format!("{name} steps down: it has lost its quorum")),
                     _ => {}
                 }
             }
@@ -163,29 +164,34 @@ impl Night {
         for trouble in self.troubles.iter().filter(|trouble| trouble.matters() || trouble.is_absence()) {
             let names = list(trouble.members.iter().map(|&member| self.name(member)));
             let (begin, end) = match trouble.cause {
-                Cause::FrozenMember if trouble.members.len() > 1 => {
-                    (format!("{names} stand still"), format!("{names} run again"))
+                _ if trouble.reason == Some(Reason::Authentication) => {
+                    ("credentials are refused".to_owned(), String::new())
                 }
-                Cause::FrozenMember => (format!("{names} stands still"), format!("{names} runs again")),
+                Cause::FrozenMember if trouble.members.len() > 1 => {
+                    (format!("{names} are frozen"), format!("{names} run again"))
+                }
+                Cause::FrozenMember => (format!("{names} is frozen"), format!("{names} runs again")),
                 Cause::MemberDown | Cause::MemberUnreachable
                     if !self.members[trouble.members[0]].has_log() || trouble.matters() =>
                 {
                     (format!("{names} cannot be reached"), format!("{names} is back"))
                 }
-                Cause::Partition => (format!("the links of {names} are cut"), "the links work again".to_owned()),
+                Cause::Partition => {
+                    (format!("the network is partitioned at {names}"), "the links work again".to_owned())
+                }
                 Cause::OneWayLink => {
                     let links =
                         trouble.links.iter().map(|&(from, to)| format!("{} -> {}", self.name(from), self.name(to)));
                     (format!("messages are lost: {}", list(links)), "the links work again".to_owned())
                 }
-                Cause::SlowDisk => (format!("the disk of {names} is slow"), format!("the last slow sync of {names}")),
+                Cause::SlowDisk => (format!("the disk of {names} is slow"), format!("the last slow fsync of {names}")),
                 Cause::DiskFull if !trouble.is_alarm => (format!("the disk of {names} is full"), String::new()),
                 Cause::QuotaFull | Cause::DiskFull => {
-                    ("no space: writes are refused".to_owned(), "the alarm is taken back".to_owned())
+                    ("no space: writes are refused".to_owned(), "the alarm is disarmed".to_owned())
                 }
-                Cause::LostMajority => ("the majority is lost".to_owned(), String::new()),
+                Cause::LostMajority => ("the quorum is lost".to_owned(), String::new()),
                 Cause::Defragmentation => (String::new(), format!("the defragmentation of {names} ends")),
-                Cause::Overload => (format!("{names} is slow"), String::new()),
+                Cause::Overload => (format!("requests are slow on {names}"), String::new()),
                 Cause::ForeignCluster
                 | Cause::ClockDrift
                 | Cause::TlsFailure

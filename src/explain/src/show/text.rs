@@ -93,9 +93,9 @@ impl Night {
         self.add_story(&mut screen, most(ROWS));
         screen.gap();
         self.add_findings(&mut screen, "Not judged", &self.not_judged(), 1, shows_all);
-        self.add_findings(&mut screen, "Did no visible harm", &self.verdict.harmless, 1, shows_all);
+        self.add_findings(&mut screen, "Not the cause", &self.verdict.harmless, 1, shows_all);
         self.remarks.iter().take(most(3)).for_each(|remark| screen.add((0, 2), remark));
-        screen.add((0, 2), &format!("Raft's rules: {}", self.rules()));
+        screen.add((0, 2), &format!("Raft's safety rules: {}", self.rules()));
         let unknowns = self.unknowns();
         if !unknowns.is_empty() {
             screen.add(
@@ -127,6 +127,9 @@ impl Night {
             if let Some(acts) = self.is_main(incident).then(|| self.preceded_by()).flatten() {
                 screen.add((2, 2), &acts);
             }
+            if let Some(differences) = self.differences.as_ref().filter(|_| self.is_main(incident)) {
+                screen.add((2, 2), differences);
+            }
             if is_whole || !trouble.is_over {
                 screen.add((0, 2), &format!("What to do: {}", trouble.advice(self)));
             }
@@ -139,6 +142,9 @@ impl Night {
             screen.gap();
         } else if shown.is_empty() {
             screen.add((0, 2), &self.headline());
+            screen.add((2, 2), &self.why_not_judged());
+            self.differences.iter().for_each(|differences| screen.add((2, 2), differences));
+            screen.add((0, 2), super::TO_COLLECT);
             screen.gap();
         }
     }
@@ -166,7 +172,7 @@ impl Night {
             end.lines.iter().for_each(|proof| screen.add_at_most(most(2), (4, 6), &self.quoted(*proof)));
         }
         if ends.len() > most(ENDS) {
-            screen.add((2, 2), &format!("And {}; --all shows them.", count(ends.len() - ENDS, "other end")));
+            screen.add((2, 2), &format!("And {}; --all shows them.", count(ends.len() - ENDS, "other exit")));
         }
         // A line that is not understood may tell the cause, whatever its level is.
         if self.cause().is_none() && self.elections.is_empty() && ends.is_empty() && commonest.is_empty() {
@@ -177,7 +183,7 @@ impl Night {
             }
         }
         if !commonest.is_empty() {
-            screen.add((0, 2), "The commonest warnings and errors:");
+            screen.add((0, 2), "The most frequent warnings and errors:");
         }
         for common in commonest.iter().take(if shows_all { 100 } else { WARNINGS }) {
             screen.add_at_most(most(3), (4, 6), &self.common_line(common));

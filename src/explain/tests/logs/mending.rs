@@ -47,12 +47,12 @@ fn repairs_are_named_and_are_no_restart_loop() {
 fn a_repair_without_an_end_is_told_as_far_as_it_got() {
     let until = |second: f64| Vec::from_iter(repair(60.0).into_iter().filter(|line| line.1 <= second));
     assert_told(&night_with(until(60.0)), Cause::CorruptData, false, "no repair has begun");
-    assert_told(&night_with(until(62.0)), Cause::CorruptData, false, "It is mending itself");
+    assert_told(&night_with(until(62.0)), Cause::CorruptData, false, "It is repairing itself");
     let waits = lines(&[(2, 66.0, "waiting for a majority of the cluster, or for all founders")]);
     assert_told(&night_with([until(62.0), waits].concat()), Cause::CorruptData, false, "It waits for a majority");
     let gives_up = lines(&[(2, 91.0, "this member cannot mend itself")]);
     let words = words(&night_with([until(62.0), gives_up].concat()));
-    assert!(words.contains("It cannot mend itself") && words.contains("member remove c3c3"), "{words}");
+    assert!(words.contains("It cannot repair itself") && words.contains("member remove c3c3"), "{words}");
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn alive(second: f64) -> Vec<Line> {
 #[test]
 fn one_long_wait_is_an_incident_with_an_open_cause() {
     let night = night_with([vec![waited(1, 75.0, 15.0)], alive(70.0)].concat());
-    assert_says(&night, &["The cause is open", "up to 15 s"], &["no visible harm", "stood still"]);
+    assert_says(&night, &["Cause unknown", "up to 15 s"], &["Not the cause", "frozen"]);
     let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
     assert_eq!((&json["stalls"][0]["member"], &json["stalls"][0]["seconds"]), (&"birch".into(), &15.0.into()));
 }
@@ -36,7 +36,7 @@ fn all_members_stood_still_unless_each_waited_for_its_disk() {
     let woken = [vec![late(75.0, 14.8)], alive(76.0)].concat();
     let night = night_with([woken.clone(), vec![sync(0)]].concat());
     assert_eq!(blamed(&night), "frozen-member ash birch cedar");
-    assert_says(&night, &["stood still for about 15 s"], &["no visible harm", "slow disk"]);
+    assert_says(&night, &["frozen for about 15 s"], &["Not the cause", "slow disk"]);
     assert_eq!(blamed(&night_with([woken, (0..3).map(sync).collect()].concat())), "slow-disk ash");
 }
 
@@ -63,7 +63,7 @@ fn a_leadership_transfer_excuses_the_request_that_it_drops_and_no_other() {
     let night = night_with([transfer(60.0), slow].concat());
     let said =
         ["birch logged 120 slow-request warnings", "Just before: 12:01:00 the leadership is transferred to birch"];
-    assert_says(&night, &said, &["no visible harm"]);
+    assert_says(&night, &said, &["Not the cause"]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_rare_slow_sync_of_a_starved_leader_is_no_slow_disk() {
 #[test]
 fn campaigns_in_vain_blame_the_network_only_if_a_connection_times_out() {
     let with = |more: Vec<Line>| night_with([alone(2, 60.0), alive(75.0), alive(62.0), alive(66.0), more].concat());
-    assert_says(&with(Vec::new()), &["The cause is not in", "no connection timed out"], &["firewall"]);
+    assert_says(&with(Vec::new()), &["Cause unknown", "no line shows a fault of the network"], &["firewall"]);
     let silent = lines(&[(2, 64.0, "failed to read $a on stream Message (i/o timeout)")]);
     assert_eq!(blamed(&with(silent.clone())), "partition cedar");
 

@@ -54,7 +54,7 @@ fn an_old_incident_does_not_hide_that_the_cluster_is_down() {
         (blamed(&night), causes),
         ("lost-majority ash birch".to_owned(), vec![Cause::LostMajority, Cause::QuotaFull])
     );
-    assert_says(&night, &["start cedar with --force-new-cluster", "Earlier: a full quota"], &[]);
+    assert_says(&night, &["start cedar with --force-new-cluster", "Earlier: an exceeded space quota"], &[]);
     assert!(night.page().summary.contains("What to do: Bring ash and birch back"), "{}", night.page().summary);
 }
 
@@ -86,8 +86,8 @@ fn a_name_that_does_not_resolve_is_no_cut_network() {
     let night = night_with([probes.collect(), others.to_vec(), alone(2, 60.0)].concat());
     assert_says(
         &night,
-        &["Likely cause: a name", "the DNS server 192.0.2.10:53 gives no answer"],
-        &["cut off from ash and birch"],
+        &["Likely cause: a DNS failure", "the DNS server 192.0.2.10:53 gives no answer"],
+        &["partitioned from ash and birch"],
     );
 
     let probe = |by: usize, about: usize, at: u8| {
@@ -110,7 +110,7 @@ fn a_member_that_is_stopped_after_each_start_is_an_incident() {
     let stop = lines(&[(2, 50.0, "received terminated signal, shutting down...")]);
     let night = night_with([stop.clone(), life(60.0), life(90.0), life(150.0)].concat());
     assert_eq!(blamed(&night), "restart-loop cedar");
-    assert_says(&night, &["kubelet", "cedar is stopped"], &["no incident"]);
+    assert_says(&night, &["kubelet", "cedar is stopped"], &["no line shows a fault"]);
     assert_eq!(blamed(&night_with([stop, start(2, 55.0, 2)].concat())), "");
 }
 
@@ -136,7 +136,7 @@ fn an_exit_shows_its_last_lines_and_no_guess() {
     assert_says(&explain(&logs), &said, &["flags"]);
     assert_eq!(explain(&[stack]).cause().unwrap().cause, Cause::Panic);
     logs[2] = before + "2024-05-06 12:01:02.000000 C | etcdmain: the widget is crooked\n";
-    assert_says(&explain(&logs), &["The cause is open", "the widget is crooked"], &["flags", "Likely"]);
+    assert_says(&explain(&logs), &["Cause unknown", "the widget is crooked"], &["flags", "Likely"]);
 }
 
 #[test]
@@ -185,10 +185,14 @@ fn a_flood_of_unknown_warnings_is_shown_and_left_open() {
     let flood = (0..40).map(|at| (1, 60.0 + f64::from(at), format!("widget {at} is crooked")));
     let form = |line: &Line| if line.2.contains("widget") { text(line).replace(" I | ", " W | ") } else { text(line) };
     let night = explain(&files(&[founding(), flood.collect()].concat(), &form));
-    assert_says(&night, &["a warning that may name it", "40x birch: etcdserver: widget"], &["no incident"]);
+    assert_says(&night, &["a warning that may name it", "40x birch: etcdserver: widget"], &["no line shows a fault"]);
     let one = r#"{"level":"warn","ts":1714996800,"caller":"etcdserver/a.go:1","msg":"the widget is crooked"}"#;
     assert_says(&explain(&[format!("a\nb\n{one}\n")]), &["a warning that may name it", "widget"], &[]);
-    assert_says(&night_with(Vec::new()), &["the cluster is up. ash leads.", "no incident"], &[]);
+    assert_says(
+        &night_with(Vec::new()),
+        &["the cluster is up. ash leads.", "Not judged: no line", "What to collect"],
+        &[],
+    );
 }
 
 #[test]
@@ -199,7 +203,7 @@ fn a_member_that_steps_aside_for_a_full_disk_is_not_cut_off() {
         (1, 80.0, "compacted raft log at 9"),
     ]);
     let night = night_with([full, alone(2, 60.0)].concat());
-    assert_says(&night, &["the cluster is up", "Likely cause: a full disk"], &["cut off", "writes are refused"]);
+    assert_says(&night, &["the cluster is up", "Likely cause: a full disk"], &["partition", "writes are refused"]);
 }
 
 #[test]
@@ -215,7 +219,7 @@ fn a_power_cut_gets_no_duration_that_the_logs_lack() {
 fn a_gap_in_an_excerpt_is_no_frozen_member() {
     let lost = lines(&[(1, 60.0, "raft.node: $b lost leader $a at term 3"), (0, 400.0, "compacted raft log at 9")]);
     let night = night_with([lost, election(60.0, 3, 1, 2)].concat());
-    assert_says(&night, &["The cause is open", "whether lines of its log are missing"], &["frozen member"]);
+    assert_says(&night, &["Cause unknown", "whether lines of its log are missing"], &["frozen member"]);
 }
 
 #[test]
@@ -226,7 +230,7 @@ fn a_term_that_goes_back_in_one_log_breaks_a_rule() {
         lines(&[(2, 50.0, "$c became follower at term 8"), (2, 51.0, "received terminated signal, shutting down...")]),
     ] {
         let night = explain(&[log(&[before, start(2, 60.0, 7)].concat(), &text)]);
-        assert_says(&night, &["went back", "BROKEN"], &[]);
+        assert_says(&night, &["went back", "VIOLATED"], &[]);
     }
 }
 
@@ -236,7 +240,7 @@ fn errors_are_named_whichever_message_has_them() {
         (
             "x509: certificate has expired or is not yet valid: current time 2024-05-06T12:00:00Z is after 2024-05-01T08:00:00Z",
             Cause::TlsFailure,
-            "ended on 2024-05-01T08:00:00Z",
+            "expired on 2024-05-01T08:00:00Z",
         ),
         (
             "x509: certificate is valid for a.example, b.example, not c.example",
@@ -282,9 +286,9 @@ fn advice_that_destroys_data_names_its_member_or_is_not_given() {
     let damaged = |member| (member, 60.0, "walpb: crc mismatch".to_owned());
     assert_says(&night_with(vec![damaged(1)]), &["`member remove b2b2b2b2b2b2b2b2`", "start birch with an empty"], &[]);
     let destructive = ["member remove", "empty", "force-new-cluster"];
-    assert_says(&night_with(vec![damaged(1), damaged(2)]), &["damaged data"], &destructive);
-    assert_says(&explain(&[text(&damaged(0))]), &["damaged data"], &destructive);
-    assert_says(&explain(&[log(&alone(2, 60.0), &text)]), &["a lost majority"], &destructive);
+    assert_says(&night_with(vec![damaged(1), damaged(2)]), &["data corruption"], &destructive);
+    assert_says(&explain(&[text(&damaged(0))]), &["data corruption"], &destructive);
+    assert_says(&explain(&[log(&alone(2, 60.0), &text)]), &["a loss of quorum"], &destructive);
 }
 
 /// cedar loses its streams from ash and birch with this error, and campaigns in vain.
@@ -315,7 +319,7 @@ fn a_member_that_logs_the_loss_of_a_stream_too_is_not_down() {
 fn a_majority_that_stays_lost_outweighs_a_graver_trouble_that_is_over() {
     let quota = lines(&[(0, 20.0, "alarm NOSPACE raised by peer $a"), (0, 30.0, "alarm disarmed")]);
     let night = night_with([quota, deserted(60.0, "unexpected EOF")].concat());
-    assert_says(&night, &["a lost majority (since 12:01:00)"], &[]);
+    assert_says(&night, &["a loss of quorum (since 12:01:00)"], &[]);
 }
 
 #[test]
@@ -342,7 +346,7 @@ fn an_id_that_may_be_that_of_a_log_is_no_further_member() {
         (0, 0.1, "cluster cannot be downgraded"),
     ]);
     let night = explain(&[log(&replay, &text)]);
-    assert_says(&night, &["Whether a log without an id is that of"], &["no log", "is added", "No majority"]);
+    assert_says(&night, &["Whether a log without an id is that of"], &["no log", "is added", "no quorum"]);
 }
 
 #[test]
@@ -395,7 +399,7 @@ fn days_without_power_do_not_make_an_old_cause_recent() {
     let anew = founding().into_iter().map(|(member, second, text)| (member, second + 9000.0, text)).collect();
     let form = |line: &Line| if line.1 > 8000.0 { text(line).replace("05-06", "05-12") } else { text(line) };
     let night = explain(&files(&[founding(), quota, anew].concat(), &form));
-    assert_says(&night, &["Likely cause: a member without its data", "Earlier: a full quota"], &[]);
+    assert_says(&night, &["Likely cause: a lost data directory", "Earlier: an exceeded space quota"], &[]);
 }
 
 #[test]
@@ -406,7 +410,7 @@ fn a_members_lines_count_if_only_the_tag_of_syslog_is_left() {
     };
     assert_eq!(tagged("etcd").cause().map(|trouble| trouble.cause), Some(Cause::DiskFull));
     for other in ["postgres", "etcd-backup"] {
-        assert_says(&tagged(other), &["The cause is open"], &["no space left", "a full disk"]);
+        assert_says(&tagged(other), &["Cause unknown"], &["no space left", "a full disk"]);
     }
 }
 
@@ -427,7 +431,7 @@ fn flags_that_differ_because_a_name_did_not_resolve_are_not_blamed() {
         let end = "--initial-cluster must include ash=http://ash.lan:7001";
         explain(&[log(&lines(&[(0, 1.0, before), (0, 1.1, end)]), &text)])
     };
-    let said = ["Likely cause: a name", "The name ash.lan does not resolve"];
+    let said = ["Likely cause: a DNS failure", "The name ash.lan does not resolve"];
     assert_says(&refused("could not resolve host ash.lan:7001"), &said, &["Compare the member's flags"]);
     // This lookup is tried again, and may have succeeded.
     let night = refused("failed resolving host ash.lan:7001 (lookup ash.lan: no such host); retrying in 1s");
@@ -440,8 +444,8 @@ fn a_gap_among_the_last_words_of_a_stop_is_no_return() {
         let stop = text(&(0, 5.0, "received terminated signal, shutting down...".to_owned()));
         explain(&[format!("{stop}\n...\n{}", text(&(0, last, "purged an old file".to_owned())))])
     };
-    assert_says(&stopped(5.2), &["was told to stop", "is stopped. If"], &["show no cause"]);
-    assert_says(&stopped(900.0), &[], &["was told to stop", "is stopped. If"]);
+    assert_says(&stopped(5.2), &["got a signal to stop", "is stopped. If"], &["no line shows a fault"]);
+    assert_says(&stopped(900.0), &[], &["got a signal to stop", "is stopped. If"]);
 }
 
 #[test]
@@ -467,8 +471,8 @@ fn a_timeout_during_an_outage_is_not_called_harmless() {
         let timeout = lines(&[(2, second, "timed out waiting for read index response")]);
         explain(&files(&[founding(), alone(2, 300.0), timeout].concat(), &text)[2..])
     };
-    assert_says(&timed_out(304.0), &["The cause is open"], &["Did no visible harm"]);
-    assert_says(&timed_out(100.0), &["Not judged, 12:01:40: cedar logged 1 timeout"], &["Did no visible harm"]);
+    assert_says(&timed_out(304.0), &["Cause unknown"], &["Not the cause"]);
+    assert_says(&timed_out(100.0), &["Not judged, 12:01:40: cedar logged 1 timeout"], &["Not the cause"]);
 }
 
 #[test]
@@ -476,8 +480,8 @@ fn starts_and_ends_within_one_second_keep_their_order() {
     let (start, end) = ("restarting member $a in cluster 77aa77aa77aa77aa at commit index 9", "wal: crc mismatch");
     let story =
         |first, second| explain(&[log(&lines(&[(0, 4.0, "name = ash"), (0, 5.0, first), (0, 5.0, second)]), &text)]);
-    assert_says(&story(start, end), &["12:00:05 ash starts 12:00:05 ash ends with an error"], &[]);
-    assert_says(&story(end, start), &["12:00:05 ash ends with an error 12:00:05 ash starts"], &[]);
+    assert_says(&story(start, end), &["12:00:05 ash starts 12:00:05 ash exits with an error"], &[]);
+    assert_says(&story(end, start), &["12:00:05 ash exits with an error 12:00:05 ash starts"], &[]);
 }
 
 #[test]
@@ -502,9 +506,9 @@ fn one_slow_sync_explains_only_the_slow_requests_of_its_time() {
 fn a_timeout_in_logs_without_a_leader_is_not_called_harmless() {
     let mut all = lines(&[(0, 9.0, "timed out waiting for read index response")]);
     all.extend((0..8).map(|second| (0, f64::from(second), "purged an old file".to_owned())));
-    assert_says(&explain(&[log(&all, &text)]), &["The cause is not in", "1 timeout"], &["no visible harm"]);
+    assert_says(&explain(&[log(&all, &text)]), &["Cause unknown", "1 timeout"], &["Not the cause"]);
     all.extend(lines(&[(0, 8.0, "peer $b became inactive")]));
-    assert_says(&explain(&[log(&all, &text)]), &["cannot be reached"], &["Did no visible harm"]);
+    assert_says(&explain(&[log(&all, &text)]), &["cannot be reached"], &["Not the cause"]);
 }
 
 #[test]
@@ -520,12 +524,12 @@ fn names_that_do_not_match_are_no_proof_that_a_certificate_lacks_the_address() {
 #[test]
 fn a_campaign_without_a_winner_is_an_incident_with_an_open_cause() {
     let night = explain(&[log(&alone(2, 5.0)[..1], &text)]);
-    assert_says(&night, &["The cause is not in these logs", "began an election"], &["show no cause"]);
+    assert_says(&night, &["Cause unknown", "began an election"], &["no line shows a fault"]);
 }
 
 #[test]
 fn the_hint_after_a_slow_request_is_no_warning_of_its_own() {
     let pair =
         [(0, 1.0, "apply entries took too long [700ms for 3 entries]"), (0, 1.0, "avoid queries with large ranges")];
-    assert_says(&explain(&[log(&lines(&pair), &text)]), &["too slow"], &["not understood"]);
+    assert_says(&explain(&[log(&lines(&pair), &text)]), &["slow requests"], &["does not know"]);
 }

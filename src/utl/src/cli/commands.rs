@@ -137,18 +137,21 @@ pub fn all(program: &str) -> Command {
 }
 
 fn explain() -> Command {
-    command("explain", "Tells from the logs of the members what happened to a cluster, and why")
+    command("explain", "Finds the root cause of an incident in the members' logs")
         .long_about(
-            "Tells from the logs of the members what happened to a cluster, and why. It reads the logs of etcd 2 to 3.7, k3s \
-             and Quorate, also as journald, Docker, kubectl and log collectors export them. A LOG is a file, a directory, \
-             a .tar.gz, or - for the standard input. Every format except json prints text.",
+            "Finds the root cause of an incident in the members' logs. Give it the logs of all members, from some minutes \
+             before the incident. The verdict is \"Likely cause\", \"Cause unknown\" if the logs show only a symptom, or \
+             \"Not judged\" if they show no fault.\n\n\
+             It reads the logs of etcd 2 to 3.7, k3s and Quorate, also as journald, syslog, Docker, kubectl and log \
+             collectors export them. A LOG is a file, a directory, a .tar.gz, or - for standard input. \
+             --write-out json prints JSON, and all other formats print text.",
         )
         .arg(words("LOG"))
-        .arg(value("report", "FILE", "Also write a page with a timeline").value_hint(ValueHint::FilePath))
+        .arg(value("report", "FILE", "Also write an HTML report with a timeline").value_hint(ValueHint::FilePath))
         .arg(value("since", "TIME", "Begin at this time: \"2024-05-06 03:10\", 03:10, or 2h before the end of the logs"))
         .arg(value("until", "TIME", "End at this time"))
-        .arg(switch("all", "Leave nothing out to fit a screen"))
-        .arg(switch("unplaced", "Only list the lines that are not recognised as a member's"))
+        .arg(switch("all", "Print all incidents, warnings and log lines, not only one screen"))
+        .arg(switch("unplaced", "Only list the lines that are not recognised as a member's log output"))
         .arg(value("cluster", "ID", "The cluster, if the logs are of several (default: the one with the most logs)"))
 }
 

@@ -1,0 +1,41 @@
+//! Requests that the members refuse for their credentials.
+
+use super::trouble::LAG;
+use super::warnings::{FLOOD, LONG_PAUSE, Lines, PAUSE, fill_the_logs, total};
+use super::{Cause, Gravity, Reason, Trouble, names};
+use crate::event::{Act, Kind, SECOND};
+use crate::night::Night;
+use crate::words::{count, span};
+
+/// Refusals explain no election and no stall, so call this after those are shared out.
+pub fn find(night: &Night) -> Vec<Trouble> {
+    let is_change = |kind| matches!(kind, Kind::Act(Act::AuthEnabled | Act::AuthChanged));
+    let mut lines = Vec::from_iter(night.lines().filter(|(_, event)| event.fact.kind == Kind::AuthRefused));
+    lines.sort_by_key(|(_, event)| event.at);
+    let runs = lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= LONG_PAUSE);
+    let judge = |lines: &Lines<'_>| {
+        let (from, until) = (lines[0].1.at, lines.iter().map(|(_, event)| event.until).max().unwrap_or(0));
+        let mut members = Vec::from_iter(lines.iter().map(|(proof, _)| proof.member));
+        members.sort_unstable();
+        members.dedup();
+        // A member that starts applies old entries again.
+        let change = members.iter().find_map(|&member| {
+            let mut before = night.lines_between(member, from - 12 * LAG, from + SECOND);
+            before.rfind(|(_, event)| is_change(event.fact.kind) && night.members[member].runs_at(event.at))
+        });
+        // Tokens expire in healthy clusters too. Refusals are a fault only if a change has started them.
+        let (gravity, harm) = match (total(lines) >= FLOOD || fill_the_logs(night, lines), change) {
+            (true, Some(_)) => (Gravity::Fault, until - from),
+            (true, None) => (Gravity::Warning, 1),
+            (false, _) => (Gravity::Slight, 0),
+        };
+        let during = if until - from >= SECOND { format!(" in {}", span(until - from)) } else { String::new() };
+        let refusals = count(total(lines), "warning");
+        let what = format!("{} logged {refusals}{during} about refused credentials.", names(night, &members));
+        let trouble = Trouble::new(Cause::Unknown, members, (from, until), gravity, what)
+            .shown_by(change.map(|(proof, _)| proof).into_iter().chain([lines[0].0, lines[lines.len() - 1].0]))
+            .doubting("Which clients were refused, and whether they succeeded at the next try.");
+        Trouble { reason: Some(Reason::Authentication), is_over: night.end - until > PAUSE, harm, ..trouble }
+    };
+    runs.map(judge).collect()
+}
