@@ -221,8 +221,8 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -
     let has = |failure| group.iter().any(|complaint| complaint.failures.contains_key(&failure));
     let last = group.iter().map(|complaint| complaint.until).max()?;
     let back = group.iter().filter(|complaint| complaint.is_over).map(|complaint| complaint.until).min();
-    let is_unanswered = has(Failure::NoAnswer) || has(Failure::Unserved);
-    let is_missed = has(Failure::Silent) || (is_unanswered && last - from > 3 * SECOND);
+    let is_missed =
+        has(Failure::Silent) || has(Failure::Unserved) || (has(Failure::NoAnswer) && last - from > 3 * SECOND);
     if !is_missed {
         return None;
     }
@@ -231,6 +231,12 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -
     let silence = Silence::at(night, about, began + SECOND)?;
     let lasts = silence.until >= back.unwrap_or(last - LAG / 2).max(from) - 3 * SECOND / 2;
     let is_silent = silence.wake.is_none() || (lasts && silence.outlasts_timer(night, began));
+    // A member whose database is blocked does not respond either. It logs the timeouts of its requests meanwhile.
+    let is_blocked = !has(Failure::Silent)
+        && !has(Failure::NoAnswer)
+        && (silence.until < last || silence.until - silence.from < LAG);
+    // etcd 3.6 does not log that a peer responds again, and an idle member may log nothing for hours.
+    let back = back.or((!has(Failure::Silent) && silence.until > last + 2 * LAG).then_some(last));
     let is_content = |(at, other): (usize, &crate::member::Member)| {
         let could_notice =
             at != about && other.standing == Standing::Member && other.runs_at(began) && other.runs_at(last);
@@ -246,5 +252,6 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -
     let proofs = group.iter().filter_map(|complaint| {
         [Failure::Silent, Failure::NoAnswer, Failure::Unserved].iter().find_map(|how| complaint.failures.get(how))
     });
-    (is_silent && !is_one_link).then(|| silence.judge(night, began, back).shown_by(proofs.copied().take(2)))
+    (is_silent && !is_one_link && !is_blocked)
+        .then(|| silence.judge(night, began, back).shown_by(proofs.copied().take(2)))
 }

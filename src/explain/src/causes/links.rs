@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::absences::{Away, Complaint};
+use super::stalls::is_late;
 use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Trouble, details, names};
-use crate::event::{Event, Failure, Kind, Micros, SECOND};
+use crate::event::{Failure, Kind, Micros, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::{count, span};
@@ -102,6 +103,8 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
             is_near && [sign.sender, sign.receiver].iter().any(|member| trouble.members.contains(member))
         })
     };
+    let is_unserved = |sign: &Sign| night.event(sign.proof).fact.kind.failure() == Some(Failure::Unserved);
+    signs.retain(|sign| !(is_unserved(sign) && is_delayed(sign)));
     signs.extend(of_campaigns.filter(|sign| !is_delayed(sign)));
     signs.retain(|sign| !is_told(sign));
     let slow = slow_network(night, away, &is_delayed);
@@ -206,6 +209,7 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
                     && peer.runs_at(sent)
                     && !away.has(receiver, sent, 0)
                     && !is_delayed(&sign)
+                    && !(0..night.members.len()).any(|member| is_late(night, member, sent - STALL, arrived + STALL))
                 {
                     late.push((sign, campaign));
                 }
@@ -297,21 +301,18 @@ fn blames_network(night: &Night, signs: &[Sign]) -> bool {
     let has_lost_leader = signs.iter().any(|sign| kind(sign) == Kind::LostLeader);
     signs.iter().any(|sign| {
         let at = night.event(sign.proof).at;
-        // The timeouts of a member that lacks CPU time expire although the answer has arrived.
-        let is_late = |(_, event): (usize, &Event)| {
-            matches!(event.fact.kind, Kind::LateHeartbeat | Kind::SlowSync) && event.fact.value > SECOND / 2
-        };
         let has_logged = |member: usize| night.members[member].between(from - SECOND, until + LAG).next().is_some();
-        let is_punctual = |member: usize, from, until| !night.members[member].between(from, until).any(is_late);
-        let runs = |member: usize| has_logged(member) && is_punctual(member, at - STALL, at + STALL);
+        let runs = |member: usize| has_logged(member) && !is_late(night, member, at - STALL, at + STALL);
         let is_of_link = match kind(sign).failure() {
             // A process may close a connection itself.
             None | Some(Failure::Closed) => false,
             // A member whose disk hangs does not respond either, and says so only when the sync has ended.
             Some(Failure::Unserved) => {
                 has_lost_votes
-                    || (has_lost_leader && until + LAG < night.end && is_punctual(sign.sender, from, until + LAG))
+                    || (has_lost_leader && until + LAG < night.end && !is_late(night, sign.sender, from, until + LAG))
             }
+            // A log that was filtered for warnings does not show that its member was stopped.
+            Some(Failure::Refused) => night.members[sign.sender].shows_raft(),
             Some(_) => true,
         };
         is_of_link && runs(sign.sender) && runs(sign.receiver)
@@ -355,7 +356,8 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let time = span(until - from);
     let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
     let proofs = || links.values().map(|sign| sign.proof).take(3);
-    if !blames_network(night, signs) {
+    let is_of_network = blames_network(night, signs);
+    if !is_of_network {
         let members = if centre.is_empty() { Vec::from_iter(involved.iter().copied()) } else { centre.clone() };
         let all = names(night, &Vec::from_iter(involved.iter().copied()));
         let lines = involved.iter().flat_map(|&member| night.lines_between(member, from - LAG / 2, until));
@@ -384,7 +386,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
         }
     }
     let is_cut = links.keys().any(is_mutual) || (strongest == Strength::Certain && !links.keys().any(is_one_way));
-    let (cause, members, what) = if is_cut {
+    let (cause, members, what) = if is_of_network && is_cut {
         let sides = match centre[..] {
             [one] => format!(
                 "{} was partitioned from {}",
@@ -408,7 +410,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             ),
             Strength::Either => {
                 let ran = ran(night, &side(|link| link.0), from);
-                format!("For about {time}, {receivers} could not connect to {senders}{ran}.")
+                format!("For about {time}, {receivers} could not reach {senders}{ran}.")
             }
         };
         // A failed connection does not show which direction was at fault.

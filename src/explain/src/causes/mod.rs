@@ -135,9 +135,11 @@ fn names(night: &Night, members: &[usize]) -> String {
 pub(crate) fn find(night: &mut Night, since: Micros) {
     night.stalls = stalls::measure(night);
     let mut troubles = processes::find(night);
-    let (absences, complaints) = absences::find(night);
+    let maintenance = stalls::maintenance(night);
+    let (mut absences, complaints) = absences::find(night);
+    absences.retain(|absence| !maintenance.iter().any(|work| stalls::blocks(work, absence)));
     let away = absences::Away::of(night, &absences);
-    let warnings = [stalls::maintenance(night), settings::find(night), warnings::find(night, &away)].concat();
+    let warnings = [maintenance, settings::find(night), warnings::find(night, &away)].concat();
     troubles.extend(links::find(night, &complaints, &away, &warnings));
     troubles.extend(rules::check(night));
     let spans = absences.iter().filter(|trouble| trouble.is_absence());

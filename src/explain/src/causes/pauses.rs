@@ -62,7 +62,9 @@ impl Silence {
             Trouble::new(Cause::MemberUnreachable, vec![member], times, Gravity::Fault, what).doubting(doubt)
         };
         let trouble = match end {
-            Some(end) if finds_out && self.until <= end + LAG / 2 => paused(night, vec![member], (from, end)),
+            Some(end) if finds_out && night.members[member].shows_raft() && self.until <= end + LAG / 2 => {
+                paused(night, vec![member], (from, end))
+            }
             Some(end) => unreachable(
                 format!(
                     "{role}{name} did not answer for about {}. Its log has no line of that time.",
@@ -205,8 +207,9 @@ fn paused(night: &Night, members: Vec<usize>, (from, until): (Micros, Micros)) -
     };
     let (names, time) = (names(night, &members), span(until - from));
     let what = format!("{role}{names} {were} frozen for about {time}: {they} sent nothing, and logged nothing.");
-    Trouble::new(Cause::FrozenMember, members, (from, until), Gravity::Fault, what)
-        .doubting("What paused it: a frozen process cannot log why.")
+    let trouble = Trouble::new(Cause::FrozenMember, members, (from, until), Gravity::Fault, what);
+    // It takes over the harm of a lost quorum, and must outweigh that symptom.
+    Trouble { harm: 1, ..trouble.doubting("What paused it: a frozen process cannot log why.") }
 }
 
 /// Makes one trouble of the members that woke up at the same moment.

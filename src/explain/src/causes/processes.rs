@@ -3,7 +3,7 @@
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, names, warnings};
 use crate::event::{Ending, Kind, Micros, Note, SECOND, Start, Step};
-use crate::member::{Down, Exit, Member, Proof, Standing};
+use crate::member::{Down, Exit, Proof, Standing};
 use crate::night::Night;
 use crate::read::phrases::is_panic;
 use crate::words::span;
@@ -139,15 +139,6 @@ fn forced(night: &Night, proof: Proof) -> Trouble {
     Trouble::new(Cause::ForcedNewCluster, vec![proof.member], (at, at), gravity, what).shown_by([proof])
 }
 
-/// True if `member` and another one ran, and then ended together with the same kind of error.
-fn panics_with_another(night: &Night, member: usize, down: &Down) -> bool {
-    let ends_so = |own: &Member| {
-        let end = own.down_near(down.from, SECOND, 0).filter(|end| end.from >= down.from - SECOND);
-        end.is_some_and(|end| end.exit == down.exit) && own.runs_at(down.from - 3 * SECOND)
-    };
-    ends_so(&night.members[member]) && night.members.iter().filter(|own| ends_so(own)).count() > 1
-}
-
 fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let (member, until) = (&night.members[at], down.until.unwrap_or(night.end));
     let name = &member.name;
@@ -265,12 +256,17 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::DiskError) => {
             (Cause::DiskError, Gravity::Grave, format!("{name} exited because its disk failed."), "")
         }
-        Exit::Failed(Ending::Damaged) if has_panicked && panics_with_another(night, at, down) => (
-            Cause::Panic,
-            lasting(),
-            format!("{name} panicked at the same moment as another member.{how_long}"),
-            "Which entry or message made them panic. Files are not damaged on two machines at once.",
-        ),
+        // A running member decodes what its peers send, not only its own files.
+        Exit::Failed(Ending::Damaged)
+            if has_panicked && text.contains("proto: ") && member.runs_at(down.from - LAG / 2) =>
+        {
+            (
+                Cause::Panic,
+                lasting(),
+                format!("{name} panicked on data that it could not decode.{how_long}"),
+                "Whether those data came from its own files, or from a member of another version.",
+            )
+        }
         Exit::Failed(Ending::Damaged) => (
             Cause::CorruptData,
             Gravity::Grave,

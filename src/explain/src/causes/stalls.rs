@@ -79,6 +79,20 @@ pub fn maintenance(night: &Night) -> Vec<Trouble> {
     troubles
 }
 
+/// True if the member of `absence` did not respond because `work` is its defragmentation.
+pub fn blocks(work: &Trouble, absence: &Trouble) -> bool {
+    (work.cause, &work.members) == (Cause::Defragmentation, &absence.members)
+        && (work.from - STALL..work.until).contains(&absence.from)
+}
+
+/// True if `member` logs in this time that its own work is late. It then reads its messages late too, and its timeouts
+/// expire although the answers have arrived.
+pub fn is_late(night: &Night, member: usize, from: Micros, until: Micros) -> bool {
+    night.members[member].between(from, until).any(|(_, event)| {
+        matches!(event.fact.kind, Kind::LateHeartbeat | Kind::SlowSync) && event.fact.value > SECOND / 2
+    })
+}
+
 /// How well a trouble explains a stall. The best is first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {

@@ -206,10 +206,11 @@ fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
     took.sort_unstable();
     let usual = took[took.len() / 2];
     let is_apart = |(_, late): &(usize, &Event)| {
-        let next = syncs.get(syncs.partition_point(|(_, sync)| sync.at <= late.at - late.fact.value + SECOND / 4));
+        let began = late.at - late.fact.value;
+        let later = syncs[syncs.partition_point(|(_, sync)| sync.at <= began)..].iter().take(64);
+        let in_syncs = later.map(|(_, sync)| (sync.at.min(late.at) - began.max(sync.at - sync.fact.value)).max(0));
         matches!(late.fact.kind, Kind::LateHeartbeat | Kind::SlowRequest)
-            && 3 * late.fact.value >= 2 * usual
-            && next.is_none_or(|(_, sync)| sync.at - sync.fact.value > late.at - SECOND / 4)
+            && 3 * (late.fact.value - in_syncs.sum::<Micros>()) >= 2 * usual
     };
     let apart = own.between(from - usual - LAG, until + LAG).filter(is_apart).map(|(_, late)| late.at / SECOND);
     let apart = BTreeSet::from_iter(apart).len();
@@ -328,7 +329,12 @@ fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
     let gravity = if lines.len() >= 4 || fill_the_logs(night, lines) { Gravity::Warning } else { Gravity::Slight };
     let (proof, slowest) = worst(lines, Kind::Congested).unwrap_or(lines[0]);
     // A queue also fills for a peer that is slow or gone. Only a measured round trip is the network's.
-    let cause = if slowest.fact.value > 0 { Cause::SlowNetwork } else { Cause::Unknown };
+    let is_late = |member| stalls::is_late(night, member, slowest.at - LAG, slowest.until + LAG);
+    let cause = if slowest.fact.value > 0 && !(0..night.members.len()).any(is_late) {
+        Cause::SlowNetwork
+    } else {
+        Cause::Unknown
+    };
     let trouble = Trouble::new(cause, vec![member], times(lines), gravity, what).shown_by([proof, lines[0].0]);
     Trouble {
         amount: slowest.fact.value / 2,
@@ -363,7 +369,10 @@ fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
     let trouble = Trouble::new(Cause::TlsFailure, vec![member], (lines[0].1.at, lines[0].1.at), gravity, what)
         .shown_by([stated.as_ref().map_or(lines[0].0, |(proof, _)| *proof)])
         .detailed(stated.map(|(_, detail)| detail));
-    trouble.doubting("Whether those were members or clients: compare their addresses.")
+    trouble.doubting(match lines.iter().all(|(_, event)| event.text.contains("client endpoint")) {
+        true => "Which clients those were: look up their addresses.",
+        false => "Whether those were members or clients: compare their addresses.",
+    })
 }
 
 fn clock_drift(night: &Night, lines: &Lines<'_>) -> Trouble {

@@ -2,6 +2,7 @@
 
 mod exports;
 mod mending;
+mod pauses;
 mod stalls;
 mod verdicts;
 

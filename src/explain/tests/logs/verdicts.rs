@@ -207,6 +207,22 @@ fn a_member_that_steps_aside_for_a_full_disk_is_not_cut_off() {
 }
 
 #[test]
+fn logs_without_a_fault_get_no_good_verdict() {
+    let night = night_with(Vec::new());
+    let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
+    assert_eq!(json["verdict"], "not-judged");
+    assert_says(&night, &["does not prove that clients were served"], &[]);
+    assert!(matches!(night.page().verdict, quorate_report::Verdict::Open));
+}
+
+#[test]
+fn expired_tokens_do_not_outweigh_a_fault() {
+    let refused = Vec::from_iter((0..40).map(|at| (1, 40.0 + f64::from(at), "invalid auth token: abc".to_owned())));
+    assert_says(&night_with(refused.clone()), &["Likely cause: failed authentication"], &[]);
+    assert_eq!(blamed(&explain(&files(&[slow_disk(), refused].concat(), &text))), "slow-disk ash");
+}
+
+#[test]
 fn a_power_cut_gets_no_duration_that_the_logs_lack() {
     let last = (0..3).map(|at| (at, 60.0, "compacted raft log at 9".to_owned())).collect();
     let night =
