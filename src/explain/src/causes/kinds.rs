@@ -53,7 +53,7 @@ impl Reason {
         match self {
             Self::Authentication => ("auth-failure", "failed authentication or authorization",
                 "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. With JWT, all members need the same key."),
-            Self::MembershipChange => ("membership-change", "a membership change that cost the quorum",
+            Self::MembershipChange => ("membership-change", "a membership change",
                 "Start the missing members, or make their peer URLs reachable: without a quorum the change cannot be undone. Next time, change the membership only while all members are healthy, and add a member with `member add --learner`."),
         }
     }

@@ -172,13 +172,13 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
 
 /// The times in which the requests of several candidates arrive, but late.
 fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) -> Vec<Trouble> {
-    let mut late = Vec::new();
+    let (mut late, mut prompt) = (Vec::new(), BTreeSet::new());
     for (sender, own) in night.members.iter().enumerate() {
         for (receiver, peer) in
             night.members.iter().enumerate().filter(|(receiver, peer)| *receiver != sender && peer.has_log())
         {
             let step = if own.is_coarse || peer.is_coarse { SECOND } else { 1 };
-            let mut was_lost = false;
+            let (mut was_lost, mut last) = (false, None);
             for (campaign, event) in night.lines_of(sender).filter(|(_, event)| event.fact.kind == Kind::Campaign) {
                 let sent = event.at - event.at.rem_euclid(step);
                 let mut lines = night.lines_between(
@@ -202,6 +202,12 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
                     strength: Strength::Either,
                     proof,
                 };
+                // A response, or the request before this one, may arrive at this moment by chance.
+                let is_its = last.replace(proof) != Some(proof)
+                    && matches!(night.event(proof).fact.kind, Kind::Asked | Kind::Voted);
+                if is_its && arrived - sent <= night.election_timeout / 10 {
+                    prompt.insert((sender.min(receiver), sender.max(receiver), sent));
+                }
                 // What waited behind a cut link arrives late too.
                 was_lost &= arrived - sent > night.election_timeout / 3;
                 if arrived - sent > night.election_timeout / 3
@@ -218,6 +224,18 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
     }
     late.sort_by_key(|(sign, _)| sign.from);
     let times = late.chunk_by(|(one, _), (next, _)| next.from - one.from < LAG);
+    // A slow link delays each request. A link that fails for moments delivers some at once, and the others in a burst.
+    let is_steady = |late: &&[(Sign, Proof)]| {
+        let (from, until) = (late[0].0.from, late[late.len() - 1].0.from);
+        // With whole seconds, one steady delay is measured as 0 s or as 1 s.
+        let sure = late.iter().map(|(sign, _)| sign).filter(|sign| sign.until - sign.from != SECOND);
+        let links =
+            BTreeSet::from_iter(sure.map(|sign| (sign.sender.min(sign.receiver), sign.sender.max(sign.receiver))));
+        let at_once = links.iter().flat_map(|&(one, other)| prompt.range((one, other, from)..=(one, other, until)));
+        let arrivals = || late.iter().map(|(sign, _)| sign.until);
+        let spread = arrivals().max().unwrap_or(0) - arrivals().min().unwrap_or(0);
+        2 * at_once.count() < late.len() && 3 * spread >= 2 * (until - from)
+    };
     let is_general =
         |late: &&[(Sign, Proof)]| late.len() >= 4 && late.iter().any(|(sign, _)| sign.sender != late[0].0.sender);
     let judge = |late: &[(Sign, Proof)]| {
@@ -239,7 +257,7 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
             ..trouble.doubting("Whether the network was slow, or all machines were overloaded.")
         }
     };
-    times.filter(is_general).map(judge).collect()
+    times.filter(is_general).filter(is_steady).map(judge).collect()
 }
 
 /// What the campaigns of `member` show: who does not log its requests, and which leader it does not hear.

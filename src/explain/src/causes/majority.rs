@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::absences::Away;
 use super::processes::RESTART;
 use super::trouble::LAG;
-use super::{Cause, ELECTION_HARM, Gravity, Reason, Trouble, names};
+use super::{Cause, ELECTION_HARM, Gravity, Trouble, changes, names};
 use crate::event::{Kind, Micros, SECOND};
 use crate::leaders::Election;
 use crate::member::{Exit, Proof, Standing};
@@ -126,32 +126,7 @@ fn judge(night: &Night, run: &[Lack]) -> Option<Trouble> {
     let lasts = back.is_none() && !is_shut_down && night.end - last.at < LAG;
     let harm = until - began + if lasts { LASTING_HARM } else { ELECTION_HARM };
     let trouble = Trouble { is_over: back.is_some(), harm, ..trouble };
-    Some(blame_change(night, trouble, first.at).shown_by(proofs))
-}
-
-/// Blames the change of the voters just before the quorum was first missed at `at`, unless a member failed after it.
-fn blame_change(night: &Night, loss: Trouble, at: Micros) -> Trouble {
-    let changes = night.members.iter().flat_map(|own| {
-        let added = own.joined.filter(|_| own.learner_until.is_none());
-        let all = [
-            (added, Kind::Added, "added"),
-            (own.learner_until, Kind::Promoted, "promoted"),
-            (own.left, Kind::Removed, "removed"),
-        ];
-        all.into_iter().filter_map(move |(when, kind, verb)| Some((when?, kind, verb, own)))
-    });
-    let recent = changes.filter(|(when, ..)| (at - 4 * night.longest_timeout() - SECOND..=at).contains(when));
-    let Some((when, kind, verb, changed)) = recent.max_by_key(|(when, ..)| *when) else { return loss };
-    let fails_later = |&member: &usize| night.members[member].down_near(at, 0, 0).is_some_and(|down| down.from > when);
-    if loss.members.iter().any(fails_later) {
-        return loss;
-    }
-    let (voters, quorum) = night.voters_and_quorum(at);
-    let what = format!("{} was {verb}, which made the quorum {quorum} of {voters} voters. {}", changed.name, loss.what);
-    let mut lines = (0..night.members.len()).flat_map(|member| night.lines_between(member, when, when));
-    let line = lines.find(|(_, event)| event.fact.kind == kind).map(|(proof, _)| proof);
-    Trouble { reason: Some(Reason::MembershipChange), from: when, what, advice: None, doubt: None, ..loss }
-        .shown_by(line)
+    Some(changes::of_voters(night, trouble, first.at).shown_by(proofs))
 }
 
 /// A forced start beside members that still run splits the cluster. So it is named only if their logs show their end.

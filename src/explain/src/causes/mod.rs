@@ -4,6 +4,7 @@
 //! settings and their warnings. The network gets only what none of these explains.
 
 mod absences;
+mod changes;
 mod details;
 mod incidents;
 mod kinds;
@@ -147,6 +148,7 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
         spans.map(|trouble| (trouble.members[0], trouble.from, trouble.is_over.then_some(trouble.until))).collect();
     night.outages = leaders::outages(night, &spans);
     troubles.extend(pauses::joined(night, absences).into_iter().chain(warnings).chain(majority::find(night, &away)));
+    troubles.iter_mut().for_each(|trouble| changes::of_peer_url(night, trouble));
     mending::find(night, &mut troubles);
     let unexplained = share_out_elections(night, &mut troubles);
     majority::take_over_harm(&mut troubles);

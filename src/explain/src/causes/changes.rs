@@ -1,0 +1,52 @@
+//! Membership changes that are the reason for a symptom.
+
+use super::trouble::LAG;
+use super::{Cause, Reason, Trouble};
+use crate::event::{Act, Kind, Micros, SECOND};
+use crate::night::Night;
+
+/// Blames the change of the voters just before the quorum was first missed at `at`, unless a member failed after it.
+pub fn of_voters(night: &Night, loss: Trouble, at: Micros) -> Trouble {
+    let changes = night.members.iter().flat_map(|own| {
+        let added = own.joined.filter(|_| own.learner_until.is_none());
+        let all = [
+            (added, Kind::Added, "added"),
+            (own.learner_until, Kind::Promoted, "promoted"),
+            (own.left, Kind::Removed, "removed"),
+        ];
+        all.into_iter().filter_map(move |(when, kind, verb)| Some((when?, kind, verb, own)))
+    });
+    let recent = changes.filter(|(when, ..)| (at - 4 * night.longest_timeout() - SECOND..=at).contains(when));
+    let Some((when, kind, verb, changed)) = recent.max_by_key(|(when, ..)| *when) else { return loss };
+    let fails_later = |&member: &usize| night.members[member].down_near(at, 0, 0).is_some_and(|down| down.from > when);
+    if loss.members.iter().any(fails_later) {
+        return loss;
+    }
+    let (voters, quorum) = night.voters_and_quorum(at);
+    let what = format!("{} was {verb}, which made the quorum {quorum} of {voters} voters. {}", changed.name, loss.what);
+    let mut lines = (0..night.members.len()).flat_map(|member| night.lines_between(member, when, when));
+    let line = lines.find(|(_, event)| event.fact.kind == kind).map(|(proof, _)| proof);
+    Trouble { reason: Some(Reason::MembershipChange), from: when, what, advice: None, doubt: None, ..loss }
+        .shown_by(line)
+}
+
+/// Blames a new peer URL if its member runs, and the others have not reached it since the update.
+pub fn of_peer_url(night: &Night, trouble: &mut Trouble) {
+    let (Cause::MemberUnreachable, &[member]) = (trouble.cause, &trouble.members[..]) else { return };
+    let own = &night.members[member];
+    let mut lines =
+        (0..night.members.len()).flat_map(|by| night.lines_between(by, trouble.from - 12 * LAG, trouble.from));
+    // A member that starts applies old entries again.
+    let update = lines.find(|(proof, event)| {
+        (event.fact.kind, event.fact.peer) == (Kind::Act(Act::PeerUrl), own.id)
+            && night.members[proof.member].runs_at(event.at)
+    });
+    let runs = own.log_end().is_some_and(|end| end > trouble.from) && own.down_near(trouble.from, 0, 0).is_none();
+    if let Some((proof, _)) = update.filter(|_| runs && !trouble.is_over) {
+        let what = format!("The peer URL of {} was updated. {}", own.name, trouble.what);
+        let blamed = Trouble { reason: Some(Reason::MembershipChange), what, ..trouble.clone() }.shown_by([proof]);
+        *trouble = blamed.advising(
+            "Compare its peer URL in `member list` with its --listen-peer-urls, and correct it with `member update`.",
+        );
+    }
+}
