@@ -40,11 +40,12 @@ pub enum Cause {
     Compaction,
 }
 
-/// A client's or an operator's doing that lies behind a symptom. The simulator replays the symptom, so this is no [`Cause`].
+/// The reason behind a symptom. The simulator replays the symptom, so this is no [`Cause`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reason {
     Authentication,
     MembershipChange,
+    SnapshotTransfer,
 }
 
 impl Reason {
@@ -53,6 +54,8 @@ impl Reason {
         match self {
             Self::Authentication => ("auth-failure", "failed authentication or authorization",
                 "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. With JWT, all members need the same key."),
+            Self::SnapshotTransfer => ("snapshot-transfer", "a slow snapshot transfer",
+                "Keep the member out of the clients' endpoints until it is healthy. Compact and defragment to make the snapshot smaller, and check the bandwidth between the members."),
             Self::MembershipChange => ("membership-change", "a membership change",
                 "Start the missing members, or make their peer URLs reachable: without a quorum the change cannot be undone. Next time, change the membership only while all members are healthy, and add a member with `member add --learner`."),
         }

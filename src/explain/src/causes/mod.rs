@@ -17,6 +17,7 @@ mod refusals;
 mod rules;
 mod settings;
 mod stalls;
+mod startups;
 mod trouble;
 mod warnings;
 
@@ -155,6 +156,7 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     let unknown = majority::unexplained(night, &unexplained, &troubles);
     troubles.extend(unknown);
     stalls::share_out(night, &mut troubles);
+    troubles.extend(startups::find(night, &troubles));
     troubles.extend(refusals::find(night));
     troubles.extend(warnings::floods(night, &away, &troubles));
     warnings::stress_the_last(night, &mut troubles);

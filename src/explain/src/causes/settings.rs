@@ -10,7 +10,8 @@ use crate::night::Night;
 use crate::words::count;
 
 /// The flags that should be equal on all members.
-const SHARED: [&str; 4] = ["election-timeout", "heartbeat-interval", "pre-vote", "quota-backend-bytes"];
+const SHARED: [&str; 5] =
+    ["election-timeout", "heartbeat-interval", "pre-vote", "quota-backend-bytes", "max-request-bytes"];
 
 /// A sentence about the flags and versions that differ between the voters at this time.
 pub fn differences(night: &Night, at: Micros) -> Option<String> {

@@ -193,8 +193,8 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
     }
 }
 
-/// True if these slow syncs of a member may be a lack of CPU time. Then it logs nothing during them, and is as late
-/// between them.
+/// True if these slow syncs of a member may be a lack of CPU time. Then it logs nothing during them. It is also as
+/// late between them, or handles at their ends the timers and messages that do not wait for a disk.
 fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
     let (own, (from, until)) = (&night.members[syncs[0].0.member], times(syncs));
     let ran_during = |(_, sync): &&(Proof, &Event)| {
@@ -214,7 +214,13 @@ fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
     };
     let apart = own.between(from - usual - LAG, until + LAG).filter(is_apart).map(|(_, late)| late.at / SECOND);
     let apart = BTreeSet::from_iter(apart).len();
-    2 * syncs.iter().filter(ran_during).count() < syncs.len() && apart >= 2 && 4 * apart >= syncs.len()
+    let wakes = |(_, sync): &&(Proof, &Event)| {
+        let mut at_end = own.between(sync.at - SECOND / 10, sync.at + SECOND / 10);
+        at_end.any(|(_, event)| matches!(event.fact.kind, Kind::Asked | Kind::Voted | Kind::TimedOut))
+    };
+    let (ran, silent): (Vec<_>, Vec<_>) = syncs.iter().partition(ran_during);
+    let signs = silent.into_iter().filter(wakes).count() + if apart >= 2 { apart } else { 0 };
+    2 * ran.len() < syncs.len() && 4 * signs >= syncs.len()
 }
 
 fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
@@ -233,7 +239,7 @@ fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
         parts.push(count(number, noun) + &most);
     }
     let amount = lines.iter().map(|(_, event)| event.fact.value).max().unwrap_or(0);
-    let calm = Vec::from_iter(lines.iter().copied().filter(|(_, event)| is_calm(night, away, event.at)));
+    let calm = Vec::from_iter(lines.iter().copied().filter(|(_, event)| is_calm(night, away, event.until)));
     let is_much = (calm.len() >= 5 && calm.iter().any(|(_, event)| event.fact.is_long_wait()))
         || calm.len() >= 30
         || total(&calm) >= 5 * FLOOD

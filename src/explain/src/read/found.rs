@@ -205,6 +205,7 @@ impl Found<'_> {
             plain("snapshot-count"),
             (get("force-new-cluster") == Some("true")).then_some(Note::Setting("force-new-cluster", 1)),
             plain("quota-backend-bytes"),
+            plain("max-request-bytes"),
             get("pre-vote").map(|value| Note::Setting("pre-vote", u64::from(value == "true"))),
         ];
         let founders = founders(get("initial-cluster").unwrap_or_default());

@@ -108,7 +108,7 @@ impl Night {
                 "Cause unknown: the logs show a warning that may name it".to_owned()
             }
             Some(trouble) => format!("Cause unknown: the logs show {}", trouble.words().1),
-            None => "Not judged: no line shows a fault".to_owned(),
+            None => "Not judged: no fault was found".to_owned(),
         }
     }
 

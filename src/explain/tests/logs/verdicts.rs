@@ -110,7 +110,7 @@ fn a_member_that_is_stopped_after_each_start_is_an_incident() {
     let stop = lines(&[(2, 50.0, "received terminated signal, shutting down...")]);
     let night = night_with([stop.clone(), life(60.0), life(90.0), life(150.0)].concat());
     assert_eq!(blamed(&night), "restart-loop cedar");
-    assert_says(&night, &["kubelet", "cedar is stopped"], &["no line shows a fault"]);
+    assert_says(&night, &["kubelet", "cedar is stopped"], &["no fault was found"]);
     assert_eq!(blamed(&night_with([stop, start(2, 55.0, 2)].concat())), "");
 }
 
@@ -185,12 +185,12 @@ fn a_flood_of_unknown_warnings_is_shown_and_left_open() {
     let flood = (0..40).map(|at| (1, 60.0 + f64::from(at), format!("widget {at} is crooked")));
     let form = |line: &Line| if line.2.contains("widget") { text(line).replace(" I | ", " W | ") } else { text(line) };
     let night = explain(&files(&[founding(), flood.collect()].concat(), &form));
-    assert_says(&night, &["a warning that may name it", "40x birch: etcdserver: widget"], &["no line shows a fault"]);
+    assert_says(&night, &["a warning that may name it", "40x birch: etcdserver: widget"], &["no fault was found"]);
     let one = r#"{"level":"warn","ts":1714996800,"caller":"etcdserver/a.go:1","msg":"the widget is crooked"}"#;
     assert_says(&explain(&[format!("a\nb\n{one}\n")]), &["a warning that may name it", "widget"], &[]);
     assert_says(
         &night_with(Vec::new()),
-        &["the cluster is up. ash leads.", "Not judged: no line", "What to collect"],
+        &["the cluster is up. ash leads.", "Not judged: no fault", "What to collect"],
         &[],
     );
 }
@@ -460,7 +460,7 @@ fn a_gap_among_the_last_words_of_a_stop_is_no_return() {
         let stop = text(&(0, 5.0, "received terminated signal, shutting down...".to_owned()));
         explain(&[format!("{stop}\n...\n{}", text(&(0, last, "purged an old file".to_owned())))])
     };
-    assert_says(&stopped(5.2), &["got a signal to stop", "is stopped. If"], &["no line shows a fault"]);
+    assert_says(&stopped(5.2), &["got a signal to stop", "is stopped. If"], &["no fault was found"]);
     assert_says(&stopped(900.0), &[], &["got a signal to stop", "is stopped. If"]);
 }
 
@@ -540,7 +540,7 @@ fn names_that_do_not_match_are_no_proof_that_a_certificate_lacks_the_address() {
 #[test]
 fn a_campaign_without_a_winner_is_an_incident_with_an_open_cause() {
     let night = explain(&[log(&alone(2, 5.0)[..1], &text)]);
-    assert_says(&night, &["Cause unknown", "began an election"], &["no line shows a fault"]);
+    assert_says(&night, &["Cause unknown", "began an election"], &["no fault was found"]);
 }
 
 #[test]
