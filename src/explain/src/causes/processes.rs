@@ -139,6 +139,10 @@ fn forced(night: &Night, proof: Proof) -> Trouble {
     Trouble::new(Cause::ForcedNewCluster, vec![proof.member], (at, at), gravity, what).shown_by([proof])
 }
 
+fn is_of_database(frame: &str) -> bool {
+    frame.contains("bolt.") || frame.starts_with("bbolt/")
+}
+
 fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let (member, until) = (&night.members[at], down.until.unwrap_or(night.end));
     let name = &member.name;
@@ -165,6 +169,13 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             .map(|(_, event)| event)
     };
     let has_panicked = ends().any(|event| matches!(event.fact.kind, Kind::Ended(_)) && is_panic(&event.text));
+    let opens_database = || {
+        let is_opening = start.is_some_and(|(_, start)| start.fact.kind == Kind::Boot);
+        is_opening
+            && ends()
+                .flat_map(|event| &event.fact.notes)
+                .any(|note| matches!(note, Note::Frame(frame) if is_of_database(frame)))
+    };
     let is_vague = matches!(down.exit, Exit::Failed(Ending::Other | Ending::Configuration));
     let mut detail = details::stated(text).filter(|_| is_vague);
     // A start that fails may have logged its reason just before.
@@ -221,9 +232,15 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             format!("{name} exited with an error status.{how_long}"),
             "Why: no line of its own has a reason that is known here.",
         ),
+        Exit::Failed(Ending::Other) if has_panicked && detail.is_none() && opens_database() => (
+            Cause::CorruptData,
+            Gravity::Grave,
+            format!("{name} panicked while it opened its database, so that file is damaged or truncated."),
+            "What damaged it.",
+        ),
         Exit::Failed(Ending::Other) if has_panicked && detail.is_none() => {
             let frame = ends().flat_map(|event| &event.fact.notes).find_map(|note| match note {
-                Note::Frame(frame) if frame.contains("bolt.") => Some(format!(" in {frame}, which reads its database")),
+                Note::Frame(frame) if is_of_database(frame) => Some(format!(" in {frame}, which reads its database")),
                 Note::Frame(frame) => Some(format!(" in {frame}")),
                 _ => None,
             });

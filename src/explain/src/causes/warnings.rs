@@ -202,6 +202,19 @@ fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
         let mut near = own.between(inside.start() - LAG, *inside.end());
         near.any(|(_, event)| inside.contains(&event.at) || inside.contains(&event.until))
     };
+    // One sync during which it kept logging, with no pause, proves that it had the CPU.
+    let ran_throughout = |(_, sync): &(Proof, &Event)| {
+        let began = sync.at - sync.fact.value;
+        own.between(began - LAG, sync.at).any(|(_, series)| {
+            let is_dense = series.until - series.at <= Micros::from(series.count.saturating_sub(1)) * 6 * SECOND / 10;
+            series.fact.kind == Kind::TimedOut
+                && is_dense
+                && series.until.min(sync.at) - series.at.max(began) >= 5 * SECOND / 4
+        })
+    };
+    if syncs.iter().any(ran_throughout) {
+        return false;
+    }
     let mut took = Vec::from_iter(syncs.iter().map(|(_, sync)| sync.fact.value));
     took.sort_unstable();
     let usual = took[took.len() / 2];

@@ -218,7 +218,9 @@ impl<'a> Reader<'a> {
         let Some(stream) = streams.current else { return };
         let mut last = self.heap.streams[stream].events.iter_mut().rev().take(STACK_LINES as usize);
         if let Some((panic, _)) = last.find(|(event, _)| event.line == at) {
-            panic.fact.notes.push(Note::Frame(harmless(frame.rsplit('/').next().unwrap_or(frame), 100)));
+            let function = frame.rsplit('/').next().unwrap_or(frame);
+            let library = if frame.contains("bolt/") { "bbolt/" } else { "" };
+            panic.fact.notes.push(Note::Frame(harmless(&format!("{library}{function}"), 100)));
         }
     }
 
