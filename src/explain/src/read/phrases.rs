@@ -82,7 +82,12 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["lost TCP streaming connection with remote peer", "lost the TCP streaming connection with peer "],
         |m| m.failed(Kind::Unreachable, m.fields.get("stream-reader-type").is_some())),
     (&[" became inactive"], |m| m.failed(Kind::Unreachable, false).filter(|fact| fact.peer != 0)),
-    (&["health check for peer ", "prober detected unhealthy status", "failed to reach the peer URL", "failed to reach the peerURL(",
+    // Without an error, the first probe after the start has not returned yet.
+    (&["prober detected unhealthy status"], |m| match m.fields.get("rtt").is_some() && m.fields.any(&["error", "reason"]).is_none() {
+        true => just(Kind::Alive),
+        false => m.failed(Kind::ProbeFailed, false),
+    }),
+    (&["health check for peer ", "failed to reach the peer URL", "failed to reach the peerURL(",
        "the connection to peer "], |m| m.failed(Kind::ProbeFailed, false)),
     (&["the clock difference against peer ", "prober found high clock drift"], |m| {
         // The prober takes half of a slow answer for a difference of the clocks.

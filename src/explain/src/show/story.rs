@@ -24,7 +24,12 @@ impl Night {
     pub(super) fn acts_before(&self) -> Vec<Row> {
         let Some(cause) = self.cause() else { return Vec::new() };
         let mut acts = self.story();
-        acts.retain(|row| row.is_act && (cause.from - ACT_REACH..=cause.from + 2 * SECOND).contains(&row.at));
+        // A busy member always logs some slow requests, so their first one says less than their worst.
+        let worst =
+            cause.proofs.iter().map(|proof| self.event(*proof).at).max().filter(|_| cause.cause == Cause::Overload);
+        acts.retain(|row| {
+            row.is_act && (cause.from - ACT_REACH..=worst.unwrap_or(cause.from + 2 * SECOND)).contains(&row.at)
+        });
         acts.split_off(acts.len().saturating_sub(3))
     }
 
