@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::absences::{Away, Complaint};
-use super::trouble::LAG;
+use super::stalls::is_late;
+use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Trouble, details, names};
 use crate::event::{Failure, Kind, Micros, SECOND};
 use crate::member::Proof;
@@ -74,7 +75,9 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
             troubles.push(Trouble { is_over, ..trouble.shown_by([proof]) });
         } else if let Some(proof) = proof(Failure::Silent) {
             signs.push(sign(Strength::Certain, proof, night.event(proof).at - 4 * SECOND));
-        } else if let Some(proof) = [Failure::NoAnswer, Failure::Refused, Failure::Closed].into_iter().find_map(proof) {
+        } else if let Some(proof) =
+            [Failure::NoAnswer, Failure::Refused, Failure::Unserved, Failure::Closed].into_iter().find_map(proof)
+        {
             signs.push(sign(Strength::Either, proof, from));
         }
     }
@@ -100,6 +103,8 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
             is_near && [sign.sender, sign.receiver].iter().any(|member| trouble.members.contains(member))
         })
     };
+    let is_unserved = |sign: &Sign| night.event(sign.proof).fact.kind.failure() == Some(Failure::Unserved);
+    signs.retain(|sign| !(is_unserved(sign) && is_delayed(sign)));
     signs.extend(of_campaigns.filter(|sign| !is_delayed(sign)));
     signs.retain(|sign| !is_told(sign));
     let slow = slow_network(night, away, &is_delayed);
@@ -167,13 +172,13 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
 
 /// The times in which the requests of several candidates arrive, but late.
 fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) -> Vec<Trouble> {
-    let mut late = Vec::new();
+    let (mut late, mut prompt) = (Vec::new(), BTreeSet::new());
     for (sender, own) in night.members.iter().enumerate() {
         for (receiver, peer) in
             night.members.iter().enumerate().filter(|(receiver, peer)| *receiver != sender && peer.has_log())
         {
             let step = if own.is_coarse || peer.is_coarse { SECOND } else { 1 };
-            let mut was_lost = false;
+            let (mut was_lost, mut last) = (false, None);
             for (campaign, event) in night.lines_of(sender).filter(|(_, event)| event.fact.kind == Kind::Campaign) {
                 let sent = event.at - event.at.rem_euclid(step);
                 let mut lines = night.lines_between(
@@ -197,6 +202,12 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
                     strength: Strength::Either,
                     proof,
                 };
+                // A response, or the request before this one, may arrive at this moment by chance.
+                let is_its = last.replace(proof) != Some(proof)
+                    && matches!(night.event(proof).fact.kind, Kind::Asked | Kind::Voted);
+                if is_its && arrived - sent <= night.election_timeout / 10 {
+                    prompt.insert((sender.min(receiver), sender.max(receiver), sent));
+                }
                 // What waited behind a cut link arrives late too.
                 was_lost &= arrived - sent > night.election_timeout / 3;
                 if arrived - sent > night.election_timeout / 3
@@ -204,6 +215,7 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
                     && peer.runs_at(sent)
                     && !away.has(receiver, sent, 0)
                     && !is_delayed(&sign)
+                    && !(0..night.members.len()).any(|member| is_late(night, member, sent - STALL, arrived + STALL))
                 {
                     late.push((sign, campaign));
                 }
@@ -212,6 +224,18 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
     }
     late.sort_by_key(|(sign, _)| sign.from);
     let times = late.chunk_by(|(one, _), (next, _)| next.from - one.from < LAG);
+    // A slow link delays each request. A link that fails for moments delivers some at once, and the others in a burst.
+    let is_steady = |late: &&[(Sign, Proof)]| {
+        let (from, until) = (late[0].0.from, late[late.len() - 1].0.from);
+        // With whole seconds, one steady delay is measured as 0 s or as 1 s.
+        let sure = late.iter().map(|(sign, _)| sign).filter(|sign| sign.until - sign.from != SECOND);
+        let links =
+            BTreeSet::from_iter(sure.map(|sign| (sign.sender.min(sign.receiver), sign.sender.max(sign.receiver))));
+        let at_once = links.iter().flat_map(|&(one, other)| prompt.range((one, other, from)..=(one, other, until)));
+        let arrivals = || late.iter().map(|(sign, _)| sign.until);
+        let spread = arrivals().max().unwrap_or(0) - arrivals().min().unwrap_or(0);
+        2 * at_once.count() < late.len() && 3 * spread >= 2 * (until - from)
+    };
     let is_general =
         |late: &&[(Sign, Proof)]| late.len() >= 4 && late.iter().any(|(sign, _)| sign.sender != late[0].0.sender);
     let judge = |late: &[(Sign, Proof)]| {
@@ -233,7 +257,7 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
             ..trouble.doubting("Whether the network was slow, or all machines were overloaded.")
         }
     };
-    times.filter(is_general).map(judge).collect()
+    times.filter(is_general).filter(is_steady).map(judge).collect()
 }
 
 /// What the campaigns of `member` show: who does not log its requests, and which leader it does not hear.
@@ -287,6 +311,48 @@ fn campaigns_in_vain(night: &Night, member: usize, away: &Away) -> Vec<Sign> {
     signs
 }
 
+/// True if a connection failed between two members that both ran at full speed.
+fn blames_network(night: &Night, signs: &[Sign]) -> bool {
+    let (from, until) = (signs[0].from, signs.iter().map(|sign| sign.until).max().unwrap_or(0));
+    let kind = |sign: &Sign| night.event(sign.proof).fact.kind;
+    let has_lost_votes = signs.iter().any(|sign| kind(sign) == Kind::Campaign);
+    let has_lost_leader = signs.iter().any(|sign| kind(sign) == Kind::LostLeader);
+    signs.iter().any(|sign| {
+        let at = night.event(sign.proof).at;
+        let has_logged = |member: usize| night.members[member].between(from - SECOND, until + LAG).next().is_some();
+        let runs = |member: usize| has_logged(member) && !is_late(night, member, at - STALL, at + STALL);
+        let is_of_link = match kind(sign).failure() {
+            // A process may close a connection itself.
+            None | Some(Failure::Closed) => false,
+            // A member whose disk hangs does not respond either, and says so only when the sync has ended.
+            Some(Failure::Unserved) => {
+                has_lost_votes
+                    || (has_lost_leader && until + LAG < night.end && !is_late(night, sign.sender, from, until + LAG))
+            }
+            // A log that was filtered for warnings does not show that its member was stopped.
+            Some(Failure::Refused) => night.members[sign.sender].shows_raft(),
+            Some(_) => true,
+        };
+        is_of_link && runs(sign.sender) && runs(sign.receiver)
+    })
+}
+
+/// True if the logs show that messages of `peer` reached `member` in this time.
+fn hears(night: &Night, member: usize, peer: usize, (from, until): (Micros, Micros)) -> bool {
+    let (own, other) = (&night.members[member], &night.members[peer]);
+    let slack = if own.is_coarse || other.is_coarse { 5 * SECOND / 4 } else { SECOND / 2 };
+    // Messages that waited behind a cut link arrive too, but late.
+    let arrives = |at: Micros| {
+        own.between(at - slack, at + slack)
+            .any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == other.id)
+    };
+    let mut campaigns = other.between(from, until - SECOND).filter(|(_, event)| event.fact.kind == Kind::Campaign);
+    let follows = [from, until].iter().all(|at| night.leader_at(*at) == Some(peer))
+        && own.shows_raft()
+        && !own.logged(Kind::Campaign, from, until);
+    follows || campaigns.any(|(_, campaign)| arrives(campaign.at))
+}
+
 /// The trouble that some signs show together, if they are more than a connection that was made anew.
 fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let (from, until) = (signs[0].from, signs.iter().map(|sign| sign.until).max()?);
@@ -301,16 +367,15 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     }
     links.retain(|_, sign| sign.strength == strongest);
     let is_mutual = |&(sender, receiver): &(usize, usize)| links.contains_key(&(receiver, sender));
+    let is_one_way = |&(sender, receiver): &(usize, usize)| hears(night, sender, receiver, (from, until));
     let involved: BTreeSet<usize> = links.keys().flat_map(|&(sender, receiver)| [sender, receiver]).collect();
     let is_in_all = |member: &usize| links.keys().all(|(sender, receiver)| [sender, receiver].contains(&member));
     let centre: Vec<usize> = involved.iter().copied().filter(is_in_all).collect();
     let time = span(until - from);
     let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
     let proofs = || links.values().map(|sign| sign.proof).take(3);
-    // Only a connection that times out or is refused is evidence against the network. A process may close one itself.
-    let is_of_network =
-        |sign: &Sign| night.event(sign.proof).fact.kind.failure().is_some_and(|how| how != Failure::Closed);
-    if !signs.iter().any(is_of_network) {
+    let is_of_network = blames_network(night, signs);
+    if !is_of_network {
         let members = if centre.is_empty() { Vec::from_iter(involved.iter().copied()) } else { centre.clone() };
         let all = names(night, &Vec::from_iter(involved.iter().copied()));
         let lines = involved.iter().flat_map(|&member| night.lines_between(member, from - LAG / 2, until));
@@ -327,7 +392,9 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             let trouble = Trouble::new(Cause::TlsFailure, members, (from, until), gravity, what);
             Some(trouble.detailed(details::certificate(&event.text)).shown_by([*proof]))
         } else {
-            let what = format!("For about {time}, messages between {all} had no effect, but no connection timed out.");
+            let what = format!(
+                "For about {time}, messages between {all} had no effect, but no line shows a fault of the network."
+            );
             let trouble = Trouble::new(Cause::Unknown, members, (from, until), Gravity::Fault, what);
             (strongest == Strength::Certain)
                 .then(|| trouble.doubting("Whether the network lost them, or a member did not handle them."))
@@ -336,28 +403,32 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             return Some(Trouble { is_over, ..trouble.shown_by(proofs()) });
         }
     }
-    let (cause, members, what) = if links.keys().any(is_mutual) {
+    let is_cut = links.keys().any(is_mutual) || (strongest == Strength::Certain && !links.keys().any(is_one_way));
+    let (cause, members, what) = if is_of_network && is_cut {
         let sides = match centre[..] {
             [one] => format!(
-                "{} was cut off from {}",
+                "{} was partitioned from {}",
                 night.name(one),
                 names(night, &Vec::from_iter(involved.iter().copied().filter(|other| *other != one)))
             ),
-            [one, other] => format!("{} and {} were cut off from each other", night.name(one), night.name(other)),
-            _ => format!("The network was cut between {}", names(night, &Vec::from_iter(involved.iter().copied()))),
+            [one, other] => format!("{} and {} were partitioned from each other", night.name(one), night.name(other)),
+            _ => format!(
+                "The network was partitioned between {}",
+                names(night, &Vec::from_iter(involved.iter().copied()))
+            ),
         };
         let members = if centre.is_empty() { Vec::from_iter(involved) } else { centre };
-        (Cause::Partition, members, format!("{sides} for about {time}. The processes ran on."))
+        (Cause::Partition, members, format!("{sides} for about {time}. The processes kept running."))
     } else {
         let side = |pick: fn(&(usize, usize)) -> usize| Vec::from_iter(links.keys().map(pick).collect::<BTreeSet<_>>());
         let (senders, receivers) = (names(night, &side(|link| link.0)), names(night, &side(|link| link.1)));
         let what = match strongest {
             Strength::Certain => format!(
-                "For about {time}, messages from {senders} did not reach {receivers}. The other direction shows no loss."
+                "For about {time}, messages from {senders} did not reach {receivers}. The other direction worked."
             ),
             Strength::Either => {
                 let ran = ran(night, &side(|link| link.0), from);
-                format!("For about {time}, {receivers} could not connect to {senders}{ran}.")
+                format!("For about {time}, {receivers} could not reach {senders}{ran}.")
             }
         };
         // A failed connection does not show which direction was at fault.
@@ -376,6 +447,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     Some(Trouble {
         links: Vec::from_iter(links),
         is_over,
-        ..trouble.doubting("Where between the machines the messages were lost.")
+        ..trouble
+            .doubting("Where between the machines the messages were lost, and whether the link was down or saturated.")
     })
 }

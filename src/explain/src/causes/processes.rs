@@ -75,14 +75,14 @@ fn ended_together(night: &Night) -> Vec<Trouble> {
         };
         let members: Vec<usize> = (0..night.members.len()).filter(|&member| down_of(member).is_some()).collect();
         let what = format!(
-            "{} ended without a word, and none saw the others go. They logged nothing for {}.",
+            "{} exited without a log line, and none saw the others exit. They logged nothing for {}.",
             names(night, &members),
             span(from - earliest)
         );
         let proofs: Vec<Proof> = members.iter().filter_map(|&member| down_of(member)?.back).collect();
         let trouble = Trouble::new(Cause::MemberCrashed, members, (earliest, until), Gravity::Fault, what)
             .shown_by(proofs)
-            .doubting("When in that time they ended, and why: a process that is killed or loses power logs nothing.")
+            .doubting("When in that time they exited, and why: a process that is killed or loses power logs nothing.")
             .advising("Look for what they have in common: the power, a host, or a job that kills them. `last -x` shows reboots.");
         (trouble.members.len() > 1).then_some(Trouble { harm: RESTART / 2 + until - from, ..trouble })
     };
@@ -139,6 +139,10 @@ fn forced(night: &Night, proof: Proof) -> Trouble {
     Trouble::new(Cause::ForcedNewCluster, vec![proof.member], (at, at), gravity, what).shown_by([proof])
 }
 
+fn is_of_database(frame: &str) -> bool {
+    frame.contains("bolt.") || frame.starts_with("bbolt/")
+}
+
 fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let (member, until) = (&night.members[at], down.until.unwrap_or(night.end));
     let name = &member.name;
@@ -165,6 +169,13 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             .map(|(_, event)| event)
     };
     let has_panicked = ends().any(|event| matches!(event.fact.kind, Kind::Ended(_)) && is_panic(&event.text));
+    let opens_database = || {
+        let is_opening = start.is_some_and(|(_, start)| start.fact.kind == Kind::Boot);
+        is_opening
+            && ends()
+                .flat_map(|event| &event.fact.notes)
+                .any(|note| matches!(note, Note::Frame(frame) if is_of_database(frame)))
+    };
     let is_vague = matches!(down.exit, Exit::Failed(Ending::Other | Ending::Configuration));
     let mut detail = details::stated(text).filter(|_| is_vague);
     // A start that fails may have logged its reason just before.
@@ -190,7 +201,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             (
                 Cause::MemberDown,
                 Gravity::Fault,
-                format!("{name} was told to stop{when}. It did not fail by itself."),
+                format!("{name} got a signal to stop{when}. It did not fail by itself."),
                 "Who stopped it.",
             )
         }
@@ -212,19 +223,24 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         }
         Exit::Vanished if member.left.is_some_and(|left| left <= down.from + SECOND) => return None,
         Exit::Vanished => {
-            let doubt =
-                "Why it ended: a process that is killed or loses power logs nothing, and an excerpt may lack its stop.";
-            (Cause::MemberCrashed, Gravity::Fault, format!("{name} ended without a word.{how_long}"), doubt)
+            let doubt = "Why it exited: a process that is killed or loses power logs nothing, and an excerpt may lack its stop.";
+            (Cause::MemberCrashed, Gravity::Fault, format!("{name} exited without a log line.{how_long}"), doubt)
         }
         Exit::Failed(Ending::Killed) if text.contains("code=exited") => (
             Cause::MemberCrashed,
             Gravity::Fault,
-            format!("{name} ended with an error status.{how_long}"),
+            format!("{name} exited with an error status.{how_long}"),
             "Why: no line of its own has a reason that is known here.",
+        ),
+        Exit::Failed(Ending::Other) if has_panicked && detail.is_none() && opens_database() => (
+            Cause::CorruptData,
+            Gravity::Grave,
+            format!("{name} panicked while it opened its database, so that file is damaged or truncated."),
+            "What damaged it.",
         ),
         Exit::Failed(Ending::Other) if has_panicked && detail.is_none() => {
             let frame = ends().flat_map(|event| &event.fact.notes).find_map(|note| match note {
-                Note::Frame(frame) if frame.contains("bolt.") => Some(format!(" in {frame}, which reads its database")),
+                Note::Frame(frame) if is_of_database(frame) => Some(format!(" in {frame}, which reads its database")),
                 Note::Frame(frame) => Some(format!(" in {frame}")),
                 _ => None,
             });
@@ -237,10 +253,10 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::Other)
             if start.is_some() && !member.logged(Kind::Leader, down.from - 30 * SECOND, down.from) =>
         {
-            (Cause::MemberCrashed, lasting(), format!("{name} ended with an error while it started."), "")
+            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error while it started."), "")
         }
         Exit::Failed(Ending::Other) => {
-            (Cause::MemberCrashed, lasting(), format!("{name} ended with an error.{how_long}"), "")
+            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error.{how_long}"), "")
         }
         Exit::Failed(Ending::Configuration) => {
             (Cause::BadConfiguration, lasting(), format!("{name} refused to start."), "")
@@ -252,10 +268,21 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             "",
         ),
         Exit::Failed(Ending::DiskFull) => {
-            (Cause::DiskFull, Gravity::Grave, format!("{name} ended because its disk was full."), "")
+            (Cause::DiskFull, Gravity::Grave, format!("{name} exited because its disk was full."), "")
         }
         Exit::Failed(Ending::DiskError) => {
-            (Cause::DiskError, Gravity::Grave, format!("{name} ended because its disk failed."), "")
+            (Cause::DiskError, Gravity::Grave, format!("{name} exited because its disk failed."), "")
+        }
+        // A running member decodes what its peers send, not only its own files.
+        Exit::Failed(Ending::Damaged)
+            if has_panicked && text.contains("proto: ") && member.runs_at(down.from - LAG / 2) =>
+        {
+            (
+                Cause::Panic,
+                lasting(),
+                format!("{name} panicked on data that it could not decode.{how_long}"),
+                "Whether those data came from its own files, or from a member of another version.",
+            )
         }
         Exit::Failed(Ending::Damaged) => (
             Cause::CorruptData,
@@ -274,11 +301,11 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             let is_empty = start.is_some_and(|(_, event)| event.fact.kind == Kind::Started(Start::Empty));
             if is_empty || night.event(down.proof).fact.value <= 9 {
                 let what = format!(
-                    "{name} came back with an empty log, but the leader knows that it had acknowledged entries."
+                    "{name} came back with an empty WAL, but the leader knows that it had acknowledged entries."
                 );
                 (Cause::WipedMember, Gravity::Grave, what, "Why its data were gone.")
             } else {
-                let what = format!("The log of {name} lacks entries that it had acknowledged to the leader.");
+                let what = format!("The WAL of {name} lacks entries that it had acknowledged to the leader.");
                 (
                     Cause::LostWrites,
                     Gravity::Violation,
@@ -296,7 +323,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             (
                 Cause::RemovedMember,
                 Gravity::Lasting,
-                format!("{name} ended because it has been removed from the cluster."),
+                format!("{name} exited because it has been removed from the cluster."),
                 doubt,
             )
         }
