@@ -124,7 +124,7 @@ impl<'a> Draft<'a> {
         let why_not = if replay.failure.is_some() {
             "the replay has failed a check"
         } else if self.night.cause().is_none() {
-            "the logs show no incident"
+            "no cause was found in the logs"
         } else if !acts::plays_cause(self.night, &self.cast) {
             "the likely cause cannot be replayed, so the file does not test this incident"
         } else if !logged.has_harm() {
@@ -171,7 +171,7 @@ impl<'a> Draft<'a> {
 }
 
 fn cause(night: &Night, cast: &Cast) -> String {
-    let Some(cause) = night.cause() else { return "The logs show no incident.".to_owned() };
+    let Some(cause) = night.cause() else { return "No cause was found in the logs.".to_owned() };
     let whose = if cause.members.is_empty() { String::new() } else { format!(" ({})", cast.all(&cause.members)) };
     format!("Likely cause: {}{whose}.", cause.cause.title())
 }

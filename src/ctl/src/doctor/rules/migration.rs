@@ -90,7 +90,7 @@ fn learner(facts: &Facts, member: &MemberFacts, obstacle: Option<&str>) -> Findi
     }
 }
 
-/// The ways are those of "Migrate from etcd" in docs/operating.md.
+/// The ways are those of docs/migration.md.
 fn way_to_quorate(facts: &Facts, obstacle: Option<&str>) -> Option<Finding> {
     let etcds: Vec<_> = facts.answering().filter(|(_, look)| look.is_quorate() == Some(false)).collect();
     let [major, minor, _] = etcds.iter().map(|(_, look)| look.release()).min()?;
