@@ -23,10 +23,8 @@ CLIENTS, GROUPS = INTEROP / "clients", INTEROP / "groups"
 # The Go module of etcd 3.7's programs. Each older release has a module in a folder of it.
 MIXED = GROUPS / "clusters" / "mixed"
 POLICY = Path("/usr/sbin/policy-rc.d")
-# The commit from which packages are upgraded, and its version.
-PREVIOUS_RELEASE, PREVIOUS_VERSION = "26496a5156c09ce5a3d425af466561590d41b9ed", "0.2.0"
-# The commit of 0.3.0, with which `make bench` compares.
-MEASURED_RELEASE = "88630715480152bce37eb4f60c33cc2edfe8a503"
+# The commit from which packages are upgraded and with which `make bench` compares, and its version.
+PREVIOUS_RELEASE, PREVIOUS_VERSION = "88630715480152bce37eb4f60c33cc2edfe8a503", "0.3.0"
 
 
 def cache_dir():
@@ -277,13 +275,13 @@ def previous_quorate(commit: str = PREVIOUS_RELEASE) -> Path:
 
 
 def measured_release(profile: str) -> Path:
-    """Builds `MEASURED_RELEASE` with the cargo profile `profile`, and returns its path."""
+    """Builds `PREVIOUS_RELEASE` with the cargo profile `profile`, and returns its path."""
     # Cargo runs among the release's files, so that the build has the flags of their `.cargo/config.toml`.
-    sources = previous_sources(MEASURED_RELEASE)
+    sources = previous_sources(PREVIOUS_RELEASE)
     target = sources.parent / "target"
     program = target / profile / "quorate"
     if not program.exists():
-        print(f"-- building quorate {MEASURED_RELEASE[:7]} with the profile {profile}", file=sys.stderr, flush=True)
+        print(f"-- building quorate {PREVIOUS_RELEASE[:7]} with the profile {profile}", file=sys.stderr, flush=True)
         command = [cargo(), "build", "--profile", profile, "--locked", "--bin", "quorate"]
         run(command, "building the previous release", cwd=sources, env={**os.environ, "CARGO_TARGET_DIR": str(target)})
     return program
