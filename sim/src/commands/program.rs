@@ -21,7 +21,8 @@ use super::results::{self, Case, Results};
 use crate::real::Worlds;
 use crate::real::guest::journal::{Call, End, Journal};
 use crate::real::guest::mistakes::{self, Mistake, PATIENCE};
-use crate::real::guest::{Invitation, Visit, recovery};
+use crate::real::guest::recovery;
+use crate::real::guest::visit::{Invitation, Visit};
 
 const SEEDS_NOTE: &str = "A seed repeats the faults, not the program's threads: another run may end otherwise.";
 

@@ -25,7 +25,7 @@ use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use quorate_sim::run::{Options, OtherWorld, Report};
 use quorate_sim::scenario::{Scenario, Setting};
 
-use guest::{Invitation, Visit};
+use guest::visit::{Invitation, Visit};
 use program::Programs;
 
 /// The options of a command that plays scenarios.

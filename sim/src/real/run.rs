@@ -27,7 +27,8 @@ use quorate_sim::world::cluster::{Cluster, Depth, Limits};
 use quorate_sim::world::units::Span;
 use quorate_sim::world::{World, in_world};
 
-use super::guest::{Guest, Invitation, LOOK_EVERY, Visit};
+use super::guest::visit::{Invitation, Visit};
+use super::guest::{Guest, LOOK_EVERY};
 use super::links::Ports;
 use super::lock;
 use super::machine::{DATA, Machine};

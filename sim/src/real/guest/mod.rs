@@ -7,13 +7,13 @@
 pub mod journal;
 pub mod mistakes;
 pub mod recovery;
+pub mod visit;
 mod wire;
 
-use std::ffi::OsString;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use self::journal::{End, Journal, Streams};
+use self::visit::Invitation;
 use self::wire::{Side, Wire};
 use super::links::{self, Port};
 use super::lock;
@@ -45,31 +46,6 @@ const STOPS_WITHIN: Duration = Duration::from_secs(10);
 
 /// The pause between two looks at the journal.
 pub const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// How the program is run.
-pub struct Invitation {
-    /// The program and its arguments.
-    pub command: Vec<OsString>,
-    /// How long it may go on after the timeline.
-    pub grace: Duration,
-}
-
-/// What became of the program in one run.
-pub struct Visit {
-    /// Its exit status as a shell tells it. `None` if the signals that stop it have ended it.
-    pub status: Option<u8>,
-    /// True if it ran until it got SIGTERM.
-    pub was_stopped: bool,
-    /// True if it has ended before the timeline did.
-    pub left_early: bool,
-    /// Lines of the timeline that found nothing to act on.
-    pub notes: Vec<String>,
-    pub journal: Journal,
-    /// When the timeline began, in the time of the journal.
-    pub began: Duration,
-    /// The file with its output.
-    pub log: PathBuf,
-}
 
 /// The taps of a run, and what they have seen.
 pub struct Guest {
