@@ -201,7 +201,7 @@ fn summary(Draft { night, cast, steps, left_out, .. }: &Draft<'_>) -> String {
 /// The text of the file, and the number of the line of each step that is played.
 fn write(draft: &Draft<'_>, remarks: &[String]) -> (String, Vec<Option<usize>>) {
     let Draft { night, cast, steps, left_out, budget, .. } = draft;
-    let title = night.cause().map_or("no incident", |cause| cause.cause.title());
+    let title = night.cause().map_or("no cause found", |cause| cause.cause.title());
     let logs = count(night.members.iter().filter(|member| member.has_log()).count(), "member");
     let mut lines = vec![
         format!("title:   From the logs: {title}"),
