@@ -14,7 +14,9 @@ use quorate_runtime::net::{Address, ListenOptions};
 use quorate_types::Error;
 use serde_json::{Value, json};
 
+use super::Log;
 use super::bench::{Bench, PEER_PORT, listen_at, until, url};
+use super::logs::has_some;
 use super::times::{queued, to_wait};
 use super::verdict::{Verdict, demand, same, took, wait, within};
 use super::wire::{Ask, Examiner, base64};
@@ -49,7 +51,7 @@ fn in_v2(member: &pb::Member) -> Value {
     json!({"id": format!("{id:x}"), "name": name, "peerURLs": peer_ur_ls, "clientURLs": client_ur_ls})
 }
 
-pub async fn sit(world: &Arc<World>) -> Verdict {
+pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
     let bench = Bench::new(world, 3);
     bench.found().await?;
     let (ranked, mut ids) = (bench.by_rank().await?, Vec::new());
@@ -70,12 +72,15 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     session.check_statistics().await?;
     session.make_mistakes().await?;
     match session.bench.part(8) {
-        0..3 => Box::pin(session.add_and_remove()).await,
-        3 => Box::pin(session.endanger_the_quorum()).await,
-        4 => Box::pin(session.change_at_once()).await,
-        5 => Box::pin(session.remove_the_leader()).await,
-        _ => Box::pin(session.move_a_member()).await,
+        0..3 => Box::pin(session.add_and_remove()).await?,
+        3 => return Box::pin(session.endanger_the_quorum()).await,
+        4 => return Box::pin(session.change_at_once()).await,
+        5 => Box::pin(session.remove_the_leader()).await?,
+        _ => Box::pin(session.move_a_member()).await?,
     }
+    // In these parts a member has stopped.
+    has_some(log, &["WARN lost TCP streaming connection"])?;
+    has_some(log, &["WARN peer became inactive"])
 }
 
 impl Session {

@@ -54,7 +54,7 @@ pub static ALL: &[(&str, Exam)] = &[
     ("keys", |world, _| Box::pin(v3::sit(world, v3::Topic::Keys))),
     ("v2_users", |world, _| Box::pin(v2::users::sit(world))),
     ("pages", |world, _| Box::pin(pages::sit(world))),
-    ("members", |world, _| Box::pin(members::sit(world))),
+    ("members", |world, log| Box::pin(members::sit(world, log))),
     ("times", |world, _| Box::pin(times::sit(world))),
     ("accounts", |world, _| Box::pin(v3::sit(world, v3::Topic::Accounts))),
     ("protocols", |world, _| Box::pin(protocols::sit(world))),
