@@ -21,7 +21,7 @@ pub struct ArchiveEvidence {
     pub prunings: Vec<Pruning>,
     /// The names of series that a member has put in vain, and then neither put again nor removed.
     pub abandoned: Vec<String>,
-    /// True if a member was forced into a new cluster, so that two logs may have written to one series.
+    /// True if a member was forced into a new cluster.
     pub was_forced: bool,
     /// What members and tools have said of the archive.
     pub claims: ArchiveClaims,
@@ -77,7 +77,7 @@ impl Checker for ArchiveChecker {
     }
 
     fn check(&self, case: &Case) -> Result<(), String> {
-        let ArchiveEvidence { lacking, faults, restores, prunings, abandoned, was_forced, .. } = &case.evidence.archive;
+        let ArchiveEvidence { lacking, faults, restores, prunings, abandoned, .. } = &case.evidence.archive;
         for Pruning { at, promised_after, gone, left } in prunings {
             let is_lost =
                 |revision: &i64| revision > promised_after && !left.iter().any(|range| range.contains(revision));
@@ -87,7 +87,6 @@ impl Checker for ArchiveChecker {
                 ));
             }
         }
-        let is_excused = |error: &str| *was_forced && error.contains("two clusters have written to one series");
         for Restore { what, is_exact, expected, found } in restores {
             let is_right = |found: &ArchivedState| {
                 let has_hash = found.compact_revision > expected.compact_revision || found.hash == expected.hash;
@@ -99,11 +98,11 @@ impl Checker for ArchiveChecker {
                 Ok(found) if !is_right(found) => {
                     return Err(format!("a restore {what} has {found:?}, but the cluster had {expected:?}"));
                 }
-                Err(error) if !is_excused(error) => return Err(format!("a restore {what} fails: {error}")),
-                _ => {}
+                Err(error) => return Err(format!("a restore {what} fails: {error}")),
+                Ok(_) => {}
             }
         }
-        if let Some(fault) = faults.iter().find(|fault| !is_excused(fault)) {
+        if let Some(fault) = faults.first() {
             return Err(format!("archive verify is wrong {fault}"));
         }
         if let Some(name) = abandoned.first() {

@@ -17,7 +17,7 @@ const SLACK: Duration = Duration::from_secs(1);
 
 pub(super) struct Retention {
     promised: Duration,
-    /// At each look: the highest revision so far.
+    /// At each look: the highest revision so far. A higher one is younger, also in the history after a forced start.
     reached: Vec<(SimTime, i64)>,
     /// The largest error of a member's date so far. One member may stamp too early, and another one prune too early.
     skew: Duration,
@@ -49,9 +49,9 @@ impl Retention {
             self.restorable.iter().any(|(other, new)| other == series && new.start().revision == old.start().revision)
         };
         gone.retain(|old| !remains(old) && !bucket.has_lost_snapshot(&old.0, old.1.start()));
-        // After a forced start, revisions do not identify states. And a later snapshot may have lost what should remain.
+        // A later snapshot may have lost what should remain.
         let is_harmed = || gone.iter().any(|(series, _)| bucket.faithful_for() <= SLACK && bucket.has_harmed(series));
-        if gone.is_empty() || !judges!("archive: prunings", !cluster.was_forced() && !is_harmed()) {
+        if gone.is_empty() || !judges!("archive: prunings", !is_harmed()) {
             return None;
         }
         let age = self.promised.saturating_sub(self.skew * 2 + SLACK);
