@@ -25,7 +25,7 @@ pub async fn sit(world: &Arc<World>) -> Verdict {
     let mut bench = Bench::new(world, 1);
     bench.configure(|settings| (settings.member.inflight_bytes_max, settings.member.cache_bytes) = (4 << 20, 64 << 10));
     bench.found().await?;
-    match bench.dice.below(7) {
+    match bench.part(7) {
         0 => read_slowly(&mut bench).await,
         1 => fill_the_budget(&mut bench).await,
         2 => list_together(&mut bench).await,

@@ -83,15 +83,18 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     let middle = segments[bench.dice.between(1, segments.len() as u64 - 3) as usize];
     let in_a_value = memchr::memmem::find(&whole[middle], &VALUE).ok_or("a segment has no value")?;
     let in_a_value = in_a_value + bench.dice.below(VALUE.len() as u64) as usize;
+    let first_value = |segment: &&PathBuf| Some(((*segment).clone(), memchr::memmem::find(&whole[*segment], &VALUE)?));
+    let (last, in_the_last) = segments.iter().rev().find_map(first_value).ok_or("the log has no value")?;
     let change =
         |files: &mut Files, path: &Path, change: &dyn Fn(&mut Vec<u8>)| change(files.entry(path.into()).or_default());
-    let mishaps: [Mishap<'_>; 14] = [
+    let mishaps: [Mishap<'_>; 15] = [
         (&|files| drop(files.remove(&database)), "quorate.redb is missing: part of this member's data"),
         (&|files| files.retain(|path, _| !segments.contains(&path)), "wal is missing: part of this member's data"),
         (&|files| drop(files.remove(segments[0])), "begins at entry"),
         (&|files| drop(files.remove(middle)), "Put the missing file back"),
         (&|files| files.retain(|path, _| path <= middle), "but the database holds entries up to"),
         (&|files| change(files, middle, &|log| log[in_a_value] ^= 1), "is damaged at offset"),
+        (&|files| change(files, &last, &|log| log[in_the_last] ^= 1), "is damaged at offset"),
         (&|files| change(files, middle, &|log| log.truncate(in_a_value)), "is damaged at offset"),
         (&|files| change(files, middle, &|log| log.fill(0)), "the segment's header is missing"),
         (&|files| change(files, middle, &|log| log.clone_from(&whole[segments[0]])), "crc mismatch"),

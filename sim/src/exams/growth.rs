@@ -114,7 +114,7 @@ async fn defragment(bench: &Bench, host: usize, log: Log<'_>) -> Verdict {
     examiner.ask(Method::Defragment, &json!({})).await?;
     wait(SETTLED_MS).await;
     let after = bench.status(host).await?;
-    let is_smaller = after.db_size <= before.db_size && (1..=after.db_size).contains(&after.db_size_in_use);
+    let is_smaller = after.db_size <= before.db_size && after.db_size_in_use == after.db_size;
     demand(is_smaller, &format!("a defragmentation has changed {before:?} to {after:?}"))?;
     has(log, 1, &["finished defragmenting"])?;
     let metrics = examiner.metrics().await?;

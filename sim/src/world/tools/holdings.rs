@@ -51,6 +51,10 @@ pub(super) fn look(rt: &Rt, config: &MemberConfig) -> Outcome<StoppedMember> {
 }
 
 impl Holdings {
+    pub(super) fn cluster(&self) -> Option<&str> {
+        Some(self.0.get("ids")?.split_once(" in ")?.1)
+    }
+
     pub(super) fn of(rt: &Rt, config: &MemberConfig) -> Outcome<Self> {
         let member = look(rt, config)?;
         let view = member.store.reader().view();

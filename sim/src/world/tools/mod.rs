@@ -107,6 +107,9 @@ impl ChoreUnderWay {
         let (chore, name) = (self.chore, config.name.as_str());
         let mut compare = |config: &MemberConfig, parts| -> Outcome {
             let after = if offline::has_member(rt, config)? { Holdings::of(rt, config)? } else { Holdings::default() };
+            if parts == Parts::Data && after.cluster() == before.cluster() {
+                return Err("the new cluster has the id of the old one".into());
+            }
             comparisons.push(Comparison::new(chore.of(name).to_string(), &before, &after, parts));
             Ok(())
         };
