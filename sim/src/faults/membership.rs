@@ -70,7 +70,7 @@ pub struct Membership {
 impl Membership {
     pub(super) fn draw(dice: &mut Dice) -> Self {
         Self {
-            every: draw_mean_secs(dice, 3, 15),
+            every: draw_mean_secs(dice, 2, 8),
             learners: *dice.pick(&[0, 50, 100]),
             replaces: *dice.pick(&[0, 50, 100]),
             updates: *dice.pick(&[0, 20, 50]),
@@ -188,10 +188,15 @@ impl Operator {
             stage.strike("change_made_in_peace");
         }
         while is_missing() {
+            stage.cluster.replace_outdated();
             if !self.look().await {
                 continue;
             }
-            if stage.cluster.machines.iter().any(|machine| machine.is_spare()) {
+            let mut members = stage.cluster.members().into_iter().filter_map(|machine| machine.member());
+            if members.any(|member| member.view().downgrade_target().is_some()) {
+                // As in etcd, it keeps members of the newer release from joining.
+                self.ask(operate::downgrade(pb::downgrade_request::DowngradeAction::Cancel, "")).await;
+            } else if stage.cluster.machines.iter().any(|machine| machine.is_spare()) {
                 let machine = self.pick(true);
                 self.add(&machine, 50).await;
                 clock::sleep(JOINS_WITHIN).await;
@@ -202,8 +207,8 @@ impl Operator {
         }
     }
 
-    /// Takes back one alarm of a member that was removed. The leader does this only for NOSPACE alarms, so other kinds
-    /// of alarms would stay. True if no such alarm is left.
+    /// Takes back one alarm of a member that was removed, unless it is NOSPACE: the leader must take that back. True if no
+    /// alarm of such a member is left.
     async fn disarm_of_others(&mut self, list: &[pb::Member]) -> bool {
         let mut request = pb::AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() };
         let asked = request;
@@ -216,6 +221,10 @@ impl Operator {
         let is_stranger =
             |alarm: &&pb::AlarmMember| list.iter().all(|member| member.id != alarm.member_id) && !is_made_up(alarm);
         let Some(stranger) = raised.alarms.iter().find(is_stranger) else { return true };
+        if stranger.alarm() == pb::AlarmType::Nospace {
+            clock::sleep(RETRY_AFTER).await;
+            return false;
+        }
         request.action = AlarmAction::Deactivate.into();
         (request.member_id, request.alarm) = (stranger.member_id, stranger.alarm);
         self.call(|connection| async move { maintenance(connection).alarm(request).await }).await;
@@ -232,7 +241,7 @@ impl Operator {
         joined.for_each(|_| self.stage.strike("member_added"));
         self.retire_all_but(&list);
         if let Some(learner) = list.iter().find(|member| member.is_learner)
-            && self.dice.percent(70)
+            && self.dice.percent(40)
         {
             self.promote(learner.id).await;
         }

@@ -47,7 +47,8 @@ impl Fault for Partition {
                 let members = stage.cluster.members();
                 let drawn = dice.pick(&members).machine;
                 let leader = stage.cluster.leader().filter(|_| dice.percent(self.leader));
-                let (member, clients_too) = leader.map_or((drawn, true), |leader| (leader, false));
+                // A follower that keeps its clients has their calls and watches while it falls behind and catches up.
+                let (member, clients_too) = (leader.unwrap_or(drawn), leader.is_none() && dice.percent(50));
                 let cut_share = if clients_too { *dice.pick(&[30, 100]) } else { 100 };
                 let others = members.iter().map(|other| other.machine).filter(|&other| other != member);
                 for other in others.chain(stage.client_machines.iter().copied().filter(|_| clients_too)) {
@@ -63,7 +64,7 @@ impl Fault for Partition {
                         stage.act(&Action::Cut { from: member, to: other });
                     }
                 }
-                stage.pause(Duration::from_millis(dice.magnitude(20, self.lasts_ms_max))).await;
+                stage.pause(Duration::from_millis(dice.magnitude(self.lasts_ms_max / 15, self.lasts_ms_max))).await;
                 stage.act(&Action::MendAll);
             }
         })

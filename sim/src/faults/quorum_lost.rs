@@ -28,7 +28,7 @@ use crate::world::settings::Setting;
 pub const NAME: &str = "quorum_lost";
 
 /// Percent of the plans with this fault in which it strikes. It is low because only one member is left afterwards.
-const HAPPENS_PERCENT: u64 = 25;
+const HAPPENS_PERCENT: u64 = 40;
 
 /// How long the operator waits for the survivor to serve before trying again.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -263,6 +263,7 @@ fn lowest(cluster: &Cluster) -> Option<Minor> {
 pub async fn settle(operator: &mut Operator) {
     loop {
         let cluster = Arc::clone(operator.cluster());
+        cluster.replace_outdated();
         let views: Vec<_> = cluster.members().iter().map(|machine| machine.member().map(|it| it.view())).collect();
         let down_to = views.iter().flatten().find_map(|view| Minor::of(view.downgrade_target()?));
         if let Some(target) = down_to {

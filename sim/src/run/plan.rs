@@ -224,6 +224,9 @@ const UNSET_TIMEOUT_PERCENT: u64 = 60;
 /// The percentage of runs in which members lose data.
 const LOST_DATA_PERCENT: u64 = 30;
 
+/// The percentage of runs whose logs are so short that a member needs a snapshot after each absence.
+const SHORT_LOGS_PERCENT: u64 = 25;
+
 /// The percentage of runs that look like production: three or five members, TLS, logins and an archive.
 const PRODUCTION_PERCENT: u64 = 25;
 
@@ -277,11 +280,13 @@ impl Plan {
             // The quota of a run would not hold a single pod.
             writes_pods: Dice::new(options.seed, "pods").percent(PODS_PERCENT) && !has_quota,
         };
+        let has_short_logs = Dice::new(options.seed, "short logs").percent(SHORT_LOGS_PERCENT);
         let mut faults: Vec<Box<dyn Fault>> = Vec::new();
         for (name, make) in faults::ALL {
             let wanted = match *name {
                 lost_data::NAME => options.loses_data || (dice.percent(LOST_DATA_PERCENT) && !options.unsafe_no_fsync),
                 "crash_in_call" => dice.percent(90),
+                "partition" => dice.percent(50) || has_short_logs,
                 _ => dice.percent(50),
             };
             let drawn = make(&mut dice);
@@ -313,6 +318,11 @@ impl Plan {
         // plan.
         limits.settings.prefix_rules = prefix_rules;
         limits.settings.snapshots_are_ahead = Dice::new(options.seed, "snapshots").percent(50);
+        if has_short_logs {
+            // Only a flush lets a member shorten its log.
+            limits.settings.flush_interval = limits.settings.flush_interval.min(Duration::from_millis(500));
+            (limits.settings.snapshot_count, limits.settings.snapshot_catchup_entries) = (3, 0);
+        }
         let mut failover = Dice::new(options.seed, "failover");
         limits.settings.fast_failover = failover.percent(FAST_FAILOVER_PERCENT);
         if failover.percent(UNSET_TIMEOUT_PERCENT) && limits.settings.heartbeat_ms == 100 {
@@ -344,7 +354,8 @@ impl Plan {
             let backlog_bytes = *archive.pick(&[64 << 10, 1 << 20, 64 << 20]);
             limits.settings.archive = Some(settings::archive(every, retention, backlog_bytes));
         }
-        let sizes: &[u64] = if options.loses_data || is_production { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] };
+        let sizes: &[u64] =
+            if options.loses_data || is_production || has_short_logs { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] };
         let members = options.members.unwrap_or(*dice.pick(sizes));
         let loses_data = faults.iter().any(|fault| fault.name() == lost_data::NAME);
         draw_mending(&mut limits.settings, loses_data, &mut Dice::new(options.seed, "mending"));
@@ -437,6 +448,7 @@ impl Plan {
             ("JWT", matches!(of.tokens, TokenKind::Signed(_))),
             ("certificate logins", limits.has_tls && self.has_client_certificates),
             ("archive", of.archive.is_some()),
+            ("short logs", (of.snapshot_count, of.snapshot_catchup_entries) == (3, 0)),
             ("auto-join", of.auto_join),
             ("no auto-join", !of.auto_join),
             ("corruption checks", of.corrupt_check_time.is_some()),

@@ -14,9 +14,10 @@ use quorate_server::{Listening, ServerConfig, StartFailure};
 use quorate_types::Url;
 
 use super::{Cluster, Depth, MachineRole, MemberMachine, MemberServices, REMOVED};
+use crate::world::disk::Death;
 use crate::world::net::frames::FrameNet;
 use crate::world::net::meter::MeteredListener;
-use crate::world::release::Installed;
+use crate::world::release::{Installed, Minor};
 use crate::world::runtime::SimRuntime;
 use crate::world::settings::Setting;
 use crate::world::tools::NO_ROOM;
@@ -170,4 +171,17 @@ fn upgrades(cluster: &Cluster, machine: &MemberMachine) -> bool {
         machine.install(cluster.release_for_a_newcomer(machine));
     }
     was_away
+}
+
+impl Cluster {
+    /// With `--auto-join` a process that is too old for its cluster does not end, but keeps trying. Its operator replaces it.
+    pub(crate) fn replace_outdated(self: &Arc<Self>) {
+        let members = self.members();
+        let spoken = members.iter().filter_map(|of| Minor::of(of.member()?.view().cluster_version()?)).max();
+        for machine in members.iter().filter(|of| of.member().is_none() && Minor::of(of.release()) < spoken) {
+            if upgrades(self, machine) && self.kill(machine, Death::Kill) {
+                self.start(machine);
+            }
+        }
+    }
 }
