@@ -44,7 +44,11 @@ impl Logged {
 
 impl fmt::Display for Logged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} and {} without service", count(self.elections, "unplanned election"), span(self.outage))
+        write!(f, "{} and {} without service", count(self.elections, "unplanned election"), span(self.outage))?;
+        if self.stall > self.outage {
+            write!(f, " (writes may have waited {} for a disk)", span(self.stall))?;
+        }
+        Ok(())
     }
 }
 

@@ -127,6 +127,8 @@ impl<'a> Draft<'a> {
             "no cause was found in the logs"
         } else if !acts::plays_cause(self.night, &self.cast) {
             "the likely cause cannot be replayed, so the file does not test this incident"
+        } else if self.steps.iter().any(|step| step.unmet.is_some() && step.outcome.is_none()) {
+            "a step of the incident could not be played"
         } else if !logged.has_harm() {
             "the logs show no election and no outage to compare the replay with"
         } else {
