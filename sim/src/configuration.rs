@@ -97,8 +97,15 @@ fn read(text: &str) -> Result<Settings, String> {
     let documents = Vec::from_iter(text.split("\n---").filter_map(|document| yaml::read(document.as_bytes()).ok()));
     // The member's container is the one with the most flags and variables of a member.
     let launches = documents.iter().flat_map(|(root, _)| containers(root)).map(Launch::of_container);
-    if let Some(launch) = launches.max_by_key(Launch::known) {
-        return launch.settings();
+    let mut launches = Vec::from_iter(launches);
+    launches.sort_by_key(Launch::known);
+    if let Some(launch) = launches.pop() {
+        let (own, played) = (launch.settings()?, |of: &Settings| FLAGS.map(|flag| value(of, flag)));
+        let mut others = launches.into_iter().filter_map(|other| other.settings().ok());
+        if others.any(|other| other.is_given("name") && played(&other) != played(&own)) {
+            return Err("it has members with different settings: name a file that has only one".to_owned());
+        }
+        return Ok(own);
     }
     let is_key = |line: &str| line.split_once(':').is_some_and(|(key, _)| table::find(key).is_some());
     if text.lines().any(is_key) || text.trim_start().starts_with('{') {
@@ -169,7 +176,10 @@ impl Launch {
         for word in line.split_whitespace().take_while(|word| !word.starts_with('#')) {
             match word.split_once('=').filter(|_| !word.starts_with('-')) {
                 // As in `DAEMON_ARGS=--name=m1`.
-                Some((_, flag)) if flag.starts_with("--") => self.words.push(flag.to_owned()),
+                Some((name, flag)) if flag.starts_with("--") || (flag.is_empty() && !name.starts_with("ETCD_")) => {
+                    self.variables.insert(name.into(), String::new());
+                    self.words.push(flag.to_owned());
+                }
                 Some((name, value)) if name.starts_with("ETCD_") => {
                     drop(self.variables.insert(name.into(), value.into()))
                 }
@@ -193,6 +203,26 @@ impl Launch {
         })
     }
 
+    /// A word that may hide settings, such as `$EXTRA` among the flags, or that a member would not take.
+    fn unread_word(&self) -> Option<&String> {
+        let takes_value = |word: &str| {
+            word.starts_with('-')
+                && table::find(word.trim_start_matches('-')).is_some_and(|it| it.kind != FlagType::Bool)
+        };
+        let is_unread = |(at, word): &(usize, &String)| {
+            let (before, earlier) = (&self.words[at - 1], &self.words[at.saturating_sub(2)]);
+            let is_program = before.ends_with("etcd") || before.ends_with("quorate");
+            let is_among_flags =
+                (is_program || before.starts_with("--") || takes_value(earlier)) && !takes_value(before);
+            let variable = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}', '(', ')']));
+            let hides =
+                variable.is_some_and(|name| name != "@" && self.variables.get(name).is_none_or(|it| !it.is_empty()));
+            (is_among_flags && (hides || ["true", "false"].contains(&word.as_str())))
+                || (word.starts_with("ETCD_") && word.ends_with(':'))
+        };
+        self.words.iter().enumerate().skip(1).find(is_unread).map(|(_, word)| word)
+    }
+
     fn known(&self) -> usize {
         self.flags().filter(|(name, _)| table::find(name).is_some()).count()
             + table::all().filter(|flag| self.variables.contains_key(&environment::variable(flag))).count()
@@ -201,6 +231,9 @@ impl Launch {
     fn settings(mut self) -> Result<Settings, String> {
         if let Some(place) = &self.elsewhere {
             return Err(format!("the member also takes variables from {place}: name a file that has its settings"));
+        }
+        if let Some(word) = self.unread_word() {
+            return Err(format!("{word:?} cannot be read: write each setting as --flag=value or ETCD_NAME=value"));
         }
         // Only the platform knows a value such as `$(POD_IP)`. That is an error only if the simulator needs the value.
         let is_needed = |name: &str| name == "config-file" || FLAGS.contains(&name.trim_start_matches("experimental-"));
@@ -255,7 +288,13 @@ mod tests {
     #[test]
     fn what_stops_a_member_or_hides_a_setting_is_refused() {
         assert_eq!(read("etcd --unsafe-no-fsync --data-dir d").as_deref(), Ok("unsafe-no-fsync true"));
+        let unit = "Environment=ARGS=--pre-vote=false\nExecStart=/bin/etcd --name $NAME $ARGS";
+        assert_eq!(read(unit).as_deref(), Ok("pre-vote false"));
         for (text, why) in [
+            ("containers: [{args: [sh, -c, etcd --name a $EXTRA], env: [{name: EXTRA, value: x}]}]", "$EXTRA"),
+            ("containers: [{command: [etcd, --pre-vote, 'false']}]", "cannot be read"),
+            ("services:\n  a:\n    command: etcd --name a\n    environment:\n      ETCD_PRE_VOTE: 0", "ETCD_PRE_VOTE:"),
+            ("containers: [{args: [--name=a]}]\n---\ncontainers: [{args: [--name=b, --pre-vote=false]}]", "different"),
             ("", "no flag"),
             ("kind: Service\n", "no flag"),
             ("ETCD_CONFIG_FILE=/etc/etcd.yml\nETCD_PRE_VOTE=true", "name that file"),

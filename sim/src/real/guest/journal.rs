@@ -44,6 +44,13 @@ impl Keys {
         &self.key[..self.key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)]
     }
 
+    /// The key without a counter at its end. A name with digits in other places is taken for a random one, and stays whole.
+    pub fn stem(&self) -> &[u8] {
+        let folder = self.folder().len();
+        let stem = self.key[folder..].iter().position(u8::is_ascii_digit).map_or(self.key.len(), |at| folder + at);
+        if self.key[stem..].iter().all(u8::is_ascii_digit) { &self.key[..stem] } else { &self.key }
+    }
+
     pub fn overlap(&self, other: &Self) -> bool {
         self.contains(&other.key) || other.contains(&self.key)
     }

@@ -2,12 +2,12 @@
 //! has worked again.
 //!
 //! The tap cannot tell a program's clients apart. So it counts: if two leases, or two watches of the same keys, end together,
-//! two must later be held together. And each read or write that the program made regularly must be made again.
+//! two must be held together at the end. And each read or write that the program made regularly must go on until the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::journal::{Call, End, Journal, Keys};
+use super::journal::{COMPACTED, Call, End, Journal, Keys};
 use super::mistakes::{PATIENCE, gap_in_a_watch};
 
 /// A call that takes this long has waited for the cluster.
@@ -17,6 +17,10 @@ const DELAY: Duration = Duration::from_secs(1);
 const REGULAR_TIMES: usize = 3;
 const REGULAR_FOR: Duration = Duration::from_secs(2);
 
+/// Words of the errors that any fault can cause. A program can cause other errors by itself.
+const FAULT_WORDS: [&str; 9] =
+    ["time", "deadline", "cancel", "leader", "connection", "stopped", "space", "too many requests", COMPACTED];
+
 /// The time in which the program has held a lease or a watch.
 struct Hold {
     from: Duration,
@@ -25,19 +29,24 @@ struct Hold {
     is_hit: bool,
 }
 
-/// How many of these were hit together, and how many were held together afterwards.
-fn lost_and_regained(holds: &[Hold]) -> (usize, usize) {
+/// True if what went on until then has lasted. A client that works for a moment and then falls silent has not recovered.
+fn lasts(journal: &Journal, until: Duration) -> bool {
+    until + PATIENCE >= journal.ended_at
+}
+
+/// How many of these were hit together, and how many were held together towards the end.
+fn lost_and_regained(journal: &Journal, holds: &[Hold]) -> (usize, usize) {
     let Some(first) = holds.iter().filter(|hold| hold.is_hit).map(|hold| hold.until).min() else { return (0, 0) };
     let lost = holds.iter().filter(|hold| hold.is_hit && hold.from <= first).count();
-    let later = holds.iter().filter(|hold| !hold.is_hit && hold.until > first);
-    let mut changes = Vec::from_iter(later.flat_map(|hold| [(hold.from, 1), (hold.until, -1)]));
+    let later = holds.iter().filter(|hold| !hold.is_hit && hold.until > first && lasts(journal, hold.until));
+    let mut changes = Vec::from_iter(later.clone().flat_map(|hold| [(hold.from, 1), (hold.until, -1)]));
     changes.sort_unstable();
     let held = changes.iter().scan(0, |held: &mut isize, (_, change)| {
         *held += change;
         Some(*held)
     });
     // Those that were spared make up for no other.
-    let spared = holds.iter().filter(|hold| !hold.is_hit && (hold.from..hold.until).contains(&first)).count();
+    let spared = later.filter(|hold| hold.from <= first).count();
     (lost, held.max().unwrap_or(0).cast_unsigned().saturating_sub(spared))
 }
 
@@ -73,7 +82,7 @@ fn leases(journal: &Journal, began: Duration) -> Recovery {
         let hit_at = revoked.or(failed).filter(|at| (began..=given_up).contains(at));
         Some(Hold { from: calls[0].at, until: hit_at.unwrap_or(given_up), is_hit: hit_at.is_some() })
     };
-    match lost_and_regained(&Vec::from_iter(by_lease.iter().filter_map(hold))) {
+    match lost_and_regained(journal, &Vec::from_iter(by_lease.iter().filter_map(hold))) {
         (lost, regained) if regained >= lost => Ok(lost > 0),
         (lost, regained) => Err(format!(
             "It lost {lost} of the leases that it renews, and then held only {regained} new ones at a time. A client may \
@@ -104,13 +113,17 @@ fn watches(journal: &Journal, began: Duration) -> Recovery {
         return Err(format!("{what} It may still have read them later: raise --grace."));
     }
     by_keys.into_iter().try_fold(false, |is_any_hit, (keys, holds)| {
-        let (lost, regained) = lost_and_regained(&holds);
+        let (lost, regained) = lost_and_regained(journal, &holds);
         let last = holds.iter().filter(|hold| hold.is_hit).map(|hold| hold.until).max().unwrap_or_default();
         // One client may go on in another way. What went on beside its watch belongs to another client.
         let goes_on = || {
-            let is_other = |(watch, its): (&Call, &Keys)| watch.at >= last && its != keys && its.overlap(keys);
+            let is_other = |(watch, its): (&Call, &Keys)| {
+                watch.at >= last && watch.end == End::Open && its != keys && its.overlap(keys)
+            };
             let mut reads = journal.reads_since(holds[0].from, keys).filter(|read| read.at > holds[0].from);
-            regained == 0 && (reads.next().is_some_and(|read| read.ended_at >= last) || journal.watches().any(is_other))
+            let polls = reads.next().is_some_and(|read| read.ended_at >= last)
+                && reads.last().is_some_and(|read| lasts(journal, read.at));
+            regained == 0 && (polls || journal.watches().any(is_other))
         };
         if regained >= lost || (lost == 1 && goes_on()) {
             return Ok(is_any_hit || lost > 0);
@@ -119,7 +132,7 @@ fn watches(journal: &Journal, began: Duration) -> Recovery {
     })
 }
 
-/// What the calls of one loop of the program have in common: the method, and the key or its folder.
+/// What the calls of one loop of the program have in common: the method, and the key, its stem or its folder.
 type Activity<'a> = (&'a str, &'a [u8]);
 
 fn key_of(call: &Call) -> Option<&Keys> {
@@ -130,31 +143,43 @@ fn described(call: &Call) -> String {
     format!("{}{}", call.method.escape_debug(), key_of(call).map(|key| format!(" of {key}")).unwrap_or_default())
 }
 
-/// The calls of the v3 API other than watches, by their activity. A key that is used again and again has its own.
+/// The calls of the v3 API other than watches, by their activity. A key or a stem that is used again and again has its own.
 fn activities(journal: &Journal, began: Duration) -> BTreeMap<Activity<'_>, Vec<&Call>> {
     let is_judged = |call: &&Call| call.watched.is_none() && !call.method.contains(['/', ' ']);
     let mut times = BTreeMap::<_, usize>::new();
     for call in journal.calls.iter().filter(|call| call.at < began && call.end == End::Answered) {
-        *times.entry((&call.method, key_of(call))).or_default() += 1;
+        for place in key_of(call).into_iter().flat_map(|key| BTreeSet::from([&key.key[..], key.stem()])) {
+            *times.entry((&*call.method, place)).or_default() += 1;
+        }
     }
     let mut activities = BTreeMap::<_, Vec<_>>::new();
     for call in journal.calls.iter().filter(is_judged) {
-        let is_repeated = times.get(&(&call.method, key_of(call))) >= Some(&REGULAR_TIMES);
-        let place = key_of(call).map(|key| if is_repeated { &key.key[..] } else { key.folder() });
+        let is_repeated = |place: &&[u8]| times.get(&(&*call.method, *place)) >= Some(&REGULAR_TIMES);
+        let place =
+            key_of(call).map(|key| [&key.key[..], key.stem()].into_iter().find(is_repeated).unwrap_or(key.folder()));
         activities.entry((&*call.method, place.unwrap_or_default())).or_default().push(call);
     }
     activities
 }
 
-/// True if these calls were answered regularly until the incident, and not after it. Their failure need not show: a
+/// True if these calls were answered regularly until the incident, and not until the end. Their failure need not show: a
 /// client that cannot connect makes no call.
 fn has_stopped(journal: &Journal, began: Duration, calls: &[&Call]) -> bool {
     let answered = Vec::from_iter(calls.iter().filter(|call| call.end == End::Answered));
-    let [first, .., last] = answered[..] else { return false };
-    let pause = answered.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default();
-    let is_regular = answered.len() >= REGULAR_TIMES && last.at - first.at >= REGULAR_FOR.max(pause * 3 / 2);
-    let was_due = (began..journal.ended_at).contains(&(last.at + 2 * pause));
-    is_regular && was_due && first.at < began && answered.iter().all(|call| call.ended_at < journal.healed_at)
+    let before = &answered[..answered.partition_point(|call| call.at < began)];
+    let (Some(last_before), Some(last)) = (before.last(), answered.last()) else { return false };
+    let is_never_back = answered.iter().all(|call| call.ended_at < journal.healed_at)
+        && rhythm(&answered).is_some_and(|pause| (began..journal.ended_at).contains(&(last.at + 2 * pause)));
+    // The incident itself makes a long pause, which is not the loop's own.
+    let falls_silent = |pause: Duration| last_before.at + 2 * pause >= began && !lasts(journal, last.at + 2 * pause);
+    is_never_back || rhythm(before).is_some_and(falls_silent)
+}
+
+/// The longest pause between these calls, if they are regular.
+fn rhythm(calls: &[&Call]) -> Option<Duration> {
+    let pause = calls.windows(2).map(|pair| pair[1].at - pair[0].at).max()?;
+    let time = calls.last()?.at - calls[0].at;
+    (calls.len() >= REGULAR_TIMES && time >= REGULAR_FOR.max(pause * 3 / 2)).then_some(pause)
 }
 
 /// Judges all other calls. Each activity that was regular must go on, and each failure needs a later answer.
@@ -167,21 +192,28 @@ fn calls(journal: &Journal, began: Duration) -> Recovery {
         End::Open => !queues(call) && call.at + PATIENCE <= journal.ended_at,
         _ => true,
     };
+    let may_be_fault = |call: &Call| {
+        !matches!(call.end, End::Failed(_))
+            || FAULT_WORDS.iter().any(|words| call.has_failed_with(words))
+            || (call.has_failed_with("lease not found") && !journal.revoked.is_empty())
+            || (call.has_failed_with("future revision") && journal.restored_at.is_some())
+    };
     let is_before = |call: &&Call| call.end != End::Open && call.ended_at < began;
     let (activities, mut is_hit) = (activities(journal, began), false);
     for ((_, place), calls) in &activities {
         if has_stopped(journal, began, calls) {
-            return Err(format!("It made its {} regularly until the incident, and not after it.", described(calls[0])));
+            return Err(format!("It made its {} regularly until the incident, and then stopped.", described(calls[0])));
         }
         let (before, later): (Vec<_>, Vec<_>) = calls.iter().copied().filter(is_troubled).partition(is_before);
         // What went wrong in the same way without a fault is no sign of one.
         let usual = BTreeSet::from_iter(before.iter().map(|call| &call.end));
         let mut hit = later.into_iter().filter(|call| call.at <= journal.healed_at && !usual.contains(&call.end));
-        is_hit |= hit.clone().next().is_some();
+        is_hit |= hit.clone().any(may_be_fault);
         let Some(failed) = hit.rfind(|call| call.end != End::Answered) else { continue };
         // A single read or other call need not be repeated, but a write must be.
         let makes_up = |call: &Call| match failed.written() {
-            Some(key) => call.written().is_some_and(|its| its == key || its.folder() == *place),
+            Some(key) => call.written().is_some_and(|its| its == key || [its.stem(), its.folder()].contains(place)),
+            None if failed.effect.deletes || failed.method == "LeaseGrant" => call.method == failed.method,
             None => failed.effect.reads.is_empty() || key_of(call).is_some(),
         };
         if !activities.values().flatten().any(|call| call.at > failed.at && works(call) && makes_up(call)) {
@@ -254,6 +286,10 @@ mod tests {
         assert!(lacking(&of(calls.clone()), BEGAN).unwrap().contains("/w/b"));
         calls.push(put("/w/b", 22, End::Answered));
         assert_eq!(lacking(&of(calls), BEGAN), None);
+
+        let counting = |stem, until| (1..until).map(move |at| put(&format!("{stem}{at}"), at, End::Answered));
+        let calls = counting("/w/a", 11).chain([put("/w/a11", 11, broke())]).chain(counting("/w/b", 40));
+        assert!(lacking(&of(calls.collect()), BEGAN).unwrap().contains("/w/a"));
     }
 
     fn get(key: &str, at: u64, end: End) -> Call {
@@ -267,14 +303,19 @@ mod tests {
         let with = |more: Vec<Call>| lacking(&of(polls("a", 40).chain(more).collect()), BEGAN);
         assert_eq!(with(polls("b", 5).chain([get("a", 11, broke())]).collect()), None);
         assert!(with(polls("b", 11).chain([get("a", 11, broke())]).collect()).unwrap().contains("\"b\" regularly"));
+        assert!(with(polls("b", 23).chain([get("a", 11, broke())]).collect()).unwrap().contains("then stopped"));
         assert!(with(vec![get("a", 5, broke()), get("a", 11, broke())]).unwrap().contains("did not hit"));
+        let own = End::Failed("mvcc: required revision is a future revision".to_owned());
+        assert!(with(vec![get("a", 11, own)]).unwrap().contains("did not hit"));
     }
 
     #[test]
     fn a_watch_is_not_replaced_by_another_client_that_polls_or_by_a_watch_with_a_gap() {
         let watch = |times, end| Call { watched: Some(Keys::of(b"a", b"")), ..call("Watch", times, end) };
         let with = |more: &[Call]| lacking(&of([&[watch((1, 11), broke())], more].concat()), BEGAN);
-        assert_eq!(with(&[get("a", 12, End::Answered)]), None);
+        assert_eq!(with(&[get("a", 12, End::Answered), get("a", 35, End::Answered)]), None);
+        assert!(with(&[get("a", 12, End::Answered)]).unwrap().contains("lost 1"));
+        assert!(with(&[get("a", 12, End::Answered), watch((13, 14), End::Abandoned)]).unwrap().contains("lost 1"));
         assert!(with(&[get("a", 5, End::Answered), get("a", 12, End::Answered)]).unwrap().contains("lost 1"));
         assert!(with(&[watch((35, 0), End::Open)]).unwrap().contains("did not read the keys"));
     }
