@@ -75,8 +75,6 @@ pub enum Kind {
     LateHeartbeat,
     /// A request took as long as the value.
     SlowRequest,
-    /// A slow read has returned as many bytes as the value.
-    LargeRead,
     /// A name does not resolve, and the line is about no peer.
     Unresolved,
     /// The process has too many open files, or nearly.
@@ -251,6 +249,10 @@ pub struct Fact {
     /// The writer's term, or 0.
     pub term: u64,
     pub value: i64,
+    /// The bytes that a slow read has returned if they are many, or else 0.
+    pub size: i64,
+    /// True if the level of the line says that the process ends.
+    pub is_fatal: bool,
     /// Lines of one kind form a series only if this is equal. It stands for a prefix, or for the words of a warning.
     pub topic: u16,
     pub notes: Vec<Note>,
@@ -282,7 +284,6 @@ impl Kind {
             self,
             Alive
                 | Warning
-                | LargeRead
                 | Unresolved
                 | FileLimit
                 | Locked
@@ -335,7 +336,7 @@ impl Kind {
 
 impl Fact {
     pub fn new(kind: Kind) -> Self {
-        Self { kind, own: 0, peer: 0, term: 0, value: 0, topic: 0, notes: Vec::new() }
+        Self { kind, own: 0, peer: 0, term: 0, value: 0, size: 0, is_fatal: false, topic: 0, notes: Vec::new() }
     }
 
     /// True if the line shows that the process has `--force-new-cluster`.

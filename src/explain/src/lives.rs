@@ -54,9 +54,24 @@ pub fn find_changes(members: &mut [Member]) {
 pub fn find_downs(members: &mut [Member]) {
     for at in 0..members.len() {
         if members[at].standing == Standing::Member {
+            drop_outlived_ends(&mut members[at].events);
             members[at].downs = downs(members, at);
             members[at].blind = members[at].downs.iter().filter_map(|down| blind(members, at, down)).collect();
             members[at].startups = startups(&members[at].events);
+        }
+    }
+}
+
+/// Turns an error into a warning if its process keeps logging. The next process writes a few lines before its start.
+fn drop_outlived_ends(events: &mut [Event]) {
+    let (mut next, mut alive) = (Micros::MAX, Micros::MIN);
+    for Event { fact, at, until, .. } in events.iter_mut().rev() {
+        let is_sure = matches!(fact.kind, Kind::Ended(Ending::Killed | Ending::OutOfMemory | Ending::Removed));
+        match fact.kind {
+            Kind::Ended(_) if !fact.is_fatal && !is_sure && alive > *at + 5 * SECOND => fact.kind = Kind::Warning,
+            Kind::Ended(_) | Kind::Hole | Kind::Boot | Kind::Started(_) => (next, alive) = (*at, Micros::MIN),
+            _ if *until < next - 5 * SECOND => alive = alive.max(*until),
+            _ => {}
         }
     }
 }
@@ -137,7 +152,6 @@ fn downs(members: &[Member], own: usize) -> Vec<Down> {
             Kind::Leader
             | Kind::Campaign
             | Kind::SlowRequest
-            | Kind::LargeRead
             | Kind::SlowSync
             | Kind::LateHeartbeat
             | Kind::Reachable => {
@@ -212,7 +226,7 @@ fn gone_for_good(members: &[Member], own: usize) -> Option<Down> {
                 Kind::Unreachable(_) => {
                     has_broken = true;
                     // A log that was filtered for warnings would not show the member's return.
-                    is_closed |= is_dropped && goes_on && other.shows_raft();
+                    is_closed |= is_dropped && goes_on && other.shows_raft;
                 }
                 _ => {}
             }

@@ -29,6 +29,8 @@ pub struct Member {
     pub(crate) blind: Vec<(Micros, Micros)>,
     /// The flags that it has logged, in the order of time.
     pub(crate) settings: Vec<Setting>,
+    /// True if its log has the steps of Raft. One that was filtered for warnings does not show what the member heard.
+    pub(crate) shows_raft: bool,
     pub(crate) lacks_zone: bool,
     pub(crate) is_coarse: bool,
 }
@@ -128,8 +130,10 @@ impl Member {
         self.events.iter().flat_map(|event| &event.fact.notes)
     }
 
-    pub(crate) fn collect_settings(&mut self) {
+    /// Sets `settings` and `shows_raft`.
+    pub(crate) fn survey(&mut self) {
         for (event, line) in self.events.iter().enumerate() {
+            self.shows_raft |= matches!(line.fact.kind, Kind::Became(_)) || line.fact.kind.is_from_peer();
             self.settings.extend(line.fact.notes.iter().filter_map(|note| match *note {
                 Note::Setting(flag, value) => Some(Setting { at: line.at, flag, value, event }),
                 _ => None,
@@ -158,6 +162,11 @@ impl Member {
         self.between(from, until).any(|(_, event)| event.fact.kind == kind)
     }
 
+    /// True if it has logged a message from `peer` in this time.
+    pub(crate) fn heard(&self, peer: &Member, from: Micros, until: Micros) -> bool {
+        self.between(from, until).any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == peer.id)
+    }
+
     /// The time in which it was down that covers `at`, if each is taken to be longer by `before` and `after`.
     pub(crate) fn down_near(&self, at: Micros, before: Micros, after: Micros) -> Option<&Down> {
         let last = self.downs[..self.downs.partition_point(|down| down.from - before <= at)].last()?;
@@ -171,11 +180,6 @@ impl Member {
         self.events.first().is_some_and(|first| first.at <= at)
             && !is_starting
             && self.down_near(at, SECOND, 2 * SECOND).is_none()
-    }
-
-    /// True if its log has the steps of Raft. One that was filtered for warnings does not show what the member heard.
-    pub(crate) fn shows_raft(&self) -> bool {
-        self.events.iter().any(|event| matches!(event.fact.kind, Kind::Became(_)) || event.fact.kind.is_from_peer())
     }
 
     /// The time of its last line.

@@ -74,7 +74,7 @@ impl Night {
             doubts.push("All that happened in the middle: there were too many elections and starts to keep. Give --since and --until with dates.".to_owned());
         }
         let since = cut_to(heap.window, calendar, &mut members)?;
-        members.iter_mut().for_each(Member::collect_settings);
+        members.iter_mut().for_each(Member::survey);
         lives::find_changes(&mut members);
         lives::find_downs(&mut members);
         let events =
@@ -186,6 +186,11 @@ impl Night {
         until: Micros,
     ) -> impl DoubleEndedIterator<Item = (Proof, &Event)> {
         self.members[member].between(from, until).map(move |(event, line)| (Proof { member, event }, line))
+    }
+
+    /// The campaigns of one member. There are none in logs without times, where they cannot be matched with other lines.
+    pub(crate) fn campaigns(&self, member: usize) -> impl Iterator<Item = (Proof, &Event)> {
+        self.lines_of(member).filter(|(_, it)| it.fact.kind == Kind::Campaign && self.calendar != Calendar::NoTimes)
     }
 
     /// The events of all members, one member after the other.

@@ -1,8 +1,10 @@
-//! Membership changes that are the reason for a symptom.
+//! Changes of the membership or of the leader that tell more about a symptom.
 
 use super::trouble::LAG;
+use super::warnings::PAUSE;
 use super::{Cause, Reason, Trouble};
-use crate::event::{Act, Kind, Micros, SECOND};
+use crate::event::{Act, Event, Kind, Micros, SECOND};
+use crate::leaders::Election;
 use crate::night::Night;
 
 /// Blames the change of the voters just before the quorum was first missed at `at`, unless a member failed after it.
@@ -48,5 +50,22 @@ pub fn of_peer_url(night: &Night, trouble: &mut Trouble) {
         *trouble = blamed.advising(
             "Compare its peer URL in `member list` with its --listen-peer-urls, and correct it with `member update`.",
         );
+    }
+}
+
+/// Points at the old leader if slowness began under it, and ended on all members with its leadership.
+pub fn of_leader(night: &Night, trouble: &mut Trouble) {
+    let next = night.elections.get(night.elections.partition_point(|election| election.at <= trouble.from));
+    let Some(&Election { at, missed, previous: Some(old), .. }) = next else { return };
+    let is_slow = |(_, event): (usize, &Event)| {
+        matches!(event.fact.kind, Kind::SlowRequest | Kind::TimedOut | Kind::LateHeartbeat) && event.until > at + LAG
+    };
+    let is_calm = || !night.members.iter().any(|own| own.between(at - 6 * LAG, at + PAUSE).any(is_slow));
+    let goes_on = trouble.cause == Cause::Overload && night.members[trouble.members[0]].log_end() > Some(at + PAUSE);
+    if trouble.from < missed - LAG && (trouble.until - at).abs() < LAG && goes_on && is_calm() {
+        let name = night.name(old);
+        trouble.what += &format!(" The slowness ended when {name} ceased to lead.");
+        trouble.advice = Some(format!("Look at the CPU and the disk of {name} first. {}", trouble.cause.advice()));
+        trouble.doubt = Some(format!("Whether {name} was slow, or the load ended at that time."));
     }
 }

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cause, Finding, Gravity, Incident, Trouble, Verdict, stalls};
+use super::{Cause, Finding, Gravity, Incident, Reason, Trouble, Verdict};
 use crate::event::{Micros, SECOND};
-use crate::night::Night;
 
 /// Troubles with a longer pause between them belong to two incidents.
 const PAUSE: Micros = 300 * SECOND;
@@ -16,7 +15,7 @@ const REACH: Micros = 1800 * SECOND;
 const NIGHT: Micros = 12 * 3600 * SECOND;
 
 /// The incidents with the newest first, and the verdict on all of them. `troubles` are in the order of their beginning.
-pub fn find(night: &Night, troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
+pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
     let key = |finding: Finding| (troubles[finding.worst].cause, &troubles[finding.worst].members);
     let mut groups = close_in_time(troubles);
     groups.dedup_by(|next, earlier| {
@@ -27,7 +26,7 @@ pub fn find(night: &Night, troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
         }
         is_same
     });
-    let mut harmless = Vec::from_iter((0..troubles.len()).filter(|&at| troubles[at].gravity == Gravity::Slight));
+    let mut rest = Vec::from_iter((0..troubles.len()).filter(|&at| troubles[at].gravity == Gravity::Slight));
     let mut incidents = Vec::new();
     for group in groups.iter().rev() {
         let findings = findings(troubles, group);
@@ -40,7 +39,7 @@ pub fn find(night: &Night, troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
         let is_named = |at: usize| {
             also.iter().chain([&cause]).any(|named| key(*named) == (troubles[at].cause, &troubles[at].members))
         };
-        harmless.extend(group.iter().filter(|&&at| !is_named(at)));
+        rest.extend(group.iter().filter(|&&at| !is_named(at)));
         let until = group.iter().map(|&at| troubles[at].until).max().unwrap_or_default();
         let last = group.iter().map(|&at| troubles[at].from).max().unwrap_or_default();
         incidents.push(Incident { from: troubles[group[0]].from, until, cause, also, weight, last });
@@ -63,11 +62,14 @@ pub fn find(night: &Night, troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
         is_fault(&incident).then_some(incident.cause).into_iter().chain(incident.also.iter().copied())
     });
     let also = faults.filter(|finding| cause.is_none_or(|cause| cause.worst != finding.worst)).collect();
-    let doubt = |at: usize| stalls::doubt(night, &troubles[at]);
-    let (harmless, open): (Vec<_>, Vec<_>) = harmless.into_iter().partition(|&at| doubt(at).is_none());
-    let grouped = |indexes: &[usize]| findings(troubles, indexes).into_iter().map(|(_, finding)| finding);
-    let not_judged = grouped(&open).filter_map(|finding| Some((finding, doubt(finding.worst)?))).collect();
-    (incidents, Verdict { cause, also, harmless: grouped(&harmless).collect(), not_judged })
+    // Raft does not use the time of day. Certificates and tokens do.
+    let has_refusals =
+        troubles.iter().any(|it| it.cause == Cause::TlsFailure || it.reason == Some(Reason::Authentication));
+    let is_harmless = |it: &Finding| troubles[it.worst].cause == Cause::ClockDrift && !has_refusals;
+    let (harmless, mut not_judged): (Vec<_>, _) =
+        findings(troubles, &rest).into_iter().map(|it| it.1).partition(is_harmless);
+    not_judged.sort_by_key(|finding| troubles[finding.worst].is_symptom());
+    (incidents, Verdict { cause, also, harmless, not_judged })
 }
 
 /// The indexes of the troubles that matter, in groups. A warning joins a fault that it is near, and never joins two.
@@ -105,12 +107,12 @@ fn findings(troubles: &[Trouble], indexes: &[usize]) -> Vec<(Micros, Finding)> {
     for &at in indexes {
         groups.entry((troubles[at].cause, troubles[at].reason, &troubles[at].members)).or_default().push(at);
     }
-    let weight = |gravity, harm: Micros| {
-        harm.saturating_add(match gravity {
+    let weight = |trouble: &Trouble, harm: Micros| {
+        harm.saturating_add(match trouble.gravity {
             Gravity::Normal | Gravity::Slight => 0,
             Gravity::Warning => 1,
-            Gravity::Fault => SECOND,
-            Gravity::Lasting => 60 * SECOND,
+            Gravity::Lasting if !trouble.is_over => 60 * SECOND,
+            Gravity::Fault | Gravity::Lasting => SECOND,
             Gravity::Grave => 600 * SECOND,
             Gravity::Violation => Micros::MAX / 2,
         })
@@ -120,13 +122,13 @@ fn findings(troubles: &[Trouble], indexes: &[usize]) -> Vec<(Micros, Finding)> {
         let own_weight = |&at: &usize| {
             let trouble = &troubles[at];
             let goes_on = !trouble.is_over && trouble.gravity >= Gravity::Fault;
-            (goes_on, weight(trouble.gravity, trouble.harm), trouble.amount.abs(), usize::MAX - at)
+            (goes_on, weight(trouble, trouble.harm), trouble.amount.abs(), usize::MAX - at)
         };
         let worst = group.iter().copied().max_by_key(own_weight).expect("a group has a trouble");
-        let gravity = group.iter().map(|&at| troubles[at].gravity).max().unwrap_or(Gravity::Normal);
         let harm = group.iter().fold(0, |sum: Micros, &at| sum.saturating_add(troubles[at].harm));
         let elections = group.iter().map(|&at| troubles[at].elections).sum();
-        findings.push((weight(gravity, harm), Finding { worst, times: group.len(), elections }));
+        let heaviest = group.iter().map(|&at| weight(&troubles[at], harm)).max().unwrap_or(0);
+        findings.push((heaviest, Finding { worst, times: group.len(), elections }));
     }
     findings.sort_by_key(|(weight, finding)| (-weight, troubles[finding.worst].cause, troubles[finding.worst].from));
     findings

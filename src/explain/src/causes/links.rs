@@ -6,7 +6,7 @@ use super::absences::{Away, Complaint};
 use super::stalls::is_late;
 use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Trouble, details, names};
-use crate::event::{Failure, Kind, Micros, SECOND};
+use crate::event::{Failure, Kind, Micros, Role, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::{count, span};
@@ -53,10 +53,11 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
         let name = proof(Failure::Name).filter(|_| !is_over || until - from > LAG);
         // A member that is cut off does not reach its DNS server either.
         let is_cut = |other: &Complaint| {
-            let is_near = other.from <= until + LAG && from <= other.until + LAG;
+            let is_near = from <= other.until + LAG;
             is_near && [other.by, other.about].contains(&by) && other.failures.contains_key(&Failure::Silent)
         };
-        let name = name.filter(|proof| text(*proof).contains("no such host") || !complaints.iter().any(is_cut));
+        let begun = complaints[..complaints.partition_point(|other| other.from <= until + LAG)].iter().rev();
+        let name = name.filter(|proof| text(*proof).contains("no such host") || !begun.take(256).any(is_cut));
         let name = name.map(|proof| (Cause::UnresolvedName, proof, details::name(text(proof))));
         if let Some((cause, proof, detail)) = tls.or(name) {
             let is_own = cause == Cause::TlsFailure && partners(by) > partners(about) && partners(about) == 1;
@@ -179,43 +180,33 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
         {
             let step = if own.is_coarse || peer.is_coarse { SECOND } else { 1 };
             let (mut was_lost, mut last) = (false, None);
-            for (campaign, event) in night.lines_of(sender).filter(|(_, event)| event.fact.kind == Kind::Campaign) {
-                let sent = event.at - event.at.rem_euclid(step);
-                let mut lines = night.lines_between(
-                    receiver,
-                    sent - night.election_timeout / 10,
-                    sent + 3 * night.election_timeout,
-                );
-                let arrival = lines.find(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == own.id);
-                let Some((proof, arrived)) =
-                    arrival.map(|(proof, event)| (proof, event.at - event.at.rem_euclid(step)))
-                else {
-                    was_lost = true;
-                    continue;
-                };
-                let sign = Sign {
-                    sender,
-                    receiver,
-                    from: sent,
-                    until: arrived,
-                    is_over: true,
-                    strength: Strength::Either,
-                    proof,
-                };
-                // A response, or the request before this one, may arrive at this moment by chance.
-                let is_its = last.replace(proof) != Some(proof)
-                    && matches!(night.event(proof).fact.kind, Kind::Asked | Kind::Voted);
-                if is_its && arrived - sent <= night.election_timeout / 10 {
-                    prompt.insert((sender.min(receiver), sender.max(receiver), sent));
+            for (campaign, event) in night.campaigns(sender) {
+                let (from, timeout) = (event.at - event.at.rem_euclid(step), night.election_timeout);
+                let lines = night.lines_between(receiver, from - timeout / 10, from + 3 * timeout);
+                let mut heard =
+                    lines.filter(|(_, it)| it.fact.kind.is_from_peer() && it.fact.peer == own.id).peekable();
+                was_lost |= heard.peek().is_none();
+                // A response, or the request before this one, may arrive at this moment by chance. The term tells them
+                // from a request for a vote, but not from a pre-vote.
+                let term =
+                    own.events.get(campaign.event + 1).filter(|it| it.fact.kind == Kind::Became(Role::Candidate));
+                let arrival = heard.find(|(_, it)| term.is_none_or(|next| next.fact.term == it.fact.term));
+                let Some((proof, arrival)) = arrival else { continue };
+                let until = arrival.at - arrival.at.rem_euclid(step);
+                let sign = Sign { sender, receiver, from, until, is_over: true, strength: Strength::Either, proof };
+                let is_its =
+                    last.replace(proof) != Some(proof) && matches!(arrival.fact.kind, Kind::Asked | Kind::Voted);
+                if is_its && until - from <= timeout / 10 {
+                    prompt.insert((sender.min(receiver), sender.max(receiver), from));
                 }
                 // What waited behind a cut link arrives late too.
-                was_lost &= arrived - sent > night.election_timeout / 3;
-                if arrived - sent > night.election_timeout / 3
+                was_lost &= until - from > timeout / 3;
+                if until - from > timeout / 3
                     && !was_lost
-                    && peer.runs_at(sent)
-                    && !away.has(receiver, sent, 0)
+                    && peer.runs_at(from)
+                    && !away.has(receiver, from, 0)
                     && !is_delayed(&sign)
-                    && !(0..night.members.len()).any(|member| is_late(night, member, sent - STALL, arrived + STALL))
+                    && !(0..night.members.len()).any(|member| is_late(night, member, from - STALL, until + STALL))
                 {
                     late.push((sign, campaign));
                 }
@@ -263,33 +254,27 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
 /// What the campaigns of `member` show: who does not log its requests, and which leader it does not hear.
 fn campaigns_in_vain(night: &Night, member: usize, away: &Away) -> Vec<Sign> {
     let (own, mut signs) = (&night.members[member], Vec::new());
-    let campaigns: Vec<_> = night.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Campaign).collect();
     for (other, peer) in night.members.iter().enumerate().filter(|(other, peer)| *other != member && peer.id != 0) {
         let slack = if own.is_coarse || peer.is_coarse { 5 * SECOND / 4 } else { SECOND / 2 };
-        let heard = |by: usize, id, at: Micros| {
-            night
-                .lines_between(by, at - slack, at + slack)
-                .any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == id)
-        };
         let end = peer.log_end().unwrap_or(Micros::MIN);
         // What a log lacks proves something only if the log is whole, and has lines of that time.
-        let shows_raft = peer.shows_raft();
-        let is_covered = |at: Micros| shows_raft && peer.between(at - 6 * LAG, at + 6 * LAG).next().is_some();
+        let is_covered = |at: Micros| peer.shows_raft && peer.between(at - 6 * LAG, at + 6 * LAG).next().is_some();
         let takes_part = |at: Micros| {
             is_covered(at) && peer.runs_at(at) && own.runs_at(at) && !away.has(other, at, 0) && peer.votes_at(at)
         };
-        let is_unheard = |at: Micros| takes_part(at) && at <= end + LAG && !heard(other, own.id, at);
+        let is_unheard = |at: Micros| takes_part(at) && at <= end + LAG && !peer.heard(own, at - slack, at + slack);
         let is_deaf = |at: Micros| {
             let has_answered = night
                 .lines_between(other, at - slack, at + slack)
                 .any(|(_, event)| event.fact.kind == Kind::Voted && event.fact.peer == own.id);
             let leads =
                 night.leader_at(at) == Some(other) && !peer.logged(Kind::Campaign, at - 3 * night.election_timeout, at);
-            takes_part(at) && at <= end + LAG && (leads || has_answered) && !heard(member, peer.id, at)
+            takes_part(at) && at <= end + LAG && (leads || has_answered) && !own.heard(peer, at - slack, at + slack)
         };
         let tests = [(&is_unheard as &dyn Fn(Micros) -> bool, member, other), (&is_deaf, other, member)];
         for (is_vain, sender, receiver) in tests {
-            let marked: Vec<_> = campaigns.iter().map(|(proof, event)| (*proof, event.at, is_vain(event.at))).collect();
+            let marked: Vec<_> =
+                night.campaigns(member).map(|(proof, event)| (proof, event.at, is_vain(event.at))).collect();
             let runs =
                 marked.chunk_by(|one, next| one.2 == next.2 && next.1 - one.1 < 4 * night.election_timeout + SECOND);
             for run in runs.filter(|run| run[0].2 && run.len() >= CAMPAIGNS) {
@@ -330,7 +315,7 @@ fn blames_network(night: &Night, signs: &[Sign]) -> bool {
                     || (has_lost_leader && until + LAG < night.end && !is_late(night, sign.sender, from, until + LAG))
             }
             // A log that was filtered for warnings does not show that its member was stopped.
-            Some(Failure::Refused) => night.members[sign.sender].shows_raft(),
+            Some(Failure::Refused) => night.members[sign.sender].shows_raft,
             Some(_) => true,
         };
         is_of_link && runs(sign.sender) && runs(sign.receiver)
@@ -342,13 +327,10 @@ fn hears(night: &Night, member: usize, peer: usize, (from, until): (Micros, Micr
     let (own, other) = (&night.members[member], &night.members[peer]);
     let slack = if own.is_coarse || other.is_coarse { 5 * SECOND / 4 } else { SECOND / 2 };
     // Messages that waited behind a cut link arrive too, but late.
-    let arrives = |at: Micros| {
-        own.between(at - slack, at + slack)
-            .any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == other.id)
-    };
+    let arrives = |at: Micros| own.heard(other, at - slack, at + slack);
     let mut campaigns = other.between(from, until - SECOND).filter(|(_, event)| event.fact.kind == Kind::Campaign);
     let follows = [from, until].iter().all(|at| night.leader_at(*at) == Some(peer))
-        && own.shows_raft()
+        && own.shows_raft
         && !own.logged(Kind::Campaign, from, until);
     follows || campaigns.any(|(_, campaign)| arrives(campaign.at))
 }

@@ -6,7 +6,7 @@ use super::absences::Away;
 use super::processes::RESTART;
 use super::trouble::LAG;
 use super::{Cause, ELECTION_HARM, Gravity, Trouble, changes, names};
-use crate::event::{Kind, Micros, SECOND};
+use crate::event::{Calendar, Kind, Micros, SECOND};
 use crate::leaders::Election;
 use crate::member::{Exit, Proof, Standing};
 use crate::night::Night;
@@ -36,7 +36,9 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
 fn lacks(night: &Night, member: usize, away: &Away) -> Vec<Lack> {
     let (own, mut lacks) = (&night.members[member], Vec::new());
     let (mut has_leader, mut is_starting) = (false, false);
-    for (proof, event) in night.lines_of(member).filter(|_| own.standing == Standing::Member) {
+    // Without times each line is near all others, so the work for a line grows with the log.
+    let most = if night.calendar == Calendar::NoTimes { 64 } else { usize::MAX };
+    for (proof, event) in night.lines_of(member).take(most).filter(|_| own.standing == Standing::Member) {
         let (kind, at) = (event.fact.kind, event.at);
         match kind {
             Kind::Leader => (has_leader, is_starting) = (true, false),
@@ -50,15 +52,13 @@ fn lacks(night: &Night, member: usize, away: &Away) -> Vec<Lack> {
             continue;
         }
         let near = 2 * night.election_timeout;
-        let is_heard = |id| {
-            own.between(at - near, at + near / 4)
-                .any(|(_, event)| event.fact.kind.is_from_peer() && event.fact.peer == id)
-        };
         let is_there = |other: usize| {
             let peer = &night.members[other];
             let is_gone = peer.down_near(at, 0, 0).is_some() || away.has(other, at, 0);
             let has_log = peer.events.first().is_some_and(|first| first.at <= at);
-            other == member || is_heard(peer.id) || (!is_gone && (has_log || kind != Kind::Campaign))
+            other == member
+                || own.heard(peer, at - near, at + near / 4)
+                || (!is_gone && (has_log || kind != Kind::Campaign))
         };
         let voters = (0..night.members.len()).filter(|&other| night.members[other].votes_at(at));
         let (there, missing): (Vec<usize>, Vec<usize>) = voters.partition(|&other| is_there(other));

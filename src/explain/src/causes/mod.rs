@@ -23,6 +23,7 @@ mod warnings;
 
 pub use kinds::Cause;
 pub(crate) use kinds::Reason;
+pub(crate) use stalls::doubt;
 pub use trouble::{Finding, Incident, Trouble, Verdict};
 pub(crate) use trouble::{Gravity, Stall};
 
@@ -156,6 +157,7 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     let unknown = majority::unexplained(night, &unexplained, &troubles);
     troubles.extend(unknown);
     stalls::share_out(night, &mut troubles);
+    troubles.iter_mut().for_each(|trouble| changes::of_leader(night, trouble));
     troubles.extend(startups::find(night, &troubles));
     troubles.extend(refusals::find(night));
     troubles.extend(warnings::floods(night, &away, &troubles));
@@ -168,7 +170,7 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     night.elections.drain(..night.elections.partition_point(|election| election.at < since).saturating_sub(1));
     troubles.retain(|trouble| trouble.until >= since);
     night.stalls.retain(|stall| stall.until >= since);
-    (night.incidents, night.verdict) = incidents::find(night, &troubles);
+    (night.incidents, night.verdict) = incidents::find(&troubles);
     night.troubles = troubles;
     night.differences = settings::differences(night, night.cause().map_or(night.end, |cause| cause.until));
 }
@@ -212,46 +214,39 @@ fn share_out_elections(night: &Night, troubles: &mut [Trouble]) -> Vec<Election>
 }
 
 fn explains(night: &Night, trouble: &Trouble, election: &Election) -> bool {
-    let logged = |member: usize, kind| {
-        night.members[member].logged(kind, election.missed - 3 * night.election_timeout, election.at)
-    };
+    use Cause::*;
+    // A follower that was only slow disturbs no leader afterwards. One that was away does when it is back.
+    let is_slow = matches!(trouble.cause, SlowDisk | Defragmentation | LargeReads | Overload);
+    let (timeout, early) = (night.election_timeout, election.missed - 3 * night.election_timeout);
+    let end = if is_slow { election.at.min(trouble.until + timeout + SECOND / 2) } else { election.at };
     let is_of_leader = election.previous.is_some_and(|previous| trouble.members.contains(&previous));
     let is_of_all = trouble.members.iter().all(|&member| night.members[member].id == 0);
     let before = night.elections[..night.elections.partition_point(|earlier| earlier.at < election.at)].last();
     // The election comes only when the followers are back, which may be long after their leader has stepped down.
-    let lacked_followers = election.previous.is_some_and(|previous| {
-        let since = before.map_or(Micros::MIN, |before| before.at).max(trouble.from - SECOND);
-        logged(previous, Kind::QuorumLost) || night.members[previous].logged(Kind::QuorumLost, since, election.at)
-    });
+    let since = before.map_or(Micros::MIN, |before| before.at).max(trouble.from - SECOND).min(early);
+    let lacked_followers = trouble.members.iter().any(|&member| night.members[member].votes_at(election.missed))
+        && election.previous.is_some_and(|previous| night.members[previous].logged(Kind::QuorumLost, since, end));
+    let is_needed = is_of_leader || is_of_all || lacked_followers;
     match trouble.cause {
         // The first election after a start is the last that the start or the end before it can cause.
-        Cause::WipedMember | Cause::MemberCrashed
-            if before.is_some_and(|before| before.at >= trouble.until - SECOND) =>
-        {
-            false
-        }
-        Cause::Partition | Cause::OneWayLink | Cause::SlowNetwork | Cause::LostMajority | Cause::ForcedNewCluster => {
-            true
-        }
-        Cause::Overload => {
+        WipedMember | MemberCrashed if before.is_some_and(|before| before.at >= trouble.until - SECOND) => false,
+        Partition | OneWayLink | SlowNetwork | LostMajority | ForcedNewCluster => true,
+        // Requests time out because there is no leader.
+        Unknown if stalls::is_slowness(night, trouble) => false,
+        Overload | LargeReads => {
             // Requests are slow during any election. Only slowness that began before it can be its cause.
             let is_long = |event: &Event| match event.fact.kind {
-                Kind::LateHeartbeat => event.fact.value >= night.election_timeout / 3,
+                Kind::LateHeartbeat => event.fact.value >= timeout / 3,
                 Kind::SlowRequest => {
-                    event.fact.value >= night.election_timeout / 2
-                        && event.at - event.fact.value < election.missed - night.election_timeout / 4
+                    event.fact.value >= timeout / 2 && event.at - event.fact.value < election.missed - timeout / 4
                 }
                 _ => false,
             };
-            let mut lines =
-                night.lines_between(trouble.members[0], election.missed - 10 * SECOND, election.at + 10 * SECOND);
-            (is_of_leader || is_of_all || lacked_followers) && lines.any(|(_, event)| is_long(event))
+            let member = trouble.members[0];
+            let is_its = |event| trouble.cause == Overload || stalls::reads_explain(night, member, event);
+            let mut lines = night.lines_between(member, election.missed - 10 * SECOND, election.at + 10 * SECOND);
+            is_needed && lines.any(|(_, event)| is_long(event) && is_its(event))
         }
-        _ => {
-            is_of_leader
-                || is_of_all
-                || lacked_followers
-                || trouble.members.iter().any(|&member| logged(member, Kind::Campaign))
-        }
+        _ => is_needed || trouble.members.iter().any(|&at| night.members[at].logged(Kind::Campaign, early, end)),
     }
 }

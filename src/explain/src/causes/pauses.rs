@@ -62,7 +62,7 @@ impl Silence {
             Trouble::new(Cause::MemberUnreachable, vec![member], times, Gravity::Fault, what).doubting(doubt)
         };
         let trouble = match end {
-            Some(end) if finds_out && night.members[member].shows_raft() && self.until <= end + LAG / 2 => {
+            Some(end) if finds_out && night.members[member].shows_raft && self.until <= end + LAG / 2 => {
                 paused(night, vec![member], (from, end))
             }
             Some(end) => unreachable(
@@ -89,7 +89,7 @@ fn slack(night: &Night) -> Micros {
 
 /// The pauses that Raft's timers prove. Each has one member, and those of a member may overlap.
 pub fn find(night: &Night) -> Vec<Trouble> {
-    let mut campaigns = Vec::from_iter(night.lines().filter(|(_, event)| event.fact.kind == Kind::Campaign));
+    let mut campaigns = Vec::from_iter((0..night.members.len()).flat_map(|member| night.campaigns(member)));
     campaigns.sort_by_key(|(_, event)| event.at);
     let mut leaders = [late_leaders(night, &campaigns), deposed_leaders(night)].concat();
     leaders.sort_by_key(|trouble| trouble.from);
@@ -106,7 +106,7 @@ fn late_leaders(night: &Night, campaigns: &[(Proof, &Event)]) -> Vec<Trouble> {
         let (asked, campaign) = campaigns.get(campaigns.partition_point(|(_, event)| event.at < from))?;
         let silence = Silence::at(night, proof.member, from + SECOND / 4)?;
         let is_missed = campaign.at + slack(night) < silence.until && late.at - silence.until < SECOND / 2;
-        (is_missed && night.members[proof.member].shows_raft() && !has_slow_disk(night, &silence))
+        (is_missed && night.members[proof.member].shows_raft && !has_slow_disk(night, &silence))
             .then(|| silence.judge(night, from, None).shown_by([proof, *asked]))
     };
     late.filter_map(judge).collect()
@@ -137,7 +137,7 @@ fn has_slow_disk(night: &Night, silence: &Silence) -> bool {
 /// Followers whose leader is gone, and that neither start an election nor answer that of another member.
 fn idle_followers(night: &Night, campaigns: &[(Proof, &Event)], paused_leaders: &[Trouble]) -> Vec<Trouble> {
     let (mut troubles, slack) = (Vec::new(), slack(night));
-    for (member, own) in night.members.iter().enumerate().filter(|(_, own)| own.shows_raft()) {
+    for (member, own) in night.members.iter().enumerate().filter(|(_, own)| own.shows_raft) {
         let mut judged_until = Micros::MIN;
         for &(asked, &Event { at, .. }) in campaigns.iter().filter(|(proof, _)| proof.member != member) {
             if at <= judged_until || !own.votes_at(at) || !own.runs_at(at) {

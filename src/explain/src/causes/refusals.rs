@@ -1,7 +1,7 @@
 //! Requests that the members refuse for their credentials.
 
 use super::trouble::LAG;
-use super::warnings::{FLOOD, LONG_PAUSE, Lines, PAUSE, fill_the_logs, total};
+use super::warnings::{FLOOD, LONG_PAUSE, Lines, PAUSE, dense_time, fill_the_logs, times, total};
 use super::{Cause, Gravity, Reason, Trouble, names};
 use crate::event::{Act, Kind, SECOND};
 use crate::night::Night;
@@ -14,7 +14,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
     lines.sort_by_key(|(_, event)| event.at);
     let runs = lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= LONG_PAUSE);
     let judge = |lines: &Lines<'_>| {
-        let (from, until) = (lines[0].1.at, lines.iter().map(|(_, event)| event.until).max().unwrap_or(0));
+        let (from, until) = times(lines);
         let mut members = Vec::from_iter(lines.iter().map(|(proof, _)| proof.member));
         members.sort_unstable();
         members.dedup();
@@ -25,7 +25,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
         });
         // Tokens expire in healthy clusters too. Refusals are a fault only if a change has started them.
         let (gravity, harm) = match (total(lines) >= FLOOD || fill_the_logs(night, lines), change) {
-            (true, Some(_)) => (Gravity::Fault, until - from),
+            (true, Some(_)) => (Gravity::Fault, dense_time(lines)),
             (true, None) => (Gravity::Warning, 1),
             (false, _) => (Gravity::Slight, 0),
         };

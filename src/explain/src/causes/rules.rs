@@ -119,7 +119,7 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
         // The first term after a start has come from the disk.
         written = start.filter(|_| fact.kind == Kind::Became(Role::Follower)).map(|_| (fact.term, proof)).or(written);
         // The last term before a crash may not have reached the disk, but a member does not lose two.
-        let is_back = |(term, _): &(u64, Proof)| start.is_some() && fact.term + 1 < *term && !was_told;
+        let is_back = |(term, _): &(u64, Proof)| start.is_some() && fact.term.saturating_add(1) < *term && !was_told;
         if let Some((term, earlier)) = newest.filter(is_back) {
             let what = format!("The term of {} went back from {term} to {} over a restart.", own.name, fact.term);
             let (cause, gravity) = if fact.term == 1 {

@@ -35,8 +35,7 @@ pub fn differences(night: &Night, at: Micros) -> Option<String> {
 pub fn find(night: &Night) -> Vec<Trouble> {
     let mut troubles = Vec::new();
     for (member, own) in night.members.iter().enumerate() {
-        let campaigns = night.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Campaign);
-        let early = Vec::from_iter(campaigns.filter_map(|(proof, event)| {
+        let early = Vec::from_iter(night.campaigns(member).filter_map(|(proof, event)| {
             let leader = night.leader_at(event.at - 1).filter(|leader| night.members[*leader].runs_at(event.at))?;
             let timeout = own.setting("election-timeout", event.at)?;
             let heartbeat = night.members[leader].setting("heartbeat-interval", event.at)?;

@@ -1,8 +1,8 @@
 //! Measures when requests waited, before any cause is looked for. Each stall then gets a cause, or stays open.
 
-use super::trouble::{LAG, STALL, Stall};
+use super::trouble::{LAG, SLOWNESS_HARM, STALL, Stall};
 use super::{Cause, Gravity, Trouble};
-use crate::event::{Act, Kind, Micros, SECOND};
+use crate::event::{Act, Event, Kind, Micros, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::span;
@@ -93,6 +93,15 @@ pub fn is_late(night: &Night, member: usize, from: Micros, until: Micros) -> boo
     })
 }
 
+/// True if the large reads that `member` finished during `wait` can have taken so long. Otherwise they only waited too.
+pub fn reads_explain(night: &Night, member: usize, wait: &Event) -> bool {
+    /// A busy member still reads 10 MB a second.
+    const BYTES_PER_MICRO: i64 = 10;
+    let lines = night.members[member].between(wait.at - wait.fact.value, wait.until + SECOND).rev().take(1024);
+    let bytes = lines.map(|(_, read)| read.fact.size.saturating_mul(read.count.into())).fold(0, i64::saturating_add);
+    bytes > 0 && bytes / BYTES_PER_MICRO >= wait.fact.value
+}
+
 /// How well a trouble explains a stall. The best is first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
@@ -101,7 +110,8 @@ enum Fit {
     Disk,
     /// A fault that counts by its own harm, such as a crash of the leader.
     Fault,
-    Reads,
+    /// Large reads, or round trips that the prober has measured.
+    Load,
     /// The warnings of the stall itself, which leave its cause open.
     Open,
 }
@@ -110,26 +120,31 @@ fn fit(night: &Night, trouble: &Trouble, stall: &Stall) -> Option<Fit> {
     let (member, length) = (stall.proof.member, stall.until - stall.from);
     let shared = stall.until.min(trouble.end(night) + SECOND) - stall.from.max(trouble.from - SECOND);
     let (covers, is_own) = (2 * shared >= length, trouble.members.contains(&member));
-    let is_needed = is_own || night.leader_at(stall.from).is_some_and(|leader| trouble.members.contains(&leader));
+    let is_needed_at = |at| is_own || night.leader_at(at).is_some_and(|leader| trouble.members.contains(&leader));
+    let is_needed = is_needed_at(stall.from);
     let begins_it = covers && is_needed && trouble.from - SECOND <= stall.from;
-    // These troubles span the pauses between their lines, so one of the lines must fall into the stall.
-    let shows = |kind: Kind| {
-        let mut lines = night.lines_between(trouble.members[0], stall.from - 6 * LAG, stall.until + STALL);
-        lines.any(|(_, event)| event.fact.kind == kind && event.until >= stall.from)
-    };
+    let longest = night.event(stall.proof);
+    // A slow disk spans the pauses between its lines, so one of the lines must fall into the stall.
+    let syncs = || night.members[trouble.members[0]].logged(Kind::SlowSync, stall.from, stall.until + STALL);
     match trouble.cause {
         Cause::FrozenMember if covers && is_needed => Some(Fit::Frozen),
         Cause::Defragmentation => begins_it.then_some(Fit::Maintenance),
         Cause::Compaction => (begins_it && 2 * shared >= trouble.until - trouble.from).then_some(Fit::Maintenance),
-        Cause::SlowDisk => (covers && is_needed && shows(Kind::SlowSync)).then_some(Fit::Disk),
-        Cause::LargeReads => (is_own && shared >= 0 && shows(Kind::LargeRead)).then_some(Fit::Reads),
+        Cause::SlowDisk => (covers && is_needed && syncs()).then_some(Fit::Disk),
+        Cause::LargeReads => (covers && is_own && reads_explain(night, member, longest)).then_some(Fit::Load),
+        Cause::SlowNetwork if trouble.gravity == Gravity::Warning => {
+            (covers && is_needed && 4 * trouble.amount >= longest.fact.value).then_some(Fit::Load)
+        }
         _ if is_slowness(night, trouble) => (is_own && shared >= 0).then_some(Fit::Open),
         cause if trouble.gravity < Gravity::Fault || !cause.causes_elections() => None,
         // A member that has been away for an hour does not explain a stall of the others.
         cause => {
-            let strikes_all = trouble.members.is_empty() || cause == Cause::LostMajority;
-            let is_at_once = [trouble.from, trouble.until].iter().any(|at| (stall.from - at).abs() < LAG / 2);
-            (shared >= 0 && (is_at_once || (covers && (is_needed || strikes_all)))).then_some(Fit::Fault)
+            let strikes =
+                trouble.members.is_empty() || cause == Cause::LostMajority || is_needed_at(stall.from + length / 2);
+            // The requests that are under way at its beginning or its end time out soon.
+            let soon = LAG + 2 * night.election_timeout;
+            let is_at = |at: Micros| (stall.from - at).abs() < LAG / 2 && stall.until - at < soon;
+            (shared >= 0 && (is_at(trouble.from) || is_at(trouble.until) || (covers && strikes))).then_some(Fit::Fault)
         }
     }
 }
@@ -141,16 +156,23 @@ pub fn is_slowness(night: &Night, trouble: &Trouble) -> bool {
             && trouble.proofs.first().is_some_and(|proof| night.event(*proof).fact.kind == Kind::TimedOut))
 }
 
-/// Gives each stall to the trouble that explains it best, which is a fault from then on.
-pub fn share_out(night: &Night, troubles: &mut [Trouble]) {
-    troubles.sort_by_key(|trouble| trouble.from);
+/// Each of `stalls` with the trouble that explains it best. Both lists are in the order of their beginning.
+fn best_fits(night: &Night, troubles: &[Trouble], stalls: &[Stall]) -> Vec<(Stall, (Fit, usize))> {
     let (mut near, mut next) = (Vec::new(), 0);
-    for stall in &night.stalls {
+    let best = |stall: &Stall| {
         let begun = troubles.partition_point(|trouble| trouble.from <= stall.until + SECOND).max(next);
         near.extend(std::mem::replace(&mut next, begun)..begun);
         near.retain(|&at| troubles[at].end(night) + LAG >= stall.from);
         let fits = near.iter().rev().take(256).filter_map(|&at| Some((fit(night, &troubles[at], stall)?, at)));
-        let Some((fit, at)) = fits.min() else { continue };
+        Some((*stall, fits.min()?))
+    };
+    stalls.iter().filter_map(best).collect()
+}
+
+/// Gives each stall to the trouble that explains it best, which is a fault from then on.
+pub fn share_out(night: &Night, troubles: &mut [Trouble]) {
+    troubles.sort_by_key(|trouble| trouble.from);
+    for (stall, (fit, at)) in best_fits(night, troubles, &night.stalls) {
         let (trouble, waited) = (&mut troubles[at], night.event(stall.proof).fact.value);
         if fit != Fit::Fault {
             // An open cause must not outweigh a known one that did the same harm.
@@ -162,34 +184,37 @@ pub fn share_out(night: &Night, troubles: &mut [Trouble]) {
         }
         trouble.waited = trouble.waited.max(waited);
     }
-    // Slow requests around a stall or an outage are its effect, and no trouble of their own.
-    for trouble in troubles.iter_mut().filter(|trouble| trouble.gravity < Gravity::Fault) {
-        let covers = |(from, until)| from - LAG <= trouble.from && trouble.until <= until + LAG;
-        if is_slowness(night, trouble) && trouble.harm == 0 && harmed(night).any(covers) {
+    let mut runs = Vec::new();
+    for trouble in troubles.iter_mut().filter(|it| it.gravity < Gravity::Fault && is_slowness(night, it)) {
+        let Trouble { from, until, .. } = *trouble;
+        // Slow requests around a stall or an outage are its effect, and no trouble of their own.
+        if is_harmed(night, from + LAG, until - LAG) {
             trouble.gravity = Gravity::Normal;
         }
+        let longest = trouble.proofs.iter().max_by_key(|proof| night.event(**proof).fact.value);
+        runs.extend(longest.filter(|_| trouble.matters()).map(|&proof| Stall { from, until, proof }));
+    }
+    // Slowness below a stall, or the warning that explains it, outweighs the warnings that cannot have caused it.
+    for (_, (_, at)) in best_fits(night, troubles, &runs) {
+        troubles[at].harm += SLOWNESS_HARM;
+        troubles[at].gravity = troubles[at].gravity.max(Gravity::Warning);
     }
 }
 
-/// The stalls, and the times without a leader that are as long.
-fn harmed(night: &Night) -> impl Iterator<Item = (Micros, Micros)> {
-    let outages = night.outages.iter().copied().filter(|(from, until)| until - from >= STALL);
-    night.stalls.iter().map(|stall| (stall.from, stall.until)).chain(outages)
+/// True if a stall, or a time without a leader that is as long, has begun by `begun` and has not ended before `lasts`.
+fn is_harmed(night: &Night, begun: Micros, lasts: Micros) -> bool {
+    let stalls = &night.stalls[..night.stalls.partition_point(|stall| stall.from <= begun)];
+    let outages = &night.outages[..night.outages.partition_point(|(from, _)| *from <= begun)];
+    stalls.iter().rev().take(256).any(|stall| stall.until >= lasts)
+        || outages.iter().rev().take(256).any(|(from, until)| until - from >= STALL && *until >= lasts)
 }
 
-/// Why the logs do not show that the warning `trouble` was harmless. `None` if they do.
-pub fn doubt(night: &Night, trouble: &Trouble) -> Option<&'static str> {
-    let is_slowness = is_slowness(night, trouble);
+/// Why the warning `trouble` may have done harm. No log proves that it did none.
+pub fn doubt(night: &Night, trouble: &Trouble) -> &'static str {
     match trouble.cause {
-        Cause::ClockDrift => None,
-        _ if harmed(night).any(|(from, until)| from <= trouble.until && trouble.from <= until) => {
-            Some("The cluster stalled at that time.")
-        }
-        _ if night.leader_at(trouble.from).is_none() => Some("No line shows a leader at that time."),
-        Cause::Overload if trouble.amount < SECOND / 2 && trouble.until - trouble.from < LAG => None,
-        _ if is_slowness || trouble.cause == Cause::SlowDisk => {
-            Some("Whether clients could wait so long is not logged.")
-        }
-        _ => Some("Its effect on clients is not logged."),
+        Cause::ClockDrift => "Certificates and tokens depend on the clocks.",
+        _ if is_harmed(night, trouble.until, trouble.from) => "The cluster stalled at that time.",
+        _ if night.leader_at(trouble.from).is_none() => "No line shows a leader at that time.",
+        _ => "Its effect on clients is not logged.",
     }
 }

@@ -10,6 +10,9 @@ pub const LAG: Micros = 10 * SECOND;
 /// A shorter stall also happens in a healthy cluster on a busy machine.
 pub const STALL: Micros = 2 * SECOND;
 
+/// Slowness below a stall counts as this much harm: more than a mere warning, and less than any fault.
+pub const SLOWNESS_HARM: Micros = SECOND / 1000;
+
 /// A time in which one member always had a request or a heartbeat that was late by a second or more.
 #[derive(Clone, Copy, Debug)]
 pub struct Stall {
@@ -110,8 +113,8 @@ pub struct Verdict {
     pub cause: Option<Finding>,
     /// Other faults, those of the newest incident first.
     pub also: Vec<Finding>,
-    /// Warnings at a time at which the logs show a leader, and no stall.
+    /// Warnings that cannot have done the harm: clock skew, if no certificate and no token was refused.
     pub harmless: Vec<Finding>,
-    /// The other warnings that are no cause, each with the reason why it may have done harm.
-    pub(crate) not_judged: Vec<(Finding, &'static str)>,
+    /// The other warnings that are no cause. They may have done harm.
+    pub(crate) not_judged: Vec<Finding>,
 }

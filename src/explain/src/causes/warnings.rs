@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::absences::Away;
-use super::trouble::LAG;
+use super::trouble::{LAG, SLOWNESS_HARM};
 use super::{Cause, Gravity, Trouble, details, names, stalls};
 use crate::event::{Ending, Event, Id, Kind, Micros, SECOND};
 use crate::member::{Exit, Proof, Standing};
@@ -48,7 +48,7 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
                 && night.index_of(event.fact.peer).is_none_or(|peer| !away.has(peer, event.at, LAG))
         });
         add(congested, PAUSE, &congestion);
-        add(own(&[Kind::LargeRead]), 10 * PAUSE, &large_reads);
+        add(own(&[Kind::SlowRequest]).into_iter().filter(is_large).collect(), 10 * PAUSE, &large_reads);
         add(own(&[Kind::DiskFull]), LONG_PAUSE, &disk_full);
         add(own(&[Kind::TlsRefused]), LONG_PAUSE, &refused_certificates);
         add(own(&[Kind::Unresolved]), LONG_PAUSE, &unresolved);
@@ -80,6 +80,10 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     });
     add(callers, Micros::MAX, &removed_calls);
     troubles.extend(shifted_clocks(night).filter(|_| !has_drift_warnings));
+    // A clock that is off by minutes breaks tokens and certificates. A smaller skew yields to any other warning.
+    for skew in troubles.iter_mut().filter(|trouble| trouble.cause == Cause::ClockDrift) {
+        skew.harm = if skew.amount.abs() > 60 * SECOND { SLOWNESS_HARM } else { -1 };
+    }
     troubles
 }
 
@@ -138,8 +142,13 @@ pub fn stress_the_last(night: &Night, troubles: &mut [Trouble]) {
     }
 }
 
-fn times(lines: &Lines<'_>) -> (Micros, Micros) {
+pub fn times(lines: &Lines<'_>) -> (Micros, Micros) {
     (lines[0].1.at, lines.iter().map(|(_, event)| event.until).max().unwrap_or(0))
+}
+
+/// The time in which `lines` follow each other closely. A few lines in an hour are no hour of harm.
+pub fn dense_time(lines: &Lines<'_>) -> Micros {
+    lines.chunk_by(|(_, one), (_, next)| next.at - one.until < LAG).map(times).map(|(from, until)| until - from).sum()
 }
 
 pub fn total(lines: &Lines<'_>) -> u64 {
@@ -255,6 +264,7 @@ fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
     let calm = Vec::from_iter(lines.iter().copied().filter(|(_, event)| is_calm(night, away, event.until)));
     let is_much = (calm.len() >= 5 && calm.iter().any(|(_, event)| event.fact.is_long_wait()))
         || calm.len() >= 30
+        || calm.iter().any(|(_, event)| event.fact.kind == Kind::TimedOut && u64::from(event.count) >= FLOOD)
         || total(&calm) >= 5 * FLOOD
         || fill_the_logs(night, &calm);
     let what = format!("{} logged {}.", night.name(member), crate::words::list(parts));
@@ -270,35 +280,40 @@ fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
     Trouble { amount, ..trouble.shown_by(proofs).doubting("Whether its CPU, its disk, the network or another member was slow: an fsync is logged only if it takes more than 1 s.") }
 }
 
-/// The prefix that weighs most in `lines`, and the line of it with the largest value.
+/// The prefix that weighs most in `lines`, and the line of it with the largest size.
 fn heaviest<'a>(lines: &Lines<'a>) -> Option<(&'a str, Proof)> {
     let mut weights = BTreeMap::<_, (i64, (i64, Proof))>::new();
     for (proof, event) in lines {
         let Some(prefix) = event.fact.prefix() else { continue };
         let (sum, largest) = weights.entry(prefix).or_insert((0, (0, *proof)));
-        *sum = sum.saturating_add(event.fact.value.max(1).saturating_mul(event.count.into()));
-        *largest = (event.fact.value, *proof).max(*largest);
+        *sum = sum.saturating_add(event.fact.size.max(1).saturating_mul(event.count.into()));
+        *largest = (event.fact.size, *proof).max(*largest);
     }
     weights.into_iter().max_by_key(|(_, weight)| *weight).map(|(prefix, (_, (_, proof)))| (prefix, proof))
 }
 
+fn is_large((_, event): &(Proof, &Event)) -> bool {
+    event.fact.size > 0
+}
+
 fn reads(lines: &Lines<'_>) -> String {
-    let largest = lines.iter().map(|(_, event)| event.fact.value).max().unwrap_or(0);
+    let largest = lines.iter().map(|(_, event)| event.fact.size).max().unwrap_or(0);
     let prefix = heaviest(lines).map_or(String::new(), |(prefix, _)| format!(" The heaviest prefix is {prefix}"));
     format!("{} about reads of up to {} MB.{prefix}", count(total(lines), "warning"), largest / 1_000_000)
 }
 
 /// A sentence about the large reads of `member` shortly before `at`, if there were any.
 pub fn reads_before(night: &Night, member: usize, at: Micros) -> String {
-    let lines = night.lines_between(member, at - 10 * PAUSE, at);
-    let lines: Vec<_> = lines.filter(|(_, event)| event.fact.kind == Kind::LargeRead).collect();
+    let lines = Vec::from_iter(night.lines_between(member, at - 10 * PAUSE, at).filter(is_large));
     if lines.is_empty() { String::new() } else { format!(" Before that it logged {}", reads(&lines)) }
 }
 
 fn large_reads(night: &Night, lines: &Lines<'_>) -> Trouble {
-    let member = lines[0].0.member;
-    let what = format!("{} logged {}", night.name(member), reads(lines));
-    let trouble = Trouble::new(Cause::LargeReads, vec![member], times(lines), Gravity::Warning, what);
+    let ((slowest, read), (from, until)) = (worst(lines, Kind::SlowRequest).unwrap_or(lines[0]), times(lines));
+    let what = format!("{} logged {}", night.name(slowest.member), reads(lines));
+    let gravity = if stalls::reads_explain(night, slowest.member, read) { Gravity::Warning } else { Gravity::Slight };
+    let times = (from - lines[0].1.fact.value, until);
+    let trouble = Trouble::new(Cause::LargeReads, vec![slowest.member], times, gravity, what);
     let proof = heaviest(lines).map_or(lines[0].0, |(_, proof)| proof);
     trouble.shown_by([proof]).doubting("Which client sent them, and whether the disk or the CPU was short too.")
 }
@@ -335,7 +350,7 @@ fn file_limit(night: &Night, lines: &Lines<'_>) -> Trouble {
     let (proof, _) = reached.unwrap_or(&lines[0]);
     let what = format!("{} {how} its limit of open files.", night.name(proof.member));
     let trouble = Trouble::new(Cause::FileLimit, vec![proof.member], times(lines), gravity, what).shown_by([*proof]);
-    Trouble { is_over: night.end - trouble.until > PAUSE, ..trouble }
+    Trouble { is_over: night.end - trouble.until > PAUSE, harm: reached.map_or(0, |_| dense_time(lines)), ..trouble }
 }
 
 fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
@@ -373,15 +388,8 @@ fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
 fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
     let member = lines[0].0.member;
     let what = format!("{} logged {}.", night.name(member), count(total(lines), "failed TLS handshake"));
-    // Many a cluster has a probe or a client that has never got through. That must not hide a slow member.
-    let (from, until) = times(lines);
-    let slow = night.lines_between(member, from - PAUSE, until + PAUSE).map(|(_, event)| match event.fact.kind {
-        Kind::SlowSync => FLOOD * FLOOD,
-        Kind::SlowRequest | Kind::LateHeartbeat | Kind::LargeRead => event.count.into(),
-        _ => 0,
-    });
     let has_ended = lines.iter().any(|(_, event)| event.text.contains("expired"));
-    let is_much = (fill_the_logs(night, lines) || total(lines) >= FLOOD) && slow.sum::<u64>() < total(lines);
+    let is_much = fill_the_logs(night, lines) || total(lines) >= FLOOD;
     let gravity = if is_much || (has_ended && total(lines) > 1) { Gravity::Warning } else { Gravity::Slight };
     let stated =
         lines.iter().rev().take(1000).find_map(|(proof, event)| Some((*proof, details::certificate(&event.text)?)));

@@ -103,13 +103,16 @@ impl Found<'_> {
     pub fn slow_request(&self, took: Option<Micros>) -> Option<Fact> {
         let result = self.fields.get("response").or_else(|| past(self.after, "\" with result \"")).unwrap_or_default();
         let size = self.fields.get("response size").or_else(|| past(result, " size:")).and_then(number);
-        let has_failed = result.starts_with("error:") || self.fields.get("error").is_some();
+        let error = self.fields.get("error").or(result.strip_prefix("error:"));
+        let has_timed_out = error.is_some_and(|error| took >= Some(SECOND) || error.contains("deadline exceeded"));
         let request = self.fields.get("request").unwrap_or_default();
         match size {
             // etcd 3.7 has no line of its own for this.
             _ if request.contains(" alarm:{action:DEACTIVATE ") && !request.contains("key:") => just(Kind::Disarmed),
-            Some(size @ LARGE_BYTES..) => Some(self.with_prefix(Kind::LargeRead).value(Some(size.min(1 << 40) as i64))),
-            _ if has_failed && took.is_some_and(|took| took >= SECOND) => Some(Fact::new(Kind::TimedOut).value(took)),
+            Some(size @ LARGE_BYTES..) => {
+                Some(Fact { size: size.min(1 << 40) as i64, ..self.with_prefix(Kind::SlowRequest).value(took) })
+            }
+            _ if has_timed_out => Some(Fact::new(Kind::TimedOut).value(took)),
             _ => Some(Fact::new(Kind::SlowRequest).value(took)),
         }
     }

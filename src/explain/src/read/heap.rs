@@ -92,11 +92,13 @@ impl Heap {
             let continues = |(event, of): &&mut (Event, Option<Basis>)| {
                 // A stall is measured from the time of its line, which a long series would lose.
                 let longest = if fact.is_long_wait() { SECOND / 4 } else { SERIES_MAX };
-                *of == basis && (0..=SERIES_GAP).contains(&(at - event.until)) && at - event.at < longest
+                let is_alike = *of == basis && (event.fact.size > 0) == (fact.size > 0);
+                is_alike && (0..=SERIES_GAP).contains(&(at - event.until)) && at - event.at < longest
             };
             if let Some((event, _)) = stream.series.get(&key).map(|&at| &mut stream.events[at]).filter(continues) {
                 let is_doubled = at == event.until && fact.value == event.fact.value;
                 (event.until, event.count) = (at, event.count.saturating_add(u32::from(!is_doubled)));
+                event.fact.size = event.fact.size.max(fact.size);
                 if fact.value > event.fact.value || fact.kind == Kind::Alive {
                     self.bytes -= event.text.len();
                     (event.fact.value, event.line, event.text) = (fact.value, number, text_of(line));

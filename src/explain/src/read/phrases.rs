@@ -189,7 +189,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["has been permanently removed from the cluster", "data-dir used by this member must be removed"], |_| ended(Ending::Removed)),
     (&["member count is unequal", "error validating peerURLs", "couldn't find local name", "error verifying flags", "failed to verify flags",
        "--initial-cluster must include", "--initial-cluster has ", "cluster cannot be downgraded",
-       "invalid downgrade", "incompatible with current running cluster", "has previously registered with discovery", "error setting up initial cluster",
+       "invalid downgrade;", "incompatible with current running cluster", "has previously registered with discovery", "error setting up initial cluster",
        "conflicting environment variable", "cannot access data directory", "flag provided but not defined",
        "not a member of the etcd cluster"], |_| ended(Ending::Configuration)),
     (&["cannot fetch cluster info from peer urls"], |_| ended(Ending::Other)),
@@ -340,7 +340,7 @@ pub fn fact_of(line: &Line<'_>, is_members: bool) -> Option<Fact> {
         };
         search(line.message).or_else(|| in_error().filter(|fact| is_end(fact) || states_cause(fact)))
     };
-    let mut fact = fact.or_else(|| is_members.then(|| unknown(line)))?;
+    let mut fact = Fact { is_fatal: line.is_fatal, ..fact.or_else(|| is_members.then(|| unknown(line)))? };
     if fact.own == 0 {
         fact.own = line.fields.get("local-member-id").and_then(id).unwrap_or(0);
     }

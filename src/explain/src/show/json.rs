@@ -67,7 +67,7 @@ impl Night {
             ("cause", json!(self.verdict.cause.map(|finding| self.finding(finding))).to_string()),
             ("also", findings(&self.verdict.also)),
             ("not_to_blame", findings(&self.verdict.harmless)),
-            ("not_judged", findings(&self.not_judged())),
+            ("not_judged", findings(&self.verdict.not_judged)),
             ("violations", findings(&Vec::from_iter(self.violations()))),
             ("incidents", array(incidents)),
             ("commonest", array(commonest)),

@@ -10,7 +10,7 @@ mod text;
 
 use std::collections::BTreeSet;
 
-use crate::causes::{Cause, Finding, Incident, Trouble};
+use crate::causes::{Cause, Finding, Incident, Trouble, doubt};
 use crate::event::{Calendar, Kind, Micros};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
@@ -75,13 +75,8 @@ impl Night {
         if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
             text += &format!(" That cost {}.", count(finding.elections, "election"));
         }
-        let doubt = self.verdict.not_judged.iter().find(|(open, _)| open.worst == finding.worst);
-        doubt.into_iter().fold(text, |text, (_, doubt)| text + " " + doubt)
-    }
-
-    /// The warnings that are no cause, and that may have done harm.
-    fn not_judged(&self) -> Vec<Finding> {
-        self.verdict.not_judged.iter().map(|(finding, _)| *finding).collect()
+        let is_open = self.verdict.not_judged.iter().any(|open| open.worst == finding.worst);
+        if is_open { text + " " + doubt(self, trouble) } else { text }
     }
 
     /// A sentence with the acts of operators that precede the likely cause.

@@ -66,7 +66,7 @@ impl Night {
         let about_logs = [self.overview() + ".", format!("Raft's safety rules: {}", self.rules()), self.reading()];
         for (heading, sentences) in [
             ("Also", sentences(&self.verdict.also)),
-            ("Not judged", sentences(&self.not_judged())),
+            ("Not judged", sentences(&self.verdict.not_judged)),
             ("Not the cause", sentences(&self.verdict.harmless)),
             ("What the logs cannot show", self.unknowns()),
             ("The logs", about_logs.into_iter().chain(self.remarks.iter().cloned()).collect()),

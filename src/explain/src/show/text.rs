@@ -92,7 +92,7 @@ impl Night {
         self.add_raw_lines(&mut screen, shows_all);
         self.add_story(&mut screen, most(ROWS));
         screen.gap();
-        self.add_findings(&mut screen, "Not judged", &self.not_judged(), 1, shows_all);
+        self.add_findings(&mut screen, "Not judged", &self.verdict.not_judged, 1, shows_all);
         self.add_findings(&mut screen, "Not the cause", &self.verdict.harmless, 1, shows_all);
         self.remarks.iter().take(most(3)).for_each(|remark| screen.add((0, 2), remark));
         screen.add((0, 2), &format!("Raft's safety rules: {}", self.rules()));

@@ -1,5 +1,6 @@
 //! Explains logs that are written here: one incident in every form, and inputs that are wrong in some way.
 
+mod evidence;
 mod exports;
 mod mending;
 mod pauses;

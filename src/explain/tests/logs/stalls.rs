@@ -3,22 +3,22 @@
 use super::verdicts::{alone, assert_says, night_with};
 use super::*;
 
-fn waited(member: usize, second: f64, took: f64) -> Line {
+pub fn waited(member: usize, second: f64, took: f64) -> Line {
     (member, second, format!("apply entries took too long [{took}s for 1 entries]"))
 }
 
-fn late(second: f64, by: f64) -> Line {
+pub fn late(second: f64, by: f64) -> Line {
     (0, second, format!("failed to send out heartbeat on time (exceeded the 100ms timeout for {by}s)"))
 }
 
 /// ash transfers the leadership to birch.
-fn transfer(second: f64) -> Vec<Line> {
+pub fn transfer(second: f64) -> Vec<Line> {
     let asked = lines(&[(1, second - 0.01, "$b [term 2] received MsgTimeoutNow from $a and starts an election")]);
     [asked, election(second, 3, 1, 2)].concat()
 }
 
 /// All members log something at this time.
-fn alive(second: f64) -> Vec<Line> {
+pub fn alive(second: f64) -> Vec<Line> {
     (0..3).map(|member| (member, second, "compacted raft log at 9".to_owned())).collect()
 }
 

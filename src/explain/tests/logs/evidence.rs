@@ -1,0 +1,181 @@
+//! A cause needs evidence that overlaps the harm in time and can produce it. Harm is measured, and never assumed.
+
+use super::stalls::{alive, late, transfer, waited};
+use super::verdicts::{assert_says, night_with};
+use super::*;
+
+/// `times` lines, `step` seconds apart.
+fn every(from: f64, step: f64, times: u16, line: impl Fn(f64) -> Line) -> Vec<Line> {
+    (0..times).map(|at| line(from + step * f64::from(at))).collect()
+}
+
+/// Requests of 0.9 s from second 100 to second 218.
+fn slowness(member: usize) -> Vec<Line> {
+    every(100.0, 2.0, 60, |at| waited(member, at, 0.9))
+}
+
+fn synced(member: usize, second: f64, took: f64) -> Line {
+    (member, second, format!("sync duration of {took}s, expected less than 1s"))
+}
+
+fn read(second: f64, took: f64, result: &str) -> Line {
+    (0, second, format!(r#"range request "key:\"/pods/a\" " with result "{result}" took too long ({took}s)"#))
+}
+
+fn skew() -> Vec<Line> {
+    lines(&[(2, 30.0, "the clock difference against peer $a is too high [1.2s > 1s]")])
+}
+
+/// birch replaces ash, which runs and sees that.
+fn deposed(second: f64) -> Vec<Line> {
+    let seen = lines(&[
+        (1, second, "raft.node: $b lost leader $a at term 3"),
+        (0, second + 0.04, "raft.node: $a changed leader from $a to $b at term 3"),
+    ]);
+    [seen, election(second, 3, 1, 2)].concat()
+}
+
+#[test]
+fn slowness_outweighs_the_warnings_that_cannot_have_caused_it() {
+    let standing = |message: &str| every(10.0, 10.0, 30, |at| (2, at, message.to_owned()));
+    for warnings in [
+        skew(),
+        standing("invalid auth token: abc"),
+        standing("rejected connection (tls: first record does not look like a TLS handshake)"),
+        vec![synced(0, 20.0, 1.1), synced(0, 30.0, 1.1)],
+    ] {
+        assert_eq!(blamed(&night_with([slowness(0), warnings].concat())), "overload ash");
+    }
+    let syncs = every(100.0, 20.0, 6, |at| synced(0, at, 1.5));
+    assert_eq!(blamed(&night_with([slowness(0), syncs, skew()].concat())), "slow-disk ash");
+    let round_trips = every(100.0, 20.0, 6, |at| (0, at, format!("prober found high round-trip time {} 0.8s", IDS[1])));
+    let form = |line: &Line| json(line).replace(" 0.8s\"", "\",\"rtt\":\"0.8s\"");
+    assert_eq!(blamed(&explain(&files(&[founding(), slowness(0), round_trips].concat(), &form))), "slow-network ash");
+}
+
+#[test]
+fn a_slow_follower_explains_only_the_election_that_it_overlaps() {
+    let with = |more: Vec<Line>| blamed(&night_with([more, deposed(100.0)].concat()));
+    assert_eq!(with(vec![synced(1, 95.0, 1.1)]), "unknown ash");
+    assert_eq!(with(vec![synced(1, 99.9, 1.1)]), "slow-disk birch");
+    let defragmented = lines(&[(1, 93.0, "starting defragment"), (1, 95.5, "finished defragment")]);
+    assert_eq!(with([defragmented, vec![late(100.5, 0.9)]].concat()), "overload ash");
+    let fall = lines(&[(0, 99.0, "$a stepped down to follower since quorum is not active")]);
+    assert_eq!(with([fall, vec![synced(2, 95.0, 1.1)]].concat()), "unknown ash");
+}
+
+#[test]
+fn timeouts_alone_explain_no_election() {
+    let timeout = lines(&[(1, 99.9, "timed out waiting for read index response")]);
+    assert_eq!(blamed(&night_with([timeout, deposed(100.0)].concat())), "unknown ash");
+}
+
+#[test]
+fn an_error_that_the_process_outlives_is_not_its_end() {
+    let error = lines(&[(1, 60.0, "failed to find database snapshot file")]);
+    assert_says(&night_with([error.clone(), alive(90.0)].concat()), &["no fault was found"], &["birch is down"]);
+    let fatal = |line: &Line| if line.1 == 60.0 { text(line).replace(" I | ", " C | ") } else { text(line) };
+    let logs = files(&[founding(), error.clone(), alive(90.0)].concat(), &fatal);
+    assert_eq!(blamed(&explain(&logs)), "corrupt-data birch");
+    // This line is the first of the next process.
+    let restart = lines(&[(1, 90.5, "etcd Version: 3.4.1")]);
+    assert_eq!(blamed(&night_with([error, alive(90.0), restart].concat())), "corrupt-data birch");
+    let mistyped = lines(&[(1, 60.0, "reject downgrade request: invalid downgrade target version")]);
+    assert_eq!(blamed(&night_with(mistyped)), "");
+}
+
+#[test]
+fn an_old_blip_does_not_outweigh_an_outage() {
+    let outage = [every(9000.0, 8.0, 3, |at| synced(0, at, 7.0)), deposed(9014.0)].concat();
+    let tokens = every(130.0, 100.0, 29, |at| (2, at, "invalid auth token: abc".to_owned()));
+    for blip in [
+        lines(&[(2, 100.0, "accept4: too many open files")]),
+        [lines(&[(2, 100.0, "deleted a user")]), tokens].concat(),
+    ] {
+        assert_eq!(blamed(&night_with([blip, outage.clone()].concat())), "slow-disk ash");
+    }
+}
+
+#[test]
+fn a_large_read_is_blamed_only_if_its_size_explains_the_wait() {
+    let (small, huge) = ("count:9 size:6000000", "count:9 size:900000000");
+    let with = |result, more: Vec<Line>| night_with([vec![read(120.0, 45.0, result)], alive(110.0), more].concat());
+    assert_says(&with(small, Vec::new()), &["Cause unknown", "The longest stall took 45 s", "up to 6 MB"], &[]);
+    assert_says(&with(huge, Vec::new()), &["Likely cause: expensive range", "waited for up to 45 s"], &[]);
+    assert_eq!(blamed(&with(small, deposed(100.0))), "overload ash");
+    let lists = every(20.0, 30.0, 9, |at| read(at, 0.2, small));
+    assert_eq!(blamed(&night_with([lists, deposed(100.0)].concat())), "unknown ash");
+}
+
+#[test]
+fn failed_or_slow_requests_are_never_called_harmless() {
+    let failed = every(100.0, 0.1, 90, |at| read(at, 0.45, "error:context deadline exceeded"));
+    assert_says(&night_with([failed, alive(300.0)].concat()), &["Cause unknown", "90 timeouts"], &["Not the cause"]);
+    let retries = every(100.5, 0.5, 13, |at| (1, at, "waiting for ReadIndex response took too long".to_owned()));
+    let night = night_with([vec![waited(1, 100.0, 0.12)], retries, alive(300.0)].concat());
+    assert_says(&night, &["1 slow-request warning (up to 120 ms) and 13 timeouts"], &["Not the cause"]);
+}
+
+#[test]
+fn clock_skew_is_not_excused_beside_a_refused_certificate() {
+    let refused = every(100.0, 2.0, 30, |at| (0, at, "rejected connection (x509: now is before 2025)".to_owned()));
+    let said = ["Likely cause: failed TLS", "Not judged, 12:00:30: The clock of cedar"];
+    assert_says(&night_with([skew(), refused.clone()].concat()), &said, &["Not the cause"]);
+    let hours = lines(&[(2, 30.0, "the clock difference against peer $a is too high [2h0m0s > 1s]")]);
+    assert_says(&night_with([hours, refused].concat()), &["Likely cause: clock skew"], &["Not the cause"]);
+}
+
+#[test]
+fn a_short_fault_does_not_explain_a_long_stall() {
+    let restart = lines(&[
+        (2, 100.0, "Killed process 7 (etcd)"),
+        (2, 100.1, "etcd Version: 3.4.1"),
+        (2, 101.0, "raft.node: $c elected leader $a at term 2"),
+    ]);
+    let stall =
+        |times| blamed(&night_with([restart.clone(), every(104.0, 6.0, times, |at| waited(0, at, 6.1))].concat()));
+    assert_eq!((stall(1), stall(20)), ("out-of-memory cedar".to_owned(), "overload ash".to_owned()));
+    let killed = lines(&[(0, 100.0, "etcd.service: Main process exited, code=killed, status=9/KILL")]);
+    let waits = every(106.5, 6.0, 20, |at| waited(1, at, 6.1));
+    assert_eq!(blamed(&night_with([killed, election(101.0, 3, 1, 2), waits].concat())), "overload birch");
+}
+
+#[test]
+fn slowness_that_ends_with_a_leadership_points_at_that_leader() {
+    let with = |more: Vec<Line>| night_with([slowness(2), transfer(220.0), more].concat());
+    let said = ["Cause unknown", "ended when ash ceased to lead", "the CPU and the disk of ash", "or the load ended"];
+    assert_says(&with(alive(300.0)), &said, &[]);
+    assert_says(&with([alive(300.0), vec![waited(1, 240.0, 0.9)]].concat()), &[], &["ceased to lead"]);
+    assert_says(&with(Vec::new()), &[], &["ceased to lead"]);
+}
+
+/// Each request for a vote arrives when the next one is sent, so it looks prompt unless its term is read.
+#[test]
+fn a_vote_that_is_as_late_as_the_next_campaign_shows_a_slow_network() {
+    let round = |(own, other): (usize, usize), term: u32| {
+        let (at, id, peer) = (54.0 + 2.0 * f64::from(term), IDS[own], IDS[other]);
+        [
+            (own, at, format!("{id} is starting a new election at term {}", term - 1)),
+            (own, at, format!("{id} became candidate at term {term}")),
+            (other, at + 2.0, format!("{peer} [logterm: 2, vote: {peer}] rejected MsgVote from {id} at term {term}")),
+        ]
+    };
+    let rounds = (3..12).flat_map(|term| [round((1, 2), term), round((2, 1), term)]).flatten().collect();
+    assert_says(&night_with(rounds), &["Likely cause: high network latency", "took about 2.0 s"], &[]);
+}
+
+#[test]
+fn many_lines_without_times_are_not_all_compared_with_each_other() {
+    let campaigns =
+        |id| String::from_iter((2..8000).map(|term| format!("{id} is starting a new election at term {term}\n")));
+    let began = std::time::Instant::now();
+    assert_says(&explain(&[campaigns(IDS[0]), campaigns(IDS[1])]), &["Cause unknown"], &[]);
+    assert!(began.elapsed().as_secs() < 20, "it took {:?}", began.elapsed());
+}
+
+#[test]
+fn the_largest_term_after_a_start_breaks_no_rule() {
+    let start =
+        lines(&[(0, 49.0, "etcd Version: 3.4.1"), (0, 50.0, "$a became follower at term 18446744073709551615")]);
+    assert_says(&night_with(start), &["no line shows a violation"], &[]);
+}
