@@ -94,7 +94,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
         (&|files| drop(files.remove(middle)), "Put the missing file back"),
         (&|files| files.retain(|path, _| path <= middle), "but the database holds entries up to"),
         (&|files| change(files, middle, &|log| log[in_a_value] ^= 1), "is damaged at offset"),
-        (&|files| change(files, &last, &|log| log[in_the_last] ^= 1), "is damaged at offset"),
+        (&|files| change(files, &last, &|log| log[in_the_last] ^= 1), "this is no torn write"),
         (&|files| change(files, middle, &|log| log.truncate(in_a_value)), "is damaged at offset"),
         (&|files| change(files, middle, &|log| log.fill(0)), "the segment's header is missing"),
         (&|files| change(files, middle, &|log| log.clone_from(&whole[segments[0]])), "crc mismatch"),

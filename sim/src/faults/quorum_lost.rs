@@ -102,7 +102,7 @@ impl QuorumLost {
 /// Returns `None` if the run has a complaint (see `Cluster::complain`). A survivor that cannot go on causes a
 /// complaint.
 async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<DeclaredLoss> {
-    let flag = Setting { name: FORCE_NEW_CLUSTER, value: "true".to_owned() };
+    let mut flags = vec![Setting { name: FORCE_NEW_CLUSTER, value: "true".to_owned() }];
     // An initial corruption check asks each lost member.
     let checks =
         stage.cluster.machines.len() as u32 * u32::from(stage.cluster.settings(survivor, &[]).initial_corrupt_check);
@@ -120,9 +120,9 @@ async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<Decl
             Err(error) => stage.cluster.complain(format!("the files of {} cannot be read: {error}", survivor.name)),
         }
         let who = MachineSelector::Machine(survivor.machine);
-        let call = TimelineCall::Start(who, vec![flag.clone()]);
+        let call = TimelineCall::Start(who, flags.clone());
         stage.deeds.note(Deed::Call { call, at: None, user: None, wanted: WantedResult::Anything });
-        stage.cluster.start_with(survivor, vec![flag.clone()], false);
+        stage.cluster.start_with(survivor, flags.clone(), false);
         let gives_up = clock::now().plus(PATIENCE + checks * survivor.request_timeout());
         while clock::now() < gives_up {
             if let Some(kept) = survivor.kept_when_forced() {
@@ -132,6 +132,10 @@ async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<Decl
                 return None;
             }
             clock::sleep(LOOKS_EVERY).await;
+        }
+        // If it crashes often, the survivor never gets through that check.
+        if checks > 0 && flags.len() == 1 {
+            flags.push(Setting { name: "experimental-initial-corrupt-check", value: "false".to_owned() });
         }
     }
     stage.cluster.complain(format!("{} could not be made a cluster of its own", survivor.name));

@@ -149,6 +149,12 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
         StartFailure::Member(
             StartError::NoClusterInfo(_) | StartError::Incompatible | StartError::MembersDiffer { .. },
         ) => cluster.ended(machine, number, &how, true).await,
+        // After its start, a member that is asked may still list the removed member that ran on this machine before.
+        StartFailure::Member(StartError::AlreadyBootstrapped { id })
+            if !machine.has_run() && !machine.may_refuse() && machine.last_member() == Some(id) =>
+        {
+            cluster.ended(machine, number, &how, true).await;
+        }
         // No majority has helped in time. In the end the member must be sound: see `faults::lost_data`.
         StartFailure::Member(_) if !machine.mishaps().is_empty() && !machine.may_refuse() => {
             cluster.ended(machine, number, &how, true).await;
