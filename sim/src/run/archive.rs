@@ -280,7 +280,16 @@ impl ArchiveAuditor {
                 named.len() < catalog.series.len()
                     && found.as_ref().is_err_and(|error| error.contains("has lost its name"))
             };
-            claims.last = Some((*revision, Box::pin(last_revision(rt)).await)).filter(|(_, found)| !is_open(found));
+            let mut found = Box::pin(last_revision(rt, "")).await;
+            // etcd's files lose the identity of the history. So after a way through etcd, the operator names the series.
+            let was_converted = self.cluster.comparisons().iter().any(|done| done.chore.starts_with("convert"));
+            if was_converted
+                && found.as_ref().is_err_and(|error| error.contains("choose one with --series"))
+                && let Some(newest) = named.iter().max_by_key(|series| series.span().map(|(_, end)| end.index))
+            {
+                found = Box::pin(last_revision(rt, &newest.id.to_string())).await;
+            }
+            claims.last = Some((*revision, found)).filter(|(_, found)| !is_open(found));
         }
         claims
     }
@@ -316,11 +325,11 @@ async fn restore(rt: &Rt, series: &str, point: &str) -> Result<ArchivedState, St
 }
 
 /// The revision that an operator gets who asks for the last state, or else for the nearest one that the refusal names.
-async fn last_revision(rt: &Rt) -> Result<i64, String> {
-    match replay(rt, "", Point::Latest).await {
+async fn last_revision(rt: &Rt, series: &str) -> Result<i64, String> {
+    match replay(rt, series, Point::Latest).await {
         // A member that was stopped may have left a series without a snapshot.
         Err(error) if error.contains("the cluster reached") || error.contains("snapshot; the last state") => {
-            replay(rt, "", Point::LastWhole).await
+            replay(rt, series, Point::LastWhole).await
         }
         state => state,
     }

@@ -224,9 +224,15 @@ impl MemberLink {
             Self::Grpc(_, kv) => kv,
             Self::Direct(link) => return link.call(|api| Box::pin(handle(api, KvRequest::Range(range)))).await,
         };
+        let is_of_now = range.revision <= 0;
         let mut chunks = kv.range_stream(range).await?.into_inner();
         let mut whole = pb::RangeResponse::default();
-        while let Some(chunk) = chunks.message().await? {
+        // As in etcd, a compaction may overtake a stream after its first piece. The revision that it had is never told.
+        let told = |status: Status, has_begun: bool| match status.code() {
+            tonic::Code::OutOfRange if is_of_now && has_begun => Status::aborted("overtaken by a compaction"),
+            _ => status,
+        };
+        while let Some(chunk) = chunks.message().await.map_err(|status| told(status, !whole.kvs.is_empty()))? {
             let Some(chunk) = chunk.range_response else { continue };
             whole.kvs.extend(chunk.kvs);
             whole.header = chunk.header.or(whole.header);
