@@ -165,7 +165,7 @@ fn activities(journal: &Journal, began: Duration) -> BTreeMap<Activity<'_>, Vec<
 /// True if these calls were answered regularly until the incident, and not until the end. Their failure need not show: a
 /// client that cannot connect makes no call.
 fn has_stopped(journal: &Journal, began: Duration, calls: &[&Call]) -> bool {
-    let answered = Vec::from_iter(calls.iter().filter(|call| call.end == End::Answered));
+    let answered = Vec::from_iter(calls.iter().copied().filter(|call| call.end == End::Answered));
     let before = &answered[..answered.partition_point(|call| call.at < began)];
     let (Some(last_before), Some(last)) = (before.last(), answered.last()) else { return false };
     let is_never_back = answered.iter().all(|call| call.ended_at < journal.healed_at)
