@@ -42,6 +42,11 @@ impl Hasher {
         hashed.await.unwrap_or_else(|WorkerGone| Err(Error::Stopped.into()))
     }
 
+    /// The revision up to which the rows are compacted now.
+    pub fn compact_revision(&self) -> Revision {
+        self.reader.view().compact_revision()
+    }
+
     /// The hash over everything, and the revision that was hashed; see [`View::hash`](quorate_store::View::hash).
     pub async fn hash(&self) -> Result<(u32, Revision), ReadError> {
         let (rt, metrics, view) = (self.rt.clone(), self.metrics.clone(), self.reader.view());

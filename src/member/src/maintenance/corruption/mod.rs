@@ -51,8 +51,7 @@ pub async fn initial_check(
     limit: Duration,
 ) -> Result<(), String> {
     tracing::info!(local_member_id = %own, timeout = ?limit, "starting initial corruption check");
-    let asked = ask::peers_of(view, own);
-    let peers = ask::ask_all(rt, cluster, &asked, own_hash.hash_revision, limit).await;
+    let peers = ask_at_newest(rt, (own, cluster), view, own_hash, limit).await;
     let mut differ = 0;
     for peer in &peers {
         let told = |what: &'static str| {
@@ -92,6 +91,32 @@ pub async fn initial_check(
     Ok(())
 }
 
+/// Asks the peers for their hashes at the revision of `own_hash`, which was computed on `view` or a moment later.
+///
+/// A peer that has compacted at this revision answers with the hash of that compaction. As in etcd, that hash counts other
+/// rows if the revision has deleted the last key. Such a peer cannot be compared.
+async fn ask_at_newest(
+    rt: &Rt,
+    (own, cluster): (MemberId, ClusterId),
+    view: &View,
+    own_hash: &HashKv,
+    limit: Duration,
+) -> Vec<PeerHash> {
+    let (asked, revision) = (ask::peers_of(view, own), own_hash.hash_revision);
+    let mut peers = ask::ask_all(rt, cluster, &asked, revision, limit).await;
+    let may_be_empty = view.key_count() == 0 || view.revision() != revision;
+    let differs = |peer: &PeerHash| peer.answer.as_ref().is_ok_and(|answer| answer.hash != own_hash.hash);
+    if may_be_empty && peers.iter().any(differs) && !bug!("compaction-hash-taken-for-corruption") {
+        let newest = ask::ask_all(rt, cluster, &asked, Revision(0), limit).await;
+        for (peer, newest) in peers.iter_mut().zip(newest) {
+            if differs(peer) && !newest.answer.is_ok_and(|answer| answer.compact_revision < revision.0) {
+                peer.answer = Err(HashError::Compacted);
+            }
+        }
+    }
+    peers
+}
+
 /// True if `peer` was too far behind to give a hash, and differs from this member at its own newest revision.
 async fn differs_earlier(rt: &Rt, cluster: ClusterId, hasher: &Hasher, peer: &PeerHash, limit: Duration) -> bool {
     if peer.answer != Err(HashError::FutureRevision) || bug!("member-behind-is-not-compared") {
@@ -102,7 +127,8 @@ async fn differs_earlier(rt: &Rt, cluster: ClusterId, hasher: &Hasher, peer: &Pe
     let Some(Ok(theirs)) = asked.map(|asked| asked.answer) else { return false };
     let revision = Revision(theirs.current_revision());
     let own = hasher.hash_kv(revision).await;
-    own.is_ok_and(|own| {
+    // The hash of a compaction may count other rows: see `ask_at_newest`.
+    own.ok().filter(|_| hasher.compact_revision() < revision).is_some_and(|own| {
         (own.hash_revision, own.compact_revision.0) == (revision, theirs.compact_revision) && own.hash != theirs.hash
     })
 }
@@ -181,8 +207,10 @@ impl CorruptionMonitor {
 
     /// Compares all members once, at this member's newest revision.
     async fn check_newest(&self) -> Result<(), Error> {
+        let view = self.reader.view();
         let first = self.hash().await?;
-        let peers = self.ask_peers(first.hash_revision).await;
+        let peers = ask_at_newest(&self.rt, (self.own, self.cluster_id), &view, &first, self.request_timeout).await;
+        drop(view);
         self.linearizer.linearize().await?;
         let second = self.hash().await?;
         let mut verdict = judge::newest(self.own, &first, &second, &peers);
