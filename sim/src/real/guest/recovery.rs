@@ -2,7 +2,7 @@
 //! has worked again.
 //!
 //! The tap cannot tell a program's clients apart. So it counts: if two leases, or two watches of the same keys, end together,
-//! two must be held together at the end. And each read or write that the program made regularly must go on until the end.
+//! two must be held together at the end. And each read or write that the program made regularly must be made again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -162,24 +162,15 @@ fn activities(journal: &Journal, began: Duration) -> BTreeMap<Activity<'_>, Vec<
     activities
 }
 
-/// True if these calls were answered regularly until the incident, and not until the end. Their failure need not show: a
+/// True if these calls were answered regularly until the incident, and not after it. Their failure need not show: a
 /// client that cannot connect makes no call.
 fn has_stopped(journal: &Journal, began: Duration, calls: &[&Call]) -> bool {
-    let answered = Vec::from_iter(calls.iter().copied().filter(|call| call.end == End::Answered));
-    let before = &answered[..answered.partition_point(|call| call.at < began)];
-    let (Some(last_before), Some(last)) = (before.last(), answered.last()) else { return false };
-    let is_never_back = answered.iter().all(|call| call.ended_at < journal.healed_at)
-        && rhythm(&answered).is_some_and(|pause| (began..journal.ended_at).contains(&(last.at + 2 * pause)));
-    // The incident itself makes a long pause, which is not the loop's own.
-    let falls_silent = |pause: Duration| last_before.at + 2 * pause >= began && !lasts(journal, last.at + 2 * pause);
-    is_never_back || rhythm(before).is_some_and(falls_silent)
-}
-
-/// The longest pause between these calls, if they are regular.
-fn rhythm(calls: &[&Call]) -> Option<Duration> {
-    let pause = calls.windows(2).map(|pair| pair[1].at - pair[0].at).max()?;
-    let time = calls.last()?.at - calls[0].at;
-    (calls.len() >= REGULAR_TIMES && time >= REGULAR_FOR.max(pause * 3 / 2)).then_some(pause)
+    let answered = Vec::from_iter(calls.iter().filter(|call| call.end == End::Answered));
+    let [first, .., last] = answered[..] else { return false };
+    let pause = answered.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default();
+    let is_regular = answered.len() >= REGULAR_TIMES && last.at - first.at >= REGULAR_FOR.max(pause * 3 / 2);
+    let was_due = (began..journal.ended_at).contains(&(last.at + 2 * pause));
+    is_regular && was_due && first.at < began && answered.iter().all(|call| call.ended_at < journal.healed_at)
 }
 
 /// Judges all other calls. Each activity that was regular must go on, and each failure needs a later answer.
@@ -202,7 +193,7 @@ fn calls(journal: &Journal, began: Duration) -> Recovery {
     let (activities, mut is_hit) = (activities(journal, began), false);
     for ((_, place), calls) in &activities {
         if has_stopped(journal, began, calls) {
-            return Err(format!("It made its {} regularly until the incident, and then stopped.", described(calls[0])));
+            return Err(format!("It made its {} regularly until the incident, and not after it.", described(calls[0])));
         }
         let (before, later): (Vec<_>, Vec<_>) = calls.iter().copied().filter(is_troubled).partition(is_before);
         // What went wrong in the same way without a fault is no sign of one.
@@ -303,7 +294,6 @@ mod tests {
         let with = |more: Vec<Call>| lacking(&of(polls("a", 40).chain(more).collect()), BEGAN);
         assert_eq!(with(polls("b", 5).chain([get("a", 11, broke())]).collect()), None);
         assert!(with(polls("b", 11).chain([get("a", 11, broke())]).collect()).unwrap().contains("\"b\" regularly"));
-        assert!(with(polls("b", 23).chain([get("a", 11, broke())]).collect()).unwrap().contains("then stopped"));
         assert!(with(vec![get("a", 5, broke()), get("a", 11, broke())]).unwrap().contains("did not hit"));
         let own = End::Failed("mvcc: required revision is a future revision".to_owned());
         assert!(with(vec![get("a", 11, own)]).unwrap().contains("did not hit"));
