@@ -210,6 +210,8 @@ pub const ALL: &[Bug] = bugs! {
         "a member that has not reached the revision of a corruption check is left out";
     "compaction-hash-taken-for-corruption", "member_health", "found here: seed 17982059":
         "the hash that a peer's compaction of an empty key space has left is compared with the hash of a request";
+    "late-compaction-taken-for-corruption", EXPECT, "found here: in review":
+        "a member that has not applied the compaction of an empty key space yet is accused by the check at compactions";
     "restore-keeps-the-old-revision", EXPECT, "F-07":
         "a restore does not raise the revision";
     "history-before-a-bump-stays", EXPECT, "F-07":

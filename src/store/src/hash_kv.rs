@@ -51,6 +51,8 @@ pub struct CompactionHash {
     pub hash_revision: Revision,
     /// The revision of the compaction before; -1 if there was none.
     pub compact_revision: Revision,
+    /// True if that revision has deleted the last key. A member that has not compacted yet then counts other rows.
+    pub follows_last_key: bool,
 }
 
 /// What a hash is for. The rules differ if no key is live at its revision; see the head of this file.
@@ -166,10 +168,13 @@ impl HashComputation {
                 row.encoded.len() + size_of::<RowRevision>()
             })?;
             let Some(row_bytes) = row_bytes else {
+                let at = Revision(self.revision);
                 return Ok(Some(CompactionHash {
                     hash: *sum,
-                    hash_revision: Revision(self.revision),
+                    hash_revision: at,
                     compact_revision: Revision(compacted),
+                    follows_last_key: self.index.keep_at(at).next().is_none()
+                        && self.index.compaction_keep_at(at).next().is_some(),
                 }));
             };
             seen_bytes += row_bytes;

@@ -21,7 +21,7 @@ use quorate_types::{Error, LeaseId, LogIndex, MemberId, Revision, Term};
 
 use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
-use crate::compaction_hashes::CompactionHashes;
+use crate::compaction_hashes::{CompactionHashes, DueHash};
 use crate::error::{ReadError, StoreError};
 use crate::hash_kv::{CompactionHash, HashComputation, HashKv, HashPurpose};
 use crate::lease::{Grant, LeaseSnapshot};
@@ -380,11 +380,19 @@ impl View {
         if (1..=self.compacted).contains(&revision.0) {
             self.want_compaction_hashes();
         }
-        let CompactionHash { hash, hash_revision, compact_revision } = match self.compaction_hash(revision) {
+        let CompactionHash { hash, hash_revision, compact_revision, .. } = match self.compaction_hash(revision) {
             Some(stored) => *stored,
             None => self.hash_now(revision.0)?,
         };
         Ok(HashKv { hash, hash_revision, compact_revision, current_revision: self.revision() })
+    }
+
+    /// The hash that a compaction at the newest revision would leave. It differs from that of [`View::hash_kv`] only if
+    /// that revision has deleted the last key.
+    #[doc(hidden)]
+    pub fn hash_if_compacted(&self) -> Result<u32, StoreError> {
+        let due = DueHash { before: self.compacted, at: self.revision };
+        Ok(HashComputation::of_compaction(&self.index, &self.rows, due).all()?.hash)
     }
 
     /// From now on each compaction leaves its hash, also in a large database.

@@ -51,13 +51,21 @@ pub async fn compare(asker: &Asker<'_>, facts: &mut Facts, compared: Compared, l
     let chosen: Vec<usize> = voters.iter().chain(&learners).copied().collect();
     let members: Vec<&MemberFacts> = chosen.iter().map(|at| &facts.members[*at]).collect();
     let common = members.iter().filter_map(|member| member.look()).map(Look::revision).min().unwrap_or(0).cast_signed();
-    let mut hashes = Vec::new();
+    let (mut hashes, mut have_differed) = (Vec::new(), false);
     // A compaction may be under way. If it was at the newest revision, only 0 names that revision for all members.
     for revision in [common, 0, common] {
         hashes = join_all(members.iter().map(|member| hash(asker, member, revision, limit))).await;
         let mut revisions = hashes.iter().flatten().map(|hash| hash.revisions);
         let is_comparable = revisions.next().is_none_or(|first| revisions.all(|other| other == first));
-        if is_comparable && !hashes.iter().any(|hash| hash.as_ref().is_err_and(|why| why.contains("compacted"))) {
+        let is_complete = !hashes.iter().any(|hash| hash.as_ref().is_err_and(|why| why.contains("compacted")));
+        // The hash of a compaction counts other rows if its revision has deleted the last key. 0 never names such a hash.
+        let some = |is: &dyn Fn(&Hash) -> bool| hashes.iter().flatten().any(is);
+        let is_midway = some(&|hash| hash.revisions.1 >= common) && some(&|hash| hash.revisions.1 < common);
+        if revision == 0 && have_differed && is_midway {
+            break;
+        }
+        have_differed = is_comparable && some(&|one| some(&|other| one.sum != other.sum));
+        if is_comparable && is_complete && (revision == 0 || !have_differed) {
             break;
         }
     }

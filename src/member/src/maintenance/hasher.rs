@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_runtime::Rt;
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
-use quorate_store::{HashKv, ReadError, StoreReader};
+use quorate_store::{HashKv, ReadError, StoreReader, View};
 use quorate_types::{Error, Revision};
 
 use crate::metrics::KeyMetrics;
@@ -29,7 +29,12 @@ impl Hasher {
     /// The hash over the rows up to `revision`, or up to the newest if that is 0; see
     /// [`View::hash_kv`](quorate_store::View::hash_kv).
     pub async fn hash_kv(&self, revision: Revision) -> Result<HashKv, ReadError> {
-        let (rt, metrics, view) = (self.rt.clone(), self.metrics.clone(), self.reader.view());
+        self.hash_view(self.reader.view(), revision).await
+    }
+
+    /// As [`Self::hash_kv`], for the rows of `view`.
+    pub async fn hash_view(&self, view: Arc<View>, revision: Revision) -> Result<HashKv, ReadError> {
+        let (rt, metrics) = (self.rt.clone(), self.metrics.clone());
         let hashed = spawn::run_on(&*self.worker, move || {
             let begun_at = rt.mono_now();
             let hash = view.hash_kv(revision)?;

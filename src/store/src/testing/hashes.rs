@@ -14,7 +14,7 @@ use quorate_types::{Error, Revision};
 
 use super::disk::MemoryDisk;
 use super::{TestBench, entry, snapshots};
-use crate::{CompactionHash, HashKv, ReadError, StoreOptions, View};
+use crate::{HashKv, ReadError, StoreOptions, View};
 
 /// Most lines are entries. `hash R = H at C of N` means: `HashKV` of revision R is H, with compact revision C, at the
 /// current revision N. `left` is the newest hash that a compaction has left.
@@ -150,12 +150,9 @@ fn run_script(script: &str, mut jobs: impl FnMut(&mut TestBench)) {
                 outcome
             }
             "left" => {
-                let left = CompactionHash {
-                    hash: number(words[1]),
-                    compact_revision: Revision(number(words[3])),
-                    hash_revision: Revision(number(words[5])),
-                };
-                assert_eq!(bench.store.reader().view().compaction_hashes().last(), Some(&left), "{line}");
+                let left = *bench.store.reader().view().compaction_hashes().last().expect("a hash");
+                let told = (left.hash, left.compact_revision.0, left.hash_revision.0);
+                assert_eq!(told, (number(words[1]), number(words[3]), number(words[5])), "{line}");
                 continue;
             }
             "bump" => {

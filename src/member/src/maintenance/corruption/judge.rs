@@ -96,6 +96,11 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
     let mut skipped = 0;
     for peer in peers {
         match &peer.answer {
+            Ok(answer)
+                if own.follows_last_key && answer.hash != own.hash && !bug!("late-compaction-taken-for-corruption") =>
+            {
+                skipped += 1
+            }
             Ok(answer) if answer.compact_revision == own.compact_revision.0 => {
                 groups.entry(answer.hash).or_default().push(peer.id);
             }
@@ -178,7 +183,7 @@ mod tests {
     }
 
     fn own() -> CompactionHash {
-        CompactionHash { hash: 7, hash_revision: Revision(10), compact_revision: Revision(3) }
+        CompactionHash { hash: 7, hash_revision: Revision(10), compact_revision: Revision(3), follows_last_key: false }
     }
 
     #[test]
@@ -204,5 +209,8 @@ mod tests {
             compaction(LEADER, &own(), &[peer(2, 12, 7, 3), peer(3, 12, 8, 4), silent(4)]),
             CompactionVerdict::Incomplete { skipped: 2 }
         );
+        let own = CompactionHash { follows_last_key: true, ..own() };
+        let late = compaction(LEADER, &own, &[peer(2, 10, 7, 3), peer(3, 10, 8, 3)]);
+        assert_eq!(late, CompactionVerdict::Incomplete { skipped: 1 });
     }
 }

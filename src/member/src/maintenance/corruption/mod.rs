@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::AlarmType;
-use quorate_runtime::{Rt, bug, select};
+use quorate_runtime::{Rt, bug, select, spawn};
 use quorate_store::{HashKv, ReadError, StoreReader, View};
 use quorate_types::{ClusterId, Error, MemberId, Revision};
 
@@ -45,13 +45,13 @@ use judge::{CompactionVerdict, Finding};
 pub async fn initial_check(
     rt: &Rt,
     (own, cluster): (MemberId, ClusterId),
-    view: &View,
+    view: &Arc<View>,
     hasher: &Hasher,
     own_hash: &HashKv,
     limit: Duration,
 ) -> Result<(), String> {
     tracing::info!(local_member_id = %own, timeout = ?limit, "starting initial corruption check");
-    let peers = ask_at_newest(rt, (own, cluster), view, own_hash, limit).await;
+    let peers = ask_at_newest(rt, (own, cluster), (Arc::clone(view), hasher), own_hash, limit).await;
     let mut differ = 0;
     for peer in &peers {
         let told = |what: &'static str| {
@@ -91,27 +91,27 @@ pub async fn initial_check(
     Ok(())
 }
 
-/// Asks the peers for their hashes at the revision of `own_hash`, which was computed on `view` or a moment later.
+/// Asks the peers for their hashes at the revision of `view`, whose own hash is `own_hash`.
 ///
 /// A peer that has compacted at this revision answers with the hash of that compaction. As in etcd, that hash counts other
-/// rows if the revision has deleted the last key. Such a peer cannot be compared.
+/// rows if the revision has deleted the last key. If it is the right one, it is reported as `own_hash`.
 async fn ask_at_newest(
     rt: &Rt,
     (own, cluster): (MemberId, ClusterId),
-    view: &View,
+    (view, hasher): (Arc<View>, &Hasher),
     own_hash: &HashKv,
     limit: Duration,
 ) -> Vec<PeerHash> {
-    let (asked, revision) = (ask::peers_of(view, own), own_hash.hash_revision);
-    let mut peers = ask::ask_all(rt, cluster, &asked, revision, limit).await;
-    let may_be_empty = view.key_count() == 0 || view.revision() != revision;
-    let differs = |peer: &PeerHash| peer.answer.as_ref().is_ok_and(|answer| answer.hash != own_hash.hash);
-    if may_be_empty && peers.iter().any(differs) && !bug!("compaction-hash-taken-for-corruption") {
-        let newest = ask::ask_all(rt, cluster, &asked, Revision(0), limit).await;
-        for (peer, newest) in peers.iter_mut().zip(newest) {
-            if differs(peer) && !newest.answer.is_ok_and(|answer| answer.compact_revision < revision.0) {
-                peer.answer = Err(HashError::Compacted);
-            }
+    let asked = ask::peers_of(&view, own);
+    let empty = Some(view).filter(|view| view.key_count() == 0 && !bug!("compaction-hash-taken-for-corruption"));
+    let mut peers = ask::ask_all(rt, cluster, &asked, own_hash.hash_revision, limit).await;
+    let answers = peers.iter_mut().filter_map(|peer| peer.answer.as_mut().ok());
+    let differing = Vec::from_iter(answers.filter(|answer| answer.hash != own_hash.hash));
+    if let Some(view) = empty.filter(|_| !differing.is_empty()) {
+        // A hash that cannot be read accuses nobody.
+        let other = spawn::run_on(&*hasher.worker, move || view.hash_if_compacted().ok()).await.ok().flatten();
+        for answer in differing.into_iter().filter(|answer| other.is_none_or(|other| answer.hash == other)) {
+            answer.hash = own_hash.hash;
         }
     }
     peers
@@ -208,11 +208,12 @@ impl CorruptionMonitor {
     /// Compares all members once, at this member's newest revision.
     async fn check_newest(&self) -> Result<(), Error> {
         let view = self.reader.view();
-        let first = self.hash().await?;
-        let peers = ask_at_newest(&self.rt, (self.own, self.cluster_id), &view, &first, self.request_timeout).await;
-        drop(view);
+        let first = self.hash(Arc::clone(&view)).await?;
+        let peers =
+            ask_at_newest(&self.rt, (self.own, self.cluster_id), (view, &self.hasher), &first, self.request_timeout)
+                .await;
         self.linearizer.linearize().await?;
-        let second = self.hash().await?;
+        let second = self.hash(self.reader.view()).await?;
         let mut verdict = judge::newest(self.own, &first, &second, &peers);
         for peer in &peers {
             if differs_earlier(&self.rt, self.cluster_id, &self.hasher, peer, self.request_timeout).await {
@@ -230,9 +231,9 @@ impl CorruptionMonitor {
         Ok(())
     }
 
-    /// The hash at this member's newest revision. Stops the member if that finds damage.
-    async fn hash(&self) -> Result<HashKv, Error> {
-        match self.hasher.hash_kv(Revision(0)).await {
+    /// The hash at the revision of `view`. Stops the member if that finds damage.
+    async fn hash(&self, view: Arc<View>) -> Result<HashKv, Error> {
+        match self.hasher.hash_view(view, Revision(0)).await {
             Ok(hash) => Ok(hash),
             Err(ReadError::Refused(error)) => Err(error),
             Err(ReadError::Closed(_)) => Err(Error::Stopped),
