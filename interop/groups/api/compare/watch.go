@@ -19,6 +19,8 @@ import (
 const (
 	// watchSilence is how long the test waits for a watch that is behind. etcd serves such watches every 100 ms.
 	watchSilence = 400 * time.Millisecond
+	// watchPatience is how long the test waits for an answer that must come. A busy machine delays it.
+	watchPatience = 5 * time.Second
 	// progressInterval is the pause between two requests for progress.
 	progressInterval = 15 * time.Millisecond
 	// watchGrace is how long the test waits for events that come after a progress notice.
@@ -65,8 +67,11 @@ type talk struct {
 	came  map[int64][]string
 	// revision is the highest revision of any answer.
 	revision int64
-	behind   bool
-	over     bool
+	// start is the highest revision that a watch was asked to start at, and reached the highest of an answer on the stream.
+	start, reached int64
+	compacted      bool
+	behind         bool
+	over           bool
 }
 
 func talkWatch(t *Target, r *Request) Answer {
@@ -139,6 +144,7 @@ func (c *talk) say(ctx context.Context, r *Request, message proto.Message) {
 	switch union := request.RequestUnion.(type) {
 	case *etcdserverpb.WatchRequest_CreateRequest:
 		c.behind = c.behind || union.CreateRequest.GetStartRevision() > 0
+		c.start = max(c.start, union.CreateRequest.GetStartRevision())
 		c.await(func(reply *etcdserverpb.WatchResponse) bool { return reply.Created })
 	case *etcdserverpb.WatchRequest_CancelRequest:
 		if id := union.CancelRequest.GetWatchId(); c.alive[id] {
@@ -160,7 +166,7 @@ func (c *talk) await(wanted func(reply *etcdserverpb.WatchResponse) bool) {
 			}
 		case err := <-c.ended:
 			c.end(err)
-		case <-time.After(5 * time.Second):
+		case <-time.After(watchPatience):
 			c.answer.Lines = append(c.answer.Lines, "no answer")
 			return
 		}
@@ -173,6 +179,8 @@ func (c *talk) take(reply *etcdserverpb.WatchResponse) {
 		// This is the answer to a request for progress. Their number depends on timing, so they are not recorded.
 		return
 	}
+	c.reached = max(c.reached, reply.Header.GetRevision())
+	c.compacted = c.compacted || reply.CompactRevision != 0
 	if reply.Created && !reply.Canceled {
 		c.alive[reply.WatchId] = true
 	} else if reply.Canceled {
@@ -195,7 +203,7 @@ func (c *talk) settle() {
 	ask := time.NewTicker(progressInterval)
 	defer ask.Stop()
 	silent := time.Now()
-	for !c.over && !caughtUp && len(c.alive) > 0 && time.Since(silent) < watchSilence {
+	for !c.over && !caughtUp && len(c.alive) > 0 && time.Since(silent) < c.patience() {
 		select {
 		case reply := <-c.received:
 			silent = time.Now()
@@ -229,6 +237,14 @@ func (c *talk) settle() {
 	}
 	c.answer.Lines = append(c.answer.Lines, fmt.Sprintf("caught up %t", caughtUp))
 	c.came, c.behind = map[int64][]string{}, false
+}
+
+// patience returns how long a silent server is given to answer a request for progress.
+func (c *talk) patience() time.Duration {
+	if c.compacted || c.start > max(c.revision, c.reached) {
+		return watchSilence
+	}
+	return watchPatience
 }
 
 // send sends a message. If the stream has ended, the reason becomes the last answer.
