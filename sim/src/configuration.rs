@@ -147,6 +147,15 @@ fn scalar(node: &YamlNode) -> Option<&str> {
     if let YamlNode::Scalar(scalar) = node { Some(&scalar.text) } else { None }
 }
 
+/// True if the simulator must know the value of this flag.
+fn is_needed(flag: &str) -> bool {
+    flag == "config-file" || FLAGS.contains(&flag.trim_start_matches("experimental-"))
+}
+
+fn flag_of(variable: &str) -> String {
+    variable.trim_start_matches("ETCD_").to_lowercase().replace('_', "-")
+}
+
 /// How a member's process is started.
 #[derive(Default)]
 struct Launch {
@@ -218,7 +227,7 @@ impl Launch {
             let hides =
                 variable.is_some_and(|name| name != "@" && self.variables.get(name).is_none_or(|it| !it.is_empty()));
             (is_among_flags && (hides || ["true", "false"].contains(&word.as_str())))
-                || (word.starts_with("ETCD_") && word.ends_with(':'))
+                || word.strip_suffix(':').is_some_and(|name| name.starts_with("ETCD_") && is_needed(&flag_of(name)))
         };
         self.words.iter().enumerate().skip(1).find(is_unread).map(|(_, word)| word)
     }
@@ -236,7 +245,6 @@ impl Launch {
             return Err(format!("{word:?} cannot be read: write each setting as --flag=value or ETCD_NAME=value"));
         }
         // Only the platform knows a value such as `$(POD_IP)`. That is an error only if the simulator needs the value.
-        let is_needed = |name: &str| name == "config-file" || FLAGS.contains(&name.trim_start_matches("experimental-"));
         let counts = |name: &str, value: &str| is_needed(name) || !value.contains(['$', '%']);
         let flags = self.flags().filter(|(name, value)| counts(name, value.unwrap_or_default()));
         let written = |(name, value)| match value {
@@ -248,7 +256,6 @@ impl Launch {
             Ok(_) => return Err("its command line starts no member".to_owned()),
             Err(CommandLineError::Usage(why) | CommandLineError::Leftover(why)) => return Err(why),
         };
-        let flag_of = |variable: &str| variable.trim_start_matches("ETCD_").to_lowercase().replace('_', "-");
         self.variables.retain(|name, value| counts(&flag_of(name), value));
         match environment::apply(&mut settings, &self.variables).1 {
             Ok(()) => Ok(settings),
@@ -290,6 +297,8 @@ mod tests {
         assert_eq!(read("etcd --unsafe-no-fsync --data-dir d").as_deref(), Ok("unsafe-no-fsync true"));
         let unit = "Environment=ARGS=--pre-vote=false\nExecStart=/bin/etcd --name $NAME $ARGS";
         assert_eq!(read(unit).as_deref(), Ok("pre-vote false"));
+        let compose = "services:\n  a:\n    command: etcd --pre-vote=false\n    environment:\n      ETCD_NAME: a";
+        assert_eq!(read(compose).as_deref(), Ok("pre-vote false"));
         for (text, why) in [
             ("containers: [{args: [sh, -c, etcd --name a $EXTRA], env: [{name: EXTRA, value: x}]}]", "$EXTRA"),
             ("containers: [{command: [etcd, --pre-vote, 'false']}]", "cannot be read"),
