@@ -113,16 +113,18 @@ async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<Decl
         // The survivor writes other entries after these, and that is no contradiction.
         let committed = survivor.committed_on_disk(&stage.world);
         judges!("raft_safety: forced starts", committed.is_ok());
-        match committed {
-            Ok((index, term)) => witness::forget_after(index, term),
-            // A tool is halfway through its work on the files.
-            Err(_) if survivor.has_chores() => witness::forget_after(0, 0),
-            Err(error) => stage.cluster.complain(format!("the files of {} cannot be read: {error}", survivor.name)),
+        // A tool may be halfway through its work on the files.
+        if let Some(error) = committed.as_ref().err().filter(|_| !survivor.has_chores()) {
+            stage.cluster.complain(format!("the files of {} cannot be read: {error}", survivor.name));
         }
+        let (index, term) = committed.unwrap_or_default();
+        stage.recorder.keep_entries(index);
+        witness::forget_after(index, term);
         let who = MachineSelector::Machine(survivor.machine);
         let call = TimelineCall::Start(who, flags.clone());
         stage.deeds.note(Deed::Call { call, at: None, user: None, wanted: WantedResult::Anything });
         stage.cluster.start_with(survivor, flags.clone(), false);
+        let starts = survivor.starts();
         let gives_up = clock::now().plus(PATIENCE + checks * survivor.request_timeout());
         while clock::now() < gives_up {
             if let Some(kept) = survivor.kept_when_forced() {
@@ -134,7 +136,8 @@ async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<Decl
             clock::sleep(LOOKS_EVERY).await;
         }
         // If it crashes often, the survivor never gets through that check.
-        if checks > 0 && flags.len() == 1 {
+        flags.truncate(1);
+        if checks > 0 && (survivor.starts() != starts || !survivor.is_running()) && !stage.is_over() {
             flags.push(Setting { name: "experimental-initial-corrupt-check", value: "false".to_owned() });
         }
     }

@@ -29,6 +29,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::LeaderResponse;
+use quorate_runtime::witness;
 use quorate_types::Error;
 
 use crate::world::clock::{self, SimTime};
@@ -230,6 +231,10 @@ pub struct RecordedHistory {
     watchers: BTreeMap<u64, access::Caller>,
     watches: Vec<watch::WatchHistory>,
     losses: Vec<DeclaredLoss>,
+    /// For an index of the log, the first end of a call at which it was the newest that any member had applied.
+    applied: BTreeMap<u64, SimTime>,
+    /// Calls that ended before this time rest only on entries that the survivor of a loss has on its disk.
+    kept_until: Option<SimTime>,
     answered: u64,
     newest_revision: i64,
     taps: BTreeMap<i64, RevisionDiff>,
@@ -239,7 +244,12 @@ impl RecordedHistory {
     /// True if the answer tells of a revision that the survivor of a loss did not hold.
     fn is_lost(&self, operation: &Operation) -> bool {
         let revision = operation.answer().map_or(0, KvAnswer::revision);
-        self.losses.iter().any(|loss| loss.may_have_lost(operation.end, revision))
+        self.meets_a_loss(operation) && self.losses.iter().any(|loss| loss.may_have_lost(operation.end, revision))
+    }
+
+    /// True if the call was under way between the first entry that may be lost and the declaration of that loss.
+    fn meets_a_loss<Q, A>(&self, call: &Operation<Q, A>) -> bool {
+        self.kept_until.is_none_or(|until| until <= call.end) && self.losses.iter().any(|loss| call.start < loss.at)
     }
 
     /// True if the survivor of a loss may lack the revision in the answer. An answer that arrived after the declaration
@@ -249,14 +259,14 @@ impl RecordedHistory {
         // A compaction makes no revision. So the survivor is known to have the compaction only if it has a later
         // revision.
         let makes_none = matches!(operation.request, KvRequest::Compact(_));
-        self.losses.iter().any(|loss| loss.may_have_lost(operation.start, revision + i64::from(makes_none)))
+        let lacks = |loss: &DeclaredLoss| loss.may_have_lost(operation.start, revision + i64::from(makes_none));
+        self.meets_a_loss(operation) && self.losses.iter().any(lacks)
     }
 
-    /// Returns `calls`. If a call began before a loss was declared, its outcome becomes unknown, because its effect may
-    /// be lost.
+    /// Returns `calls`. If a call meets a loss, its outcome becomes unknown, because its effect may be lost.
     fn uncertain<Q: Clone, A: Clone>(&self, calls: &[Operation<Q, A>]) -> Vec<Operation<Q, A>> {
         let mut calls = calls.to_vec();
-        for call in calls.iter_mut().filter(|call| self.losses.iter().any(|loss| call.start < loss.at)) {
+        for call in calls.iter_mut().filter(|call| self.meets_a_loss(call)) {
             call.outcome = Outcome::Unknown;
         }
         calls
@@ -335,6 +345,7 @@ impl Recorder {
         self.trace.note(TraceEvent::Answer, &[number, kind], &bytes);
         let mut state = lock(&self.state);
         state.answered += u64::from(matches!(outcome, Outcome::Answered(_)));
+        state.applied.entry(witness::newest_entry()).or_insert(clock::now());
         let operation = &mut Q::calls(&mut state)[ticket.0];
         operation.end = clock::now();
         operation.outcome = outcome;
@@ -414,6 +425,13 @@ impl Recorder {
         state.losses.push(loss);
     }
 
+    /// Notes that the survivor of a coming loss must keep the entries up to `index`, whatever it says of itself afterwards.
+    pub(crate) fn keep_entries(&self, index: u64) {
+        let mut state = lock(&self.state);
+        let beyond = state.applied.range(index + 1..).map(|(_, at)| *at);
+        state.kept_until = beyond.chain(state.kept_until).chain([clock::now()]).min();
+    }
+
     /// Notes that a client was told of this revision.
     pub fn saw_revision(&self, revision: i64) {
         let mut state = lock(&self.state);
@@ -456,52 +474,52 @@ impl Recorder {
         judged.collect()
     }
 
-    /// All calls of the lease service, in the order in which they began. The effect of a call that began before a loss
-    /// was declared may be lost.
+    /// All calls of the lease service, in the order in which they began. The effect of a call that meets a loss may be lost.
     pub fn leases(&self) -> Vec<lease::LeaseCall> {
         let state = lock(&self.state);
-        let may_be_lost = |call: &lease::LeaseCall| state.losses.iter().any(|loss| call.start < loss.at);
-        let calls = state.leases.iter().cloned();
-        calls.map(|call| if may_be_lost(&call) { call.perhaps_lost() } else { call }).collect()
+        let judged = |call: &lease::LeaseCall| match state.meets_a_loss(call) {
+            // A lease whose grant is kept may come back from its end, or lose a renewal.
+            true if state.kept_until.is_some() && call.answer().is_some() => {
+                Operation { outcome: Outcome::Unknown, ..call.clone().perhaps_lost() }
+            }
+            true => call.clone().perhaps_lost(),
+            false => call.clone(),
+        };
+        state.leases.iter().map(judged).collect()
     }
 
-    /// All calls of the lock service, in the order in which they began. If a call began before a loss was declared, its
-    /// outcome is unknown.
+    /// All calls of the lock service, in the order in which they began. The outcome of one that meets a loss is unknown.
     pub fn locks(&self) -> Vec<lock::LockCall> {
         let state = lock(&self.state);
         state.uncertain(&state.locks)
     }
 
-    /// All calls of the election service, in the order in which they began. If a call began before a loss was declared,
-    /// its outcome is unknown.
+    /// All calls of the election service, in the order in which they began. The outcome of one that meets a loss is unknown.
     pub fn elections(&self) -> Vec<election::ElectionCall> {
         let state = lock(&self.state);
         state.uncertain(&state.elections)
     }
 
-    /// All calls about alarms, in the order in which they began. If a call began before a loss was declared, its
-    /// outcome is unknown.
+    /// All calls about alarms, in the order in which they began. The outcome of one that meets a loss is unknown.
     pub fn alarms(&self) -> Vec<alarm::AlarmCall> {
         let state = lock(&self.state);
         state.uncertain(&state.alarms)
     }
 
-    /// All calls of operators, in the order in which they began. If a call began before a loss was declared, its
-    /// outcome is unknown.
+    /// All calls of operators, in the order in which they began. A forced start replaces the membership, so the outcome of
+    /// every earlier call is unknown.
     pub fn operators(&self) -> Vec<operator::OperatorCall> {
         let state = lock(&self.state);
-        state.uncertain(&state.operators)
+        RecordedHistory { losses: state.losses.clone(), ..RecordedHistory::default() }.uncertain(&state.operators)
     }
 
-    /// All calls of the Auth service, in the order in which they began. If a call began before a loss was declared, its
-    /// outcome is unknown.
+    /// All calls of the Auth service, in the order in which they began. The outcome of one that meets a loss is unknown.
     pub fn auth(&self) -> Vec<auth::AuthCall> {
         let state = lock(&self.state);
         state.uncertain(&state.auth)
     }
 
-    /// All calls about v2 keys, in the order in which they began. If a call began before a loss was declared, its
-    /// outcome is unknown.
+    /// All calls about v2 keys, in the order in which they began. The outcome of one that meets a loss is unknown.
     pub fn v2(&self) -> Vec<v2::V2Call> {
         let state = lock(&self.state);
         state.uncertain(&state.v2)
@@ -637,6 +655,24 @@ mod tests {
             let is_certain = |operation: &Operation| operation.answer().is_some();
             assert_eq!(recorder.operations().iter().map(is_certain).collect::<Vec<_>>(), [true, false, true, false]);
             assert_eq!(recorder.unexplained(2, 3), [3], "the survivor makes another");
+        });
+    }
+
+    #[test]
+    fn a_survivor_is_not_believed_if_it_claims_less_than_its_disk_had() {
+        in_world(1, |world| async move {
+            let recorder = Recorder::new(world.trace.clone());
+            for revision in 2..5 {
+                let ticket = recorder.begin(1, KvRequest::Put(pb::PutRequest::default()));
+                witness::applies(1, revision as u64 + 10, 1, &revision);
+                let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+                let answer = KvAnswer::Put(pb::PutResponse { header, ..Default::default() });
+                recorder.end(ticket, Outcome::Answered(answer));
+                clock::sleep(std::time::Duration::from_secs(1)).await;
+            }
+            recorder.keep_entries(13);
+            recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 1 });
+            assert_eq!(Vec::from_iter(recorder.operations().iter().filter_map(Operation::written_revision)), [2, 3]);
         });
     }
 

@@ -114,7 +114,6 @@ async fn play(
         None => (Plan::draw(options), None),
     };
     let is_random = options.scenario.is_none() && script.is_none();
-    let leaves_alarms_to_clients = is_random && plan.leaves_alarms_to_clients();
     let promises = audit::Promises::of(&plan);
     thresholds::switch_to(&plan.thresholds);
     if plan.has_client_certificates {
@@ -193,7 +192,9 @@ async fn play(
     }
     let acked = recorder.answered();
     // A full quota stops all puts until each member has made room.
-    let judges_a_quorum = is_random && !workloads.contains(&Some(quota::NAME)) && cluster.complaints().is_empty();
+    let judges_a_quorum = is_random
+        && cluster.complaints().is_empty()
+        && checkers::judges!("quorum_serves: plans", !workloads.contains(&Some(quota::NAME)));
     stage.end_without(if judges_a_quorum { quorum::draw_minority(&stage) } else { Vec::new() });
     for strike in striking {
         strike.await.expect("a fault runs to its end");
@@ -332,9 +333,10 @@ async fn play(
         decisions: log.decisions(),
         removals: cluster.machines.iter().map(|of| (of.machine, log.removals(&of.peer_url))).collect(),
         version_unsettled: version_unsettled.filter(|_| cluster.complaints().is_empty()),
-        // A lasting fault may have filled a disk, and a member with `--auto-join` may have replaced itself.
-        leaves_alarms_to_clients: leaves_alarms_to_clients
+        // A member takes back its alarm after a full disk. A leader takes back those of removed members.
+        leaves_alarms_to_clients: is_random
             && !stage.has_struck(full_disk::NAME)
+            && recorder.losses().is_empty()
             && cluster.machines.iter().all(|of| log.removals(&of.peer_url).is_empty()),
         election_timeout_ms: plan.limits.settings.election_ms,
         committed: witness::requests(),

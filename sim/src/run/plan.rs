@@ -376,6 +376,7 @@ impl Plan {
 
     /// True if only clients take alarms back in this run. Some faults rule that out: members take back their own alarms
     /// after a disk was full, and leaders and operators take back the alarms of removed members.
+    #[deprecated(note = "a run goes by the faults that have struck")]
     pub fn leaves_alarms_to_clients(&self) -> bool {
         let takes_back = [full_disk::NAME, membership::NAME, quorum_lost::NAME, lost_data::NAME];
         !self.faults.iter().any(|fault| takes_back.contains(&fault.name()))

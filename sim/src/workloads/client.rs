@@ -333,7 +333,16 @@ impl SimClient {
         let request = KvRequest::Range(range.clone());
         let access = self.begin_access(request.needs(), request.is_serializable());
         let ticket = self.recorder.begin(self.number, request);
+        let machine = Arc::clone(self.stage.cluster.machine(self.linked_to));
+        let compacted = || machine.member().map(|member| (machine.starts(), member.view().compact_revision()));
+        let before = compacted();
         let result = within(self.options.timeout, link.stream(range)).await;
+        let is_overtaken = matches!(&result, Some(Err(status)) if status.message() == link::OVERTAKEN);
+        if is_overtaken && before.is_some() && before == compacted() {
+            self.stage
+                .cluster
+                .complain(format!("{} ended a range stream as compacted, without a compaction", machine.name));
+        }
         let outcome = self.finish(ticket, result);
         self.end_access(access, &outcome, KvAnswer::revision);
         outcome

@@ -32,6 +32,9 @@ use crate::workloads::{operate, users};
 use crate::world::cluster::{Depth, MemberMachine, MemberServices};
 use crate::world::net::{MachineId, SimNet};
 
+/// The error of a range stream that was refused as compacted after its first piece.
+pub(super) const OVERTAKEN: &str = "overtaken by a compaction";
+
 /// A client's link to one member, in either depth.
 #[derive(Clone)]
 pub enum MemberLink {
@@ -228,8 +231,9 @@ impl MemberLink {
         let mut chunks = kv.range_stream(range).await?.into_inner();
         let mut whole = pb::RangeResponse::default();
         // As in etcd, a compaction may overtake a stream after its first piece. The revision that it had is never told.
-        let told = |status: Status, has_begun: bool| match status.code() {
-            tonic::Code::OutOfRange if is_of_now && has_begun => Status::aborted("overtaken by a compaction"),
+        let told = |status: Status, has_begun: bool| match status.message() == quorate_types::Error::Compacted.message()
+        {
+            true if is_of_now && has_begun => Status::aborted(OVERTAKEN),
             _ => status,
         };
         while let Some(chunk) = chunks.message().await.map_err(|status| told(status, !whole.kvs.is_empty()))? {

@@ -376,6 +376,12 @@ mod simulated {
         });
     }
 
+    /// The index of the newest entry that any member has applied.
+    #[doc(hidden)]
+    pub fn newest_entry() -> u64 {
+        STATE.with_borrow(|state| state.entries.last_key_value().map_or(0, |(index, _)| *index))
+    }
+
     /// The newest term in which `member` has promised something, and the last entry that it has confirmed in it.
     pub fn promised(member: u64) -> (u64, u64) {
         STATE.with_borrow(|state| state.promises.get(&member).map_or((0, 0), |of| (of.term, of.confirmed_index)))
@@ -513,6 +519,6 @@ pub use plain::{applies, applies_v2, asks, confirms, holds, ignore_all, leads, m
 #[cfg(feature = "simulation")]
 pub use simulated::{
     StateReport, V2Applied, applies, applies_v2, asks, confirms, contradiction_count, forget, forget_after, held,
-    holds, ignore_all, is_noting, leaders_since, leads, makes, note, promised, recovers, release, requests, set_apart,
-    take, v2_requests, votes,
+    holds, ignore_all, is_noting, leaders_since, leads, makes, newest_entry, note, promised, recovers, release,
+    requests, set_apart, take, v2_requests, votes,
 };

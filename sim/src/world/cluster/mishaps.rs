@@ -145,6 +145,11 @@ impl MemberMachine {
         times.map_or(0, |times| times.get_metric()[0].get_histogram().get_sample_count())
     }
 
+    /// True if the machine has not been seen sound since its last mishap.
+    pub(super) fn is_mending(&self) -> bool {
+        lock(&self.state).mishaps.last().is_some_and(|struck| struck.overcome.is_none())
+    }
+
     /// The mishaps of this machine so far.
     pub fn mishaps(&self) -> Vec<Mishap> {
         lock(&self.state).mishaps.iter().map(|struck| struck.mishap).collect()

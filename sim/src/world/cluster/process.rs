@@ -156,15 +156,13 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
             cluster.ended(machine, number, &how, true).await;
         }
         // No majority has helped in time. In the end the member must be sound: see `faults::lost_data`.
-        StartFailure::Member(_) if !machine.mishaps().is_empty() && !machine.may_refuse() => {
+        StartFailure::Member(_) if machine.is_mending() && !machine.may_refuse() => {
             cluster.ended(machine, number, &how, true).await;
         }
         // A founder that is late finds data in the archive, and no member that tells it whose they are.
         StartFailure::Member(StartError::Archive(_)) if !machine.has_run() => {
             cluster.ended(machine, number, &how, true).await
         }
-        // Certificates are read from a disk that has faults.
-        StartFailure::Tls(_) => cluster.ended(machine, number, &how, true).await,
         _ => cluster.exited(machine, number, how).await,
     }
 }
