@@ -95,11 +95,14 @@ pub fn is_late(night: &Night, member: usize, from: Micros, until: Micros) -> boo
 
 /// True if the large reads that `member` finished during `wait` can have taken so long. Otherwise they only waited too.
 pub fn reads_explain(night: &Night, member: usize, wait: &Event) -> bool {
-    /// A busy member still reads 10 MB a second.
-    const BYTES_PER_MICRO: i64 = 10;
-    let lines = night.members[member].between(wait.at - wait.fact.value, wait.until + SECOND).rev().take(1024);
-    let bytes = lines.map(|(_, read)| read.fact.size.saturating_mul(read.count.into())).fold(0, i64::saturating_add);
-    bytes > 0 && bytes / BYTES_PER_MICRO >= wait.fact.value
+    /// A member that does nothing but read returns 40 MB a second, and half as much as in its fastest recent read.
+    const BYTES_PER_MICRO: i64 = 40;
+    const RECENT: Micros = 600 * SECOND;
+    let since = |from| night.members[member].between(from, wait.until + SECOND).rev().take(1024).map(|(_, read)| read);
+    let fastest = since(wait.at - RECENT).filter_map(|read| read.fact.size.checked_div(read.fact.value)).max();
+    let sizes = since(wait.at - wait.fact.value).map(|read| read.fact.size.saturating_mul(read.count.into()));
+    let bytes = sizes.fold(0, i64::saturating_add);
+    bytes > 0 && bytes / BYTES_PER_MICRO.max(fastest.unwrap_or(0) / 2) >= wait.fact.value
 }
 
 /// How well a trouble explains a stall. The best is first.

@@ -127,7 +127,10 @@ const SURE: &[(&[&str], Meaning)] = &[
         // A call for a lock or for maintenance is long by its nature.
         let method = m.fields.get("response type").unwrap_or_default();
         let may_last = ["Lock/", "Election/", "Maintenance/", "/Compact"].iter().any(|part| method.contains(part));
-        if may_last { just(Kind::Alive) } else { m.slow_request(Some(m.duration("time spent", "")?)) }
+        // etcd has the size of a read in its line "took too long" as well, and it must count once.
+        let is_repeated = m.fields.get("caller").is_some_and(|caller| caller.starts_with("v3rpc/"));
+        let once = |fact: Fact| Fact { size: if is_repeated { 0 } else { fact.size }, ..fact };
+        if may_last { just(Kind::Alive) } else { m.slow_request(Some(m.duration("time spent", "")?)).map(once) }
     }),
     (&["request \""], |m| {
         let took = m.after.rsplit_once("took too long (")?.1;

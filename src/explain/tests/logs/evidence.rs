@@ -98,11 +98,17 @@ fn an_old_blip_does_not_outweigh_an_outage() {
 
 #[test]
 fn a_large_read_is_blamed_only_if_its_size_explains_the_wait() {
-    let (small, huge) = ("count:9 size:6000000", "count:9 size:900000000");
+    let (small, huge) = ("count:9 size:6000000", "count:9 size:1900000000");
     let with = |result, more: Vec<Line>| night_with([vec![read(120.0, 45.0, result)], alive(110.0), more].concat());
     assert_says(&with(small, Vec::new()), &["Cause unknown", "The longest stall took 45 s", "up to 6 MB"], &[]);
     assert_says(&with(huge, Vec::new()), &["Likely cause: expensive range", "waited for up to 45 s"], &[]);
     assert_eq!(blamed(&with(small, deposed(100.0))), "overload ash");
+    let list = |size: &str, at, took| read(at, took, &format!("count:9 size:{size}000000"));
+    let verdict = |reads: Vec<Line>| blamed(&night_with([reads, alive(110.0)].concat()));
+    assert_eq!(verdict(vec![list("30", 120.0, 2.0)]), "overload ash");
+    let piled_up = every(120.0, 0.01, 5, |at| list("30", at, 2.0));
+    assert_eq!(verdict(piled_up.clone()), "large-reads ash");
+    assert_eq!(verdict([vec![list("30", 100.0, 0.11)], piled_up].concat()), "overload ash");
     let lists = every(20.0, 30.0, 9, |at| read(at, 0.2, small));
     assert_eq!(blamed(&night_with([lists, deposed(100.0)].concat())), "unknown ash");
 }
