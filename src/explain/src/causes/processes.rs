@@ -189,6 +189,11 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         before.rfind(|(_, event)| text.contains("--initial-cluster ") && event.text.contains(details::GAVE_UP_NAME))
     });
     detail = detail.or_else(|| details::stated(&reason?.1.text));
+    // An error of the file system shows a wrong configuration only at a start.
+    let had_served = [": permission denied", ": no such file or directory"].iter().any(|error| text.contains(error))
+        && member.runs_at(down.from - LAG / 2)
+        && start.is_none_or(|(_, start)| member.logged(Kind::Leader, start.at, down.from - LAG / 2));
+    detail = detail.filter(|detail| !had_served || detail.cause != Cause::BadConfiguration);
     let is_alone = night.members.iter().filter(|member| member.has_log()).count() == 1;
     let (cause, gravity, what, doubt) = match down.exit {
         Exit::Stopped if is_own_restart(night, down) => return None,
@@ -255,11 +260,11 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         {
             (Cause::MemberCrashed, lasting(), format!("{name} exited with an error while it started."), "")
         }
-        Exit::Failed(Ending::Other) => {
-            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error.{how_long}"), "")
-        }
-        Exit::Failed(Ending::Configuration) => {
+        Exit::Failed(Ending::Configuration) if !had_served => {
             (Cause::BadConfiguration, lasting(), format!("{name} refused to start."), "")
+        }
+        Exit::Failed(Ending::Other | Ending::Configuration) => {
+            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error.{how_long}"), "")
         }
         Exit::Failed(Ending::OutOfMemory) => (
             Cause::OutOfMemory,
@@ -336,7 +341,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Stopped if is_alone => trouble.advising(format!("Start it again. {}", Cause::RestartLoop.advice())),
         Exit::Failed(Ending::Killed) if text.contains("code=exited") => trouble
             .advising("Read its own last lines before this one (`journalctl -u` with its unit), and give them too."),
-        Exit::Failed(Ending::Other) if cause == Cause::MemberCrashed => trouble
+        Exit::Failed(Ending::Other | Ending::Configuration) if cause == Cause::MemberCrashed => trouble
             .advising("Its last line gives its reason, which is not one that is known here. Begin with that text."),
         _ => trouble,
     };

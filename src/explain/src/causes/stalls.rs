@@ -10,9 +10,12 @@ use crate::words::span;
 /// The stalls of all members, in the order of their beginning.
 pub fn measure(night: &Night) -> Vec<Stall> {
     // A request that is under way during a leadership transfer is dropped, and times out while others are served.
+    // That does not hold if one transfer follows the other.
     let is_dropped = |from: Micros| {
         let next = night.elections.partition_point(|election| election.at + SECOND / 2 < from);
-        night.elections.get(next).is_some_and(|election| election.is_planned && election.missed - SECOND <= from)
+        let is_single = night.elections.get(next + 2).is_none_or(|later| later.at > from + LAG / 2);
+        is_single
+            && night.elections.get(next).is_some_and(|election| election.is_planned && election.missed - SECOND <= from)
     };
     let mut all = Vec::new();
     for (member, own) in night.members.iter().enumerate() {

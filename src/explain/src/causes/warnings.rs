@@ -309,11 +309,11 @@ pub fn reads_before(night: &Night, member: usize, at: Micros) -> String {
 }
 
 fn large_reads(night: &Night, lines: &Lines<'_>) -> Trouble {
-    let ((slowest, read), (from, until)) = (worst(lines, Kind::SlowRequest).unwrap_or(lines[0]), times(lines));
+    let ((slowest, _), (from, until)) = (worst(lines, Kind::SlowRequest).unwrap_or(lines[0]), times(lines));
     let what = format!("{} logged {}", night.name(slowest.member), reads(lines));
-    let gravity = if stalls::reads_explain(night, slowest.member, read) { Gravity::Warning } else { Gravity::Slight };
     let times = (from - lines[0].1.fact.value, until);
-    let trouble = Trouble::new(Cause::LargeReads, vec![slowest.member], times, gravity, what);
+    // A large read is slow by its nature. It counts only once it has been given a stall, slowness or an election.
+    let trouble = Trouble::new(Cause::LargeReads, vec![slowest.member], times, Gravity::Slight, what);
     let proof = heaviest(lines).map_or(lines[0].0, |(_, proof)| proof);
     trouble.shown_by([proof]).doubting("Which client sent them, and whether the disk or the CPU was short too.")
 }

@@ -130,7 +130,11 @@ const SURE: &[(&[&str], Meaning)] = &[
         // etcd has the size of a read in its line "took too long" as well, and it must count once.
         let is_repeated = m.fields.get("caller").is_some_and(|caller| caller.starts_with("v3rpc/"));
         let once = |fact: Fact| Fact { size: if is_repeated { 0 } else { fact.size }, ..fact };
-        if may_last { just(Kind::Alive) } else { m.slow_request(Some(m.duration("time spent", "")?)).map(once) }
+        // At the level `debug` every request has this line.
+        match m.duration("time spent", "").filter(|took| !may_last && *took >= SECOND / 10) {
+            Some(took) => m.slow_request(Some(took)).map(once),
+            None => just(Kind::Alive),
+        }
     }),
     (&["request \""], |m| {
         let took = m.after.rsplit_once("took too long (")?.1;

@@ -106,11 +106,20 @@ fn a_large_read_is_blamed_only_if_its_size_explains_the_wait() {
     let list = |size: &str, at, took| read(at, took, &format!("count:9 size:{size}000000"));
     let verdict = |reads: Vec<Line>| blamed(&night_with([reads, alive(110.0)].concat()));
     assert_eq!(verdict(vec![list("30", 120.0, 2.0)]), "overload ash");
+    assert_eq!(verdict(vec![list("40", 120.0, 0.15)]), "");
     let piled_up = every(120.0, 0.01, 5, |at| list("30", at, 2.0));
     assert_eq!(verdict(piled_up.clone()), "large-reads ash");
     assert_eq!(verdict([vec![list("30", 100.0, 0.11)], piled_up].concat()), "overload ash");
     let lists = every(20.0, 30.0, 9, |at| read(at, 0.2, small));
     assert_eq!(blamed(&night_with([lists, deposed(100.0)].concat())), "unknown ash");
+}
+
+#[test]
+fn a_missing_file_is_no_wrong_configuration_once_the_member_has_served() {
+    let error = "save snapshot error: open /d/member/snap/1.snap: no such file or directory";
+    let form = |line: &Line| if line.2 == error { text(line).replace(" I | ", " C | ") } else { text(line) };
+    let night = explain(&files(&[founding(), alive(50.0), vec![(0, 60.0, error.to_owned())]].concat(), &form));
+    assert_says(&night, &["Cause unknown", "ash exited with an error", "1.snap"], &["refused to start"]);
 }
 
 #[test]

@@ -59,6 +59,12 @@ fn maintenance_is_blamed_only_for_a_stall_that_begins_with_it() {
 #[test]
 fn a_leadership_transfer_excuses_the_request_that_it_drops_and_no_other() {
     assert_eq!(blamed(&night_with([transfer(60.0), vec![waited(2, 66.9, 7.0)]].concat())), "");
+    let asked = |at: u8| {
+        (1, 60.0 + f64::from(at), format!("$b [term {}] received MsgTimeoutNow from $a and starts an election", 2 + at))
+    };
+    let fight =
+        (0..4).flat_map(|at| [vec![asked(at)], election(60.01 + f64::from(at), 3 + u64::from(at), 1, 2)].concat());
+    assert_eq!(blamed(&night_with(fight.chain([waited(2, 66.9, 7.0)]).collect())), "overload cedar");
     let slow = (0..120).map(|at| waited(1, 60.5 + f64::from(at) / 20.0, 0.4)).collect();
     let night = night_with([transfer(60.0), slow].concat());
     let said =
