@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Cause, Gravity, Trouble};
-use crate::event::{Id, Kind, Micros, Role, SECOND, Start};
+use crate::event::{Id, Kind, Micros, Note, Role, SECOND, Start};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
 
@@ -39,6 +39,11 @@ pub fn check(night: &Night) -> Vec<Trouble> {
         .iter()
         .map(|member| member.logged(Kind::Started(Start::Forced), Micros::MIN, Micros::MAX))
         .collect();
+    // A follower takes the id of its leader from a message, which may be damaged.
+    let notes = night.members.iter().flat_map(|member| member.notes());
+    let listed = BTreeSet::from_iter(notes.filter_map(|note| if let Note::Peer(id) = note { Some(*id) } else { None }));
+    let exists = |id: Id| listed.contains(&id) || night.index_of(id).is_some_and(|at| night.members[at].has_log());
+    claims.retain(|(_, event)| event.fact.kind != Kind::Leader || exists(event.fact.peer));
     let mut leaders = BTreeMap::new();
     for (proof, event) in claims.into_iter().filter(|(_, event)| event.fact.term > 0) {
         let leader = if event.fact.kind == Kind::Leader { event.fact.peer } else { event.fact.own };

@@ -288,6 +288,8 @@ fn a_clock_that_was_set_back_is_told_and_corrected() {
 fn broken_rules_of_raft_are_found() {
     let after = |more: &[(usize, f64, &str)]| blamed(&explain(&files(&[slow_disk(), lines(more)].concat(), &text)));
     assert_eq!(after(&[(0, 61.0, "$a became leader at term 3")]), "two-leaders ash birch");
+    let damaged = "raft.node: $a changed leader from $b to 1234567812345678 at term 3";
+    assert_eq!(after(&[(0, 61.0, damaged)]), "slow-disk ash");
     let restart = (2, 200.0, "restarting member $c in cluster 77aa77aa77aa77aa at commit index 9");
     assert_eq!(after(&[restart, (2, 200.1, "$c became follower at term 2")]), "lost-writes cedar");
     let ballot = |vote: &str| {
