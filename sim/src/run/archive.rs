@@ -113,6 +113,8 @@ impl ArchiveAuditor {
 
     /// Notes what each member with a small lag claims. The store can restore the entry `restorable`.
     fn read_lags(&self, readings: &mut BTreeMap<ProcessId, Readings>, restorable: u64) {
+        // A snapshot may have been stored, checked and lost between two readings.
+        let best = restorable.max(self.bucket.take_restorable_before_losses());
         for machine in self.cluster.members() {
             let (Some(member), process) = (machine.member(), (machine.machine, machine.starts())) else { continue };
             let ([lag_secs, requests, applies], at) = (figures(&member), clock::now());
@@ -120,7 +122,7 @@ impl ArchiveAuditor {
             // Entries without a request have no data, and the backlog may leave them out.
             let has_no_news = std::mem::replace(&mut earlier.applies, applies) == applies;
             let same = earlier.entries.last().filter(|_| has_no_news).map(|(_, entry, _)| *entry);
-            earlier.entries.push((at, same.unwrap_or(member.view().applied().0.0), restorable));
+            earlier.entries.push((at, same.unwrap_or(member.view().applied().0.0), best));
             if std::mem::replace(&mut earlier.requests, requests) == requests || lag > SMALL_LAG {
                 continue;
             }

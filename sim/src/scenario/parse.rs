@@ -9,7 +9,7 @@ use super::phrase::{Phrase as _, read_part, read_rows};
 use super::read::{LineWords, ScenarioError};
 use super::values::{TIME, TIMES};
 use super::{Deed, Load, NEEDS, NOBODY, Scenario, SeededBug, Setting, TimelineLine, When};
-use crate::checkers::AUDIT;
+use crate::checkers::{AUDIT, NO_PANIC};
 use crate::thresholds::{self, ThresholdOverride};
 use crate::world::cluster::Depth;
 use crate::{bugs, checkers, workloads};
@@ -190,7 +190,7 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
 fn seeded_bug(scenario: &mut Scenario, mut words: LineWords) -> Result<Option<(String, ScenarioError)>, ScenarioError> {
     let name = words.one_of("a seeded bug", bugs::ALL.iter().map(|bug| bug.name))?;
     words.need("caught by")?;
-    let checkers: Vec<_> = checkers::all().iter().map(|checker| checker.name()).chain([AUDIT]).collect();
+    let checkers: Vec<_> = checkers::all().iter().map(|checker| checker.name()).chain([AUDIT, NO_PANIC]).collect();
     let error = words.expected("a checker, or what a line of the timeline does, in quotes", checkers.iter().copied());
     let caught_by = words.text("a checker, or what a line of the timeline does, in quotes")?;
     words.finish()?;

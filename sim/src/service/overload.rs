@@ -35,7 +35,10 @@ struct Calls {
 /// Measures the capacity with few patient clients, and then sends three times as much from clients that time out and retry.
 pub async fn overload(scene: &Scene, load: Load) {
     scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
-    scene.set_reads(|_| READ);
+    // Machines are never quite equal. The others must not leave a slower follower behind.
+    let has_slower = load == Load::Writes && scene.world.dice("slower follower").percent(50);
+    let slower = scene.voters().find(|machine| has_slower && Some(*machine) != scene.cluster.leader());
+    scene.set_reads(|machine| if Some(machine) == slower { READ * 5 / 4 } else { READ });
     let mut dice = scene.world.dice("overload");
     let (term, timeout) = (scene.term(), Duration::from_millis(dice.between(1500, 3000)));
     let calls = Calls { load, states_deadlines: dice.percent(40), count: Cell::new(0) };

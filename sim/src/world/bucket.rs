@@ -63,6 +63,7 @@ struct State {
     harmed: BTreeSet<String>,
     /// The paths of those objects, until they are stored.
     lacking: BTreeSet<String>,
+    restorable_before_losses: u64,
     /// The most keys that an answer covers.
     page_names: usize,
     trouble: Trouble,
@@ -102,6 +103,7 @@ impl SimBucket {
             harmed_at: None,
             harmed: BTreeSet::new(),
             lacking: BTreeSet::new(),
+            restorable_before_losses: 0,
             page_names,
             objects: BTreeMap::new(),
             trouble: Trouble::None,
@@ -146,31 +148,12 @@ impl SimBucket {
     /// For each complete snapshot of an announced series: that series, and the snapshot up to the last entry to which pieces
     /// lead from it. This is worked out without the product's reader, which is under test.
     pub fn restorable(&self) -> Vec<(String, RangeInclusive<Stamp>)> {
-        let (objects, mut all) = (&lock(&self.state).objects, Vec::new());
-        let folder = |folder: String| {
-            let prefix = folder + "/";
-            objects.range(prefix.clone()..).map_while(move |(path, _)| path.strip_prefix(&prefix))
-        };
-        for SeriesName { id, .. } in folder(names::SERIES.to_owned()).filter_map(SeriesName::parse) {
-            let pieces: Vec<_> = folder(id.changes()).filter_map(PieceName::parse).collect();
-            for snapshot in folder(id.snapshots()).filter_map(Stamp::parse) {
-                let path = format!("{}/{snapshot}", id.snapshots());
-                let manifest =
-                    format::open(&path, objects[&path].clone()).and_then(Manifest::decode).expect("unchanged");
-                if (0..manifest.parts)
-                    .all(|number| objects.contains_key(&format!("{}/{}", id.parts(), snapshot.part(number))))
-                {
-                    let mut end = snapshot;
-                    for piece in &pieces {
-                        if piece.first <= end.index + 1 && piece.last.index > end.index {
-                            end = piece.last;
-                        }
-                    }
-                    all.push((id.to_string(), snapshot..=end));
-                }
-            }
-        }
-        all
+        lock(&self.state).restorable()
+    }
+
+    /// The last entry that could be restored just before any of the losses since the last call.
+    pub(crate) fn take_restorable_before_losses(&self) -> u64 {
+        std::mem::take(&mut lock(&self.state).restorable_before_losses)
     }
 
     pub(crate) fn copy(&self) -> StoreCopy {
@@ -214,6 +197,34 @@ impl SimBucket {
 }
 
 impl State {
+    fn restorable(&self) -> Vec<(String, RangeInclusive<Stamp>)> {
+        let (objects, mut all) = (&self.objects, Vec::new());
+        let folder = |folder: String| {
+            let prefix = folder + "/";
+            objects.range(prefix.clone()..).map_while(move |(path, _)| path.strip_prefix(&prefix))
+        };
+        for SeriesName { id, .. } in folder(names::SERIES.to_owned()).filter_map(SeriesName::parse) {
+            let pieces: Vec<_> = folder(id.changes()).filter_map(PieceName::parse).collect();
+            for snapshot in folder(id.snapshots()).filter_map(Stamp::parse) {
+                let path = format!("{}/{snapshot}", id.snapshots());
+                let manifest =
+                    format::open(&path, objects[&path].clone()).and_then(Manifest::decode).expect("unchanged");
+                if (0..manifest.parts)
+                    .all(|number| objects.contains_key(&format!("{}/{}", id.parts(), snapshot.part(number))))
+                {
+                    let mut end = snapshot;
+                    for piece in &pieces {
+                        if piece.first <= end.index + 1 && piece.last.index > end.index {
+                            end = piece.last;
+                        }
+                    }
+                    all.push((id.to_string(), snapshot..=end));
+                }
+            }
+        }
+        all
+    }
+
     fn store(&mut self, path: String, object: Bytes) {
         // Retentions are seconds here, so a member may finish a snapshot that another one has pruned already. The next
         // pruning would remove it.
@@ -254,6 +265,8 @@ impl State {
         match (self.dice.below(5), earlier) {
             (0, Some(hidden)) => drop(self.hidden.insert(hidden, clock::now().plus(time))),
             (1 | 2, Some(lost)) => {
+                let ends = self.restorable().into_iter().map(|(_, range)| range.end().index);
+                self.restorable_before_losses = ends.fold(self.restorable_before_losses, u64::max);
                 self.objects.remove(&lost);
                 self.harm(&lost, Duration::ZERO);
             }
