@@ -5,6 +5,7 @@ use super::warnings::PAUSE;
 use super::{Cause, Reason, Trouble};
 use crate::event::{Act, Event, Kind, Micros, SECOND};
 use crate::leaders::Election;
+use crate::member::Member;
 use crate::night::Night;
 
 /// Blames the change of the voters just before the quorum was first missed at `at`, unless a member failed after it.
@@ -34,18 +35,25 @@ pub fn of_voters(night: &Night, loss: Trouble, at: Micros) -> Trouble {
 
 /// Blames a new peer URL if its member runs, and the others have not reached it since the update.
 pub fn of_peer_url(night: &Night, trouble: &mut Trouble) {
-    let (Cause::MemberUnreachable, &[member]) = (trouble.cause, &trouble.members[..]) else { return };
-    let own = &night.members[member];
+    let runs = |own: &Member| {
+        own.log_end().is_some_and(|end| end > trouble.from) && own.down_near(trouble.from, 0, 0).is_none()
+    };
+    // A wrong address looks like a cut link.
+    let dialled = match (trouble.cause, &trouble.members[..]) {
+        (Cause::MemberUnreachable, &[member]) if runs(&night.members[member]) => vec![member],
+        (Cause::Partition | Cause::OneWayLink, _) => trouble.links.iter().flat_map(|link| [link.0, link.1]).collect(),
+        _ => return,
+    };
     let mut lines =
         (0..night.members.len()).flat_map(|by| night.lines_between(by, trouble.from - 12 * LAG, trouble.from));
     // A member that starts applies old entries again.
-    let update = lines.find(|(proof, event)| {
-        (event.fact.kind, event.fact.peer) == (Kind::Act(Act::PeerUrl), own.id)
-            && night.members[proof.member].runs_at(event.at)
+    let update = lines.find_map(|(proof, event)| {
+        let is_update = event.fact.kind == Kind::Act(Act::PeerUrl) && night.members[proof.member].runs_at(event.at);
+        Some((proof, night.index_of(event.fact.peer).filter(|member| is_update && dialled.contains(member))?))
     });
-    let runs = own.log_end().is_some_and(|end| end > trouble.from) && own.down_near(trouble.from, 0, 0).is_none();
-    if let Some((proof, _)) = update.filter(|_| runs && !trouble.is_over) {
-        let what = format!("The peer URL of {} was updated. {}", own.name, trouble.what);
+    if let Some((proof, member)) = update.filter(|_| !trouble.is_over) {
+        let what = format!("The peer URL of {} was updated. {}", night.name(member), trouble.what);
+        trouble.doubt = None;
         let blamed = Trouble { reason: Some(Reason::MembershipChange), what, ..trouble.clone() }.shown_by([proof]);
         *trouble = blamed.advising(
             "Compare its peer URL in `member list` with its --listen-peer-urls, and correct it with `member update`.",

@@ -278,17 +278,13 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::DiskError) => {
             (Cause::DiskError, Gravity::Grave, format!("{name} exited because its disk failed."), "")
         }
-        // A running member decodes what its peers send, not only its own files.
-        Exit::Failed(Ending::Damaged)
-            if has_panicked && text.contains("proto: ") && member.runs_at(down.from - LAG / 2) =>
-        {
-            (
-                Cause::Panic,
-                lasting(),
-                format!("{name} panicked on data that it could not decode.{how_long}"),
-                "Whether those data came from its own files, or from a member of another version.",
-            )
-        }
+        // Entries that have passed their checksum may come from a peer, or from another version.
+        Exit::Failed(Ending::Damaged) if has_panicked && text.contains("proto: ") => (
+            Cause::Panic,
+            lasting(),
+            format!("{name} panicked on data that it could not decode.{how_long}"),
+            "Whether those data are damaged, or were written by another version.",
+        ),
         Exit::Failed(Ending::Damaged) => (
             Cause::CorruptData,
             Gravity::Grave,

@@ -123,6 +123,14 @@ fn a_missing_file_is_no_wrong_configuration_once_the_member_has_served() {
 }
 
 #[test]
+fn an_entry_that_cannot_be_decoded_proves_no_corruption() {
+    let stop = lines(&[(0, 60.0, "received terminated signal, shutting down..."), (0, 61.0, "etcd Version: 3.7.1")]);
+    let mut logs = files(&[founding(), stop].concat(), &text);
+    logs[0] += "panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)\n";
+    assert_says(&explain(&logs), &["could not decode", "another version"], &["data corruption"]);
+}
+
+#[test]
 fn failed_or_slow_requests_are_never_called_harmless() {
     let failed = every(100.0, 0.1, 90, |at| read(at, 0.45, "error:context deadline exceeded"));
     assert_says(&night_with([failed, alive(300.0)].concat()), &["Cause unknown", "90 timeouts"], &["Not the cause"]);
