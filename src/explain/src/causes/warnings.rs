@@ -440,6 +440,12 @@ fn shifted_clocks(night: &Night) -> impl Iterator<Item = Trouble> {
 }
 
 fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
+    if let Some((proof, _)) = worst(lines, Kind::Mismatch).filter(|(_, event)| event.fact.value == 1) {
+        let what = "Members refuse each other's cluster ID, but no line names another cluster.".to_owned();
+        let trouble = Trouble::new(Cause::Unknown, vec![proof.member], times(lines), Gravity::Lasting, what);
+        let trouble = trouble.advising("Check whether a proxy between the members drops the header X-Etcd-Cluster-ID.");
+        return Trouble { is_over: night.end - trouble.until > PAUSE, ..trouble.shown_by([proof]) };
+    }
     let is_ours = |member: usize| {
         let own = &night.members[member];
         own.standing != Standing::Foreign && own.clusters().last().is_none_or(|cluster| Some(cluster) == night.cluster)

@@ -97,7 +97,10 @@ const SURE: &[(&[&str], Meaning)] = &[
     }),
     (&["cluster ID mismatch", "the peer is in another cluster"], |m| {
         let peer = m.fields.any(&["remote-peer-id", "remote-peer-server-name", "peer"]).or(past(m.after, "["));
-        Some(Fact::new(Kind::Mismatch).peer(peer.and_then(id)).notes(m.cluster()))
+        // The value is 1 if the line names no other cluster, and 2 if it does.
+        let ids = m.fields.get("remote-peer-cluster-id").zip(m.fields.get("local-member-cluster-id"));
+        let value = ids.map(|(remote, own)| if remote.is_empty() || remote == own { 1 } else { 2 });
+        Some(Fact::new(Kind::Mismatch).peer(peer.and_then(id)).value(value).notes(m.cluster()))
     }),
     (&["dropped internal Raft message", "dropped internal raft message", "dropped Raft message", "sending buffer is full"], |m| {
         m.with_peer(if m.fields.get("remote-peer-active") == Some("false") { Kind::Alive } else { Kind::Congested })
@@ -192,7 +195,10 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["crc mismatch", "cannot be repaired", "failed to recover v3 backend from snapshot", "recovering backend from snapshot error",
        "failed to find database snapshot file", "database file (", "freepages: failed to get all reachable pages", "invalid freelist page",
        "state.commit ", "wal: file not found", "wal: snapshot not found", "wal: max entry size limit exceeded", "is damaged at offset", ": damaged: ",
-       "part of this member's data was removed", "found data inconsistency with peers", "checkInitialHashKV failed"], |_| ended(Ending::Damaged)),
+       "part of this member's data was removed", "found data inconsistency with peers", "checkInitialHashKV failed"], |m| {
+        let was_refused = ["not permitted", "permission denied"].iter().any(|error| m.fields.get("error").unwrap_or(m.after).contains(error));
+        ended(if was_refused { Ending::Other } else { Ending::Damaged })
+    }),
     (&["has been permanently removed from the cluster", "data-dir used by this member must be removed"], |_| ended(Ending::Removed)),
     (&["member count is unequal", "error validating peerURLs", "couldn't find local name", "error verifying flags", "failed to verify flags",
        "--initial-cluster must include", "--initial-cluster has ", "cluster cannot be downgraded",

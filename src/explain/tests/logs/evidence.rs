@@ -131,6 +131,17 @@ fn an_entry_that_cannot_be_decoded_proves_no_corruption() {
 }
 
 #[test]
+fn the_fields_of_a_line_outweigh_its_message() {
+    let with = |line: &str| super::mending::night_with(every(60.0, 1.0, 9, |at| (0, at, line.to_owned())));
+    let mismatch =
+        r#"request cluster ID mismatch|"local-member-cluster-id":"77aa77aa77aa77aa","remote-peer-cluster-id""#;
+    assert_says(&with(&format!(r#"{mismatch}:"""#)), &["Cause unknown", "a proxy"], &["member of another cluster"]);
+    assert_says(&with(&format!(r#"{mismatch}:"1234567812345678""#)), &["member of another cluster"], &["a proxy"]);
+    let refused = with(r#"failed to read WAL, cannot be repaired|"error":"operation not permitted""#);
+    assert_says(&refused, &["exited with an error"], &["are damaged"]);
+}
+
+#[test]
 fn failed_or_slow_requests_are_never_called_harmless() {
     let failed = every(100.0, 0.1, 90, |at| read(at, 0.45, "error:context deadline exceeded"));
     assert_says(&night_with([failed, alive(300.0)].concat()), &["Cause unknown", "90 timeouts"], &["Not the cause"]);

@@ -5,7 +5,7 @@ use super::*;
 const NEW: &str = "d4d4d4d4d4d4d4d4";
 
 /// Each message may be followed by more fields, after a `|`.
-fn night_with(more: Vec<Line>) -> Night {
+pub fn night_with(more: Vec<Line>) -> Night {
     let form = |line: &Line| match line.2.split_once('|') {
         Some((message, fields)) => json(&(line.0, line.1, message.to_owned())).replace('}', &format!(",{fields}}}")),
         None => json(line),
