@@ -79,7 +79,9 @@ impl Backlog {
         let mut state = self.state();
         if record.index != state.last + 1 {
             let dropped_since = state.since_after(state.archived).or(state.dropped_since);
-            *state = State { dropped_since, skipped: state.skipped, ..State::default() };
+            // Until the next request there is no record, and only `skipped` counts for the lag.
+            let skipped = state.skipped.map(|(index, since)| (index, dropped_since.map_or(since, |it| it.min(since))));
+            *state = State { dropped_since, skipped, ..State::default() };
         }
         let before = match state.fingerprints.back() {
             Some(before) => *before,

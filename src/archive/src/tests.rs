@@ -257,6 +257,11 @@ fn the_state_of_a_leaders_snapshot_waits_for_the_archive_too() {
         (backlog.skipped(), backlog.since_after(98), backlog.since_after(99)),
         (None, Some(at(1)), Some(at(60)))
     );
+    // The entry 100 still waits after another snapshot, also if no request follows that.
+    backlog.archived(99);
+    backlog.skip_to(150, at(70));
+    backlog.push(&Record { kind: RecordKind::Empty, ..LOG.record(151) }, at(71));
+    assert_eq!(backlog.skipped(), Some((150, at(60))));
 }
 
 #[test]
