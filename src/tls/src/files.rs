@@ -12,9 +12,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures_util::future::{FutureExt as _, Shared};
 use quorate_runtime::disk::read_file;
 use quorate_runtime::spawn::Worker;
-use quorate_runtime::sync::watch;
+use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, bug};
 use quorate_types::io_error_text;
 
@@ -25,8 +26,8 @@ pub fn read(rt: &Rt, path: &Path) -> Result<Vec<u8>, String> {
 
 type Parse<T> = Box<dyn Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync>;
 
-/// Where the result of a read will be.
-type QueuedRead<T> = watch::Receiver<Option<Result<Arc<T>, String>>>;
+/// Where the result of a read will be. A `watch` channel would wake the handshakes of one task in an order that no seed decides.
+type QueuedRead<T> = Shared<oneshot::Receiver<Result<Arc<T>, String>>>;
 
 /// The parsed content of some files. Clones share it.
 pub struct FileCache<T>(Arc<FileCacheState<T>>);
@@ -75,9 +76,7 @@ impl<T: Send + Sync + 'static> FileCache<T> {
 
     /// Reads the files again, on `worker`.
     pub async fn now(&self, rt: &Rt, worker: &dyn Worker) -> Result<Arc<T>, String> {
-        let mut read = self.queue_read(rt, worker);
-        let result = read.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
-        result.unwrap_or_else(|| Err("the process is stopping".into()))
+        self.queue_read(rt, worker).await.unwrap_or_else(|_| Err("the process is stopping".into()))
     }
 
     fn queue_read(&self, rt: &Rt, worker: &dyn Worker) -> QueuedRead<T> {
@@ -85,14 +84,15 @@ impl<T: Send + Sync + 'static> FileCache<T> {
         if let Some(read) = queued.as_ref().filter(|_| !bug!("certificates-read-for-each-handshake")) {
             return read.clone();
         }
-        let (sender, read) = watch::channel(None);
+        let (sender, read) = oneshot::channel();
+        let read = read.shared();
         *queued = Some(read.clone());
         drop(queued);
         let (shared, rt) = (self.0.clone(), rt.clone());
         worker.submit(Box::new(move || {
             *shared.queued.lock().unwrap_or_else(PoisonError::into_inner) = None;
             let result = shared.read_again(&rt);
-            Box::new(move || drop(sender.send_replace(Some(result))))
+            Box::new(move || drop(sender.send(result)))
         }));
         read
     }
