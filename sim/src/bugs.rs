@@ -212,6 +212,10 @@ pub const ALL: &[Bug] = bugs! {
         "the hash that a peer's compaction of an empty key space has left is compared with the hash of a request";
     "late-compaction-taken-for-corruption", EXPECT, "found here: in review":
         "a member that has not applied the compaction of an empty key space yet is accused by the check at compactions";
+    "late-peers-taken-for-another-history", "member_health", "found here: seed 17987001221":
+        "a converted member that knows of a commit before all its peers takes them for a later bootstrap, and does not start";
+    "unreached-voters-count-as-full", EXPECT, "found here: seed 17987001233":
+        "a member with a full disk that reaches the leader but too few other voters raises the alarm, and a healthy quorum refuses writes";
     "restore-keeps-the-old-revision", EXPECT, "F-07":
         "a restore does not raise the revision";
     "history-before-a-bump-stays", EXPECT, "F-07":

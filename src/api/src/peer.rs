@@ -232,14 +232,14 @@ where
             ("/version" | "/health", &Method::GET) => {
                 let (api, uri) = (self.api.clone(), request.uri().clone());
                 let asks_for_v2 = request.headers().contains_key(READS_V2);
-                let asked_for_room = request.headers().contains_key(ROOM_HEADER).then(|| self.member.clone());
+                let asked_for_room = request.headers().get(ROOM_HEADER).map(|it| (self.member.clone(), it.clone()));
                 return Box::pin(async move {
                     let mut response = api.answer_page(&Method::GET, &uri).await;
                     if asks_for_v2 {
                         response.headers_mut().insert(READS_V2, HeaderValue::from_static("true"));
                     }
-                    if let Some(member) = asked_for_room {
-                        let room = HeaderValue::from_static(member.room_for_peers().await);
+                    if let Some((member, question)) = asked_for_room {
+                        let room = HeaderValue::from_static(member.answer_about_room(&question).await);
                         response.headers_mut().insert(ROOM_HEADER, room);
                         response.headers_mut().insert(LAG_HEADER, member.lag_for_peers());
                     }

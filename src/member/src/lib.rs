@@ -794,6 +794,17 @@ impl Member {
         disk_room::others::answer(&core.rt, &core.config, &core.status, &self.parts.readers).await
     }
 
+    /// The answer to the value `question` of that header.
+    #[doc(hidden)]
+    pub async fn answer_about_room(&self, question: &http::HeaderValue) -> &'static str {
+        let core = &self.parts.core;
+        let members = core.reader.view().members().to_vec();
+        match Box::pin(disk_room::others::answer_for(&core.rt, question, members, &core.config)).await {
+            Some(answer) => answer,
+            None => self.room_for_peers().await,
+        }
+    }
+
     /// What this member tells such a peer in the header [`LAG_HEADER`].
     #[doc(hidden)]
     pub fn lag_for_peers(&self) -> http::HeaderValue {

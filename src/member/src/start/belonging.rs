@@ -67,12 +67,27 @@ async fn beside_a_later_bootstrap(core: &Core, hasher: &Hasher) -> Option<String
         |theirs: &History| theirs.id() != 0 && own.common_end(theirs).is_none() && own.conflict(theirs).is_none();
     let doubted = Vec::from_iter(serving.filter(is_in_doubt));
     let theirs = doubted.first()?;
-    let are_all_behind = doubted.len() == urls.len() && doubted.iter().all(|theirs| theirs.end() < own.end());
+    let are_all_behind = doubted.len() == urls.len()
+        && doubted.iter().all(|theirs| theirs.end() < own.end())
+        && stay_behind(core, &urls, &own).await;
     let (hash, limit) = (hasher.hash_kv(Revision(0)).await.ok()?, core.config.request_timeout());
     let differs = are_all_behind
         || initial_check(&core.rt, (core.own, core.cluster_id), &view, hasher, &hash, limit).await.is_err();
     differs
         .then(|| format!("the peers serve another history: they have {theirs}, and lack this member's data. {CHOOSE}"))
+}
+
+/// False if a peer reaches the end of `own` soon. After the loss of a leader, one member may know of a commit before all others.
+async fn stay_behind(core: &Core, urls: &[String], own: &History) -> bool {
+    let (pause, until) = (core.config.election_timeout() / 2, core.rt.mono_now() + core.config.request_timeout());
+    while core.rt.mono_now() < until && !bug!("late-peers-taken-for-another-history") {
+        core.rt.sleep(pause).await;
+        let running = wire::running(&core.rt, urls, pause).await;
+        if running.iter().filter_map(|(_, its)| its.history()).any(|theirs| theirs.end() >= own.end()) {
+            return false;
+        }
+    }
+    true
 }
 
 async fn elsewhere(core: &Core, members: &[StoredMember]) -> Option<String> {

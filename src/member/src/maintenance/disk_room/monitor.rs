@@ -178,7 +178,13 @@ impl DiskRoomMonitor {
             let is_promoted = self.status.was_asked_to_vote.load(Ordering::Relaxed);
             return Some(is_promoted && !bug!("learner-stays-aside-when-promoted"));
         }
-        let others = others::ask(&self.rt, self.own, members, self.config.peer_dial_timeout()).await;
+        let mut others = others::ask(&self.rt, self.own, members.clone(), self.config.peer_dial_timeout()).await;
+        if others == Others::TooFew
+            && !bug!("unreached-voters-count-as-full")
+            && Box::pin(others::ask_through(&self.rt, self.own, &members, &self.config)).await
+        {
+            others = Others::Majority;
+        }
         let (now, since) = (self.rt.mono_now(), state.leaderless_since.take());
         if others != Others::Leaderless {
             return Some(others == Others::TooFew);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use quorate_runtime::Rt;
@@ -28,6 +29,8 @@ const ENOUGH: &str = "enough";
 /// The answer of a member on which the asking one must not count.
 pub const NO_ROOM: &str = "short";
 const ENOUGH_WITHOUT_LEADER: &str = "enough, no leader";
+/// The answer to a member that has named itself in its question, if the others can go on without it.
+const MAJORITY_WITHOUT_YOU: &str = "majority without you";
 
 /// What the other voters are without this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +73,25 @@ pub async fn ask(rt: &Rt, own: MemberId, members: Vec<StoredMember>, limit: Dura
     Others::TooFew
 }
 
+/// Lets the other voters ask in the place of `own`, which may be cut off from some. True if one of them finds a majority.
+pub async fn ask_through(rt: &Rt, own: MemberId, members: &[StoredMember], config: &MemberConfig) -> bool {
+    let voters = members.iter().filter(|member| !member.is_learner && member.id != own);
+    let asking = voters.map(|voter| put_question(rt, voter, HeaderValue::from(own.0), config.election_timeout()));
+    let mut answers = join_all(asking).await.into_iter().flatten();
+    answers.any(|headers| headers.get(ROOM_HEADER).is_some_and(|answer| answer == MAJORITY_WITHOUT_YOU))
+}
+
+/// The answer to [`ask_through`]. `None` if `question` is another one, or if the asking member is needed.
+pub async fn answer_for(
+    rt: &Rt,
+    question: &HeaderValue,
+    members: Vec<StoredMember>,
+    config: &MemberConfig,
+) -> Option<&'static str> {
+    let asking = MemberId(question.to_str().ok()?.parse().ok()?);
+    (ask(rt, asking, members, config.election_timeout() / 2).await == Others::Majority).then_some(MAJORITY_WITHOUT_YOU)
+}
+
 /// `None` if the member lacks room, or does not answer.
 async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<bool> {
     let answer = answer_of(rt, member, limit).await?;
@@ -84,8 +106,12 @@ pub async fn answer_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Optio
 
 /// Asks `member` for its room, and returns all headers of its answer.
 pub async fn headers_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderMap> {
+    put_question(rt, member, HeaderValue::from_static("?"), limit).await
+}
+
+async fn put_question(rt: &Rt, member: &StoredMember, question: HeaderValue, limit: Duration) -> Option<HeaderMap> {
     for url in &member.peer_urls {
-        let headers = HeaderMap::from_iter([(ROOM_HEADER, HeaderValue::from_static("?"))]);
+        let headers = HeaderMap::from_iter([(ROOM_HEADER, question.clone())]);
         if let Ok((_, headers, _)) =
             peer_http::call(rt, url, Method::GET, "/version", headers, Bytes::new(), limit).await
         {
