@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_sim::run::audit::AUDIT;
 use quorate_sim::run::soak::soak;
-use quorate_sim::run::{EXPECT, Options};
+use quorate_sim::run::{EXPECT, NO_PANIC, Options};
 use quorate_sim::scenario::catalogue::Coverage;
 use quorate_sim::scenario::{Scenario, parse};
 
@@ -72,7 +72,8 @@ fn scenarios_and_the_table_of_bugs_name_the_same_checker() {
         let seeded = scenarios.iter().flat_map(|(_, scenario)| &scenario.bugs);
         seeded.filter(|seeded| seeded.name == bug).map(|seeded| seeded.caught_by.clone()).collect::<Vec<_>>()
     };
-    let checkers: Vec<_> = quorate_sim::checkers::all().iter().map(|checker| checker.name()).chain([AUDIT]).collect();
+    let checkers: Vec<_> =
+        quorate_sim::checkers::all().iter().map(|checker| checker.name()).chain([AUDIT, NO_PANIC]).collect();
     for bug in quorate_sim::bugs::ALL {
         match &named(bug.name)[..] {
             [] => assert_ne!(bug.checker, EXPECT, "{}: no scenario names it", bug.name),

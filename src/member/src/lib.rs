@@ -798,11 +798,9 @@ impl Member {
     #[doc(hidden)]
     pub async fn answer_about_room(&self, question: &http::HeaderValue) -> &'static str {
         let core = &self.parts.core;
+        let own_answer = self.room_for_peers().await;
         let members = core.reader.view().members().to_vec();
-        match Box::pin(disk_room::others::answer_for(&core.rt, question, members, &core.config)).await {
-            Some(answer) => answer,
-            None => self.room_for_peers().await,
-        }
+        Box::pin(disk_room::others::answer_for(&core.rt, question, own_answer, members, &core.config)).await
     }
 
     /// What this member tells such a peer in the header [`LAG_HEADER`].

@@ -51,10 +51,15 @@ pub async fn compare(asker: &Asker<'_>, facts: &mut Facts, compared: Compared, l
     let chosen: Vec<usize> = voters.iter().chain(&learners).copied().collect();
     let members: Vec<&MemberFacts> = chosen.iter().map(|at| &facts.members[*at]).collect();
     let common = members.iter().filter_map(|member| member.look()).map(Look::revision).min().unwrap_or(0).cast_signed();
-    let (mut hashes, mut have_differed) = (Vec::new(), false);
+    let (mut hashes, mut have_differed) = (Vec::<Result<Hash, String>>::new(), false);
     // A compaction may be under way. If it was at the newest revision, only 0 names that revision for all members.
     for revision in [common, 0, common] {
-        hashes = join_all(members.iter().map(|member| hash(asker, member, revision, limit))).await;
+        let told = join_all(members.iter().map(|member| hash(asker, member, revision, limit))).await;
+        // A member that fails now does not take back a difference.
+        if have_differed && told.iter().flatten().count() < hashes.iter().flatten().count() {
+            break;
+        }
+        hashes = told;
         let mut revisions = hashes.iter().flatten().map(|hash| hash.revisions);
         let is_comparable = revisions.next().is_none_or(|first| revisions.all(|other| other == first));
         let is_complete = !hashes.iter().any(|hash| hash.as_ref().is_err_and(|why| why.contains("compacted")));

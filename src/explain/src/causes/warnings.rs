@@ -440,7 +440,9 @@ fn shifted_clocks(night: &Night) -> impl Iterator<Item = Trouble> {
 }
 
 fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
-    if let Some((proof, _)) = worst(lines, Kind::Mismatch).filter(|(_, event)| event.fact.value == 1) {
+    let nameless = Vec::from_iter(lines.iter().copied().filter(|(_, event)| event.fact.value == 1));
+    let are_most = 2 * total(&nameless) > total(lines);
+    if let Some((proof, _)) = worst(lines, Kind::Mismatch).filter(|(_, event)| are_most && event.fact.value == 1) {
         let what = "Members refuse each other's cluster ID, but no line names another cluster.".to_owned();
         let trouble = Trouble::new(Cause::Unknown, vec![proof.member], times(lines), Gravity::Lasting, what);
         let trouble = trouble.advising("Check whether a proxy between the members drops the header X-Etcd-Cluster-ID.");

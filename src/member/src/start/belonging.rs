@@ -83,7 +83,8 @@ async fn stay_behind(core: &Core, urls: &[String], own: &History) -> bool {
     while core.rt.mono_now() < until && !bug!("late-peers-taken-for-another-history") {
         core.rt.sleep(pause).await;
         let running = wire::running(&core.rt, urls, pause).await;
-        if running.iter().filter_map(|(_, its)| its.history()).any(|theirs| theirs.end() >= own.end()) {
+        let has_caught_up = |theirs: History| theirs.end() >= own.end() && own.conflict(&theirs).is_none();
+        if running.iter().filter_map(|(_, its)| its.history()).any(has_caught_up) {
             return false;
         }
     }

@@ -105,14 +105,15 @@ async fn ask_at_newest(
     let asked = ask::peers_of(&view, own);
     let empty = Some(view).filter(|view| view.key_count() == 0 && !bug!("compaction-hash-taken-for-corruption"));
     let mut peers = ask::ask_all(rt, cluster, &asked, own_hash.hash_revision, limit).await;
-    let answers = peers.iter_mut().filter_map(|peer| peer.answer.as_mut().ok());
-    let differing = Vec::from_iter(answers.filter(|answer| answer.hash != own_hash.hash));
-    if let Some(view) = empty.filter(|_| !differing.is_empty()) {
-        // A hash that cannot be read accuses nobody.
+    let differs = |peer: &PeerHash| peer.answer.as_ref().is_ok_and(|answer| answer.hash != own_hash.hash);
+    if let Some(view) = empty.filter(|_| peers.iter().any(differs)) {
         let other = spawn::run_on(&*hasher.worker, move || view.hash_if_compacted().ok()).await.ok().flatten();
-        for answer in differing.into_iter().filter(|answer| other.is_none_or(|other| answer.hash == other)) {
-            answer.hash = own_hash.hash;
+        if other.is_none() {
+            tracing::warn!("cannot read the rows a second time, so peers with another hash are not compared");
+            peers.retain(|peer| !differs(peer));
         }
+        let answers = peers.iter_mut().filter_map(|peer| peer.answer.as_mut().ok());
+        answers.filter(|answer| Some(answer.hash) == other).for_each(|answer| answer.hash = own_hash.hash);
     }
     peers
 }

@@ -81,15 +81,21 @@ pub async fn ask_through(rt: &Rt, own: MemberId, members: &[StoredMember], confi
     answers.any(|headers| headers.get(ROOM_HEADER).is_some_and(|answer| answer == MAJORITY_WITHOUT_YOU))
 }
 
-/// The answer to [`ask_through`]. `None` if `question` is another one, or if the asking member is needed.
+/// The answer to `question`. It is `own_answer`, unless [`ask_through`] has asked and the asking member is not needed.
 pub async fn answer_for(
     rt: &Rt,
     question: &HeaderValue,
+    own_answer: &'static str,
     members: Vec<StoredMember>,
     config: &MemberConfig,
-) -> Option<&'static str> {
-    let asking = MemberId(question.to_str().ok()?.parse().ok()?);
-    (ask(rt, asking, members, config.election_timeout() / 2).await == Others::Majority).then_some(MAJORITY_WITHOUT_YOU)
+) -> &'static str {
+    // A member without room or without a leader may have missed a change of the voters.
+    let is_voter = |id: &u64| own_answer == ENOUGH && members.iter().any(|it| it.id.0 == *id && !it.is_learner);
+    let Some(asking) = question.to_str().ok().and_then(|id| id.parse().ok()).filter(is_voter) else {
+        return own_answer;
+    };
+    let others = ask(rt, MemberId(asking), members, config.election_timeout() / 2).await;
+    if others == Others::Majority { MAJORITY_WITHOUT_YOU } else { own_answer }
 }
 
 /// `None` if the member lacks room, or does not answer.
