@@ -800,7 +800,8 @@ impl Member {
         let core = &self.parts.core;
         let own_answer = self.room_for_peers().await;
         let members = core.reader.view().members().to_vec();
-        Box::pin(disk_room::others::answer_for(&core.rt, question, own_answer, members, &core.config)).await
+        Box::pin(disk_room::others::answer_for(&core.rt, question, own_answer, members, &core.config, &core.status))
+            .await
     }
 
     /// What this member tells such a peer in the header [`LAG_HEADER`].

@@ -88,14 +88,20 @@ pub async fn answer_for(
     own_answer: &'static str,
     members: Vec<StoredMember>,
     config: &MemberConfig,
+    status: &PublishedStatus,
 ) -> &'static str {
     // A member without room or without a leader may have missed a change of the voters.
     let is_voter = |id: &u64| own_answer == ENOUGH && members.iter().any(|it| it.id.0 == *id && !it.is_learner);
     let Some(asking) = question.to_str().ok().and_then(|id| id.parse().ok()).filter(is_voter) else {
         return own_answer;
     };
-    let others = ask(rt, MemberId(asking), members, config.election_timeout() / 2).await;
-    if others == Others::Majority { MAJORITY_WITHOUT_YOU } else { own_answer }
+    let asking = MemberId(asking);
+    match ask(rt, asking, members, config.election_timeout() / 2).await {
+        Others::Majority => MAJORITY_WITHOUT_YOU,
+        // A voter that is cut off from the asking leader gets a leader when that one hands over.
+        Others::Leaderless if status.leader() == Some(asking) => MAJORITY_WITHOUT_YOU,
+        Others::Leaderless | Others::TooFew => own_answer,
+    }
 }
 
 /// `None` if the member lacks room, or does not answer.
