@@ -26,7 +26,7 @@ pub mod quota;
 mod ranges;
 mod refusals;
 mod register;
-mod requests;
+pub(crate) mod requests;
 pub mod tap;
 pub mod tenants;
 mod txns;

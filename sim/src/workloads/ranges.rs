@@ -4,7 +4,7 @@
 
 use quorate_runtime::BoxFuture;
 
-use super::requests::draw_range;
+use super::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::dice::Dice;
@@ -29,7 +29,7 @@ impl Workload for Ranges {
     fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
-                let range = draw_range(client);
+                let range = Parts::new(client, 0).draw_read();
                 let plain = range.sort_order == 0
                     && range.sort_target == 0
                     && [range.min_mod_revision, range.max_mod_revision] == [0; 2]

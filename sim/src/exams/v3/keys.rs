@@ -5,9 +5,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::response_op::Response as Done;
+use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::{v3electionpb, v3lockpb};
 use quorate_types::Error;
 use serde_json::json;
@@ -20,6 +21,8 @@ use crate::exams::wire::{base64, decoded, encoded, message, same_answer};
 use crate::history::access::{KeyRange, Need};
 use crate::history::{KvAnswer, KvOp, KvRequest, Service, queue};
 use crate::model::{MAX_TXN_OPS, check_shape};
+use crate::workloads::requests::Draws;
+use crate::world::dice::Dice;
 
 /// The keys of the exam, in order. `b/1` is in the queue `b`.
 const KEYS: [&[u8]; 7] = [b"a", b"b", b"b\0", b"b/1", b"c", b"d", b"\xff"];
@@ -55,16 +58,53 @@ fn executed(answer: &pb::TxnResponse) -> (usize, usize) {
     })
 }
 
-impl Session {
-    /// True if the next choice is to be invalid or odd.
+impl Draws for Session {
+    const KEEPING_PERCENT: u64 = 12;
+    const VALUE_PERCENT: u64 = 90;
+    const SINGLE_PERCENT: u64 = 50;
+
+    fn dice(&mut self) -> &mut Dice {
+        &mut self.dice
+    }
+
     fn is_odd(&mut self) -> bool {
         self.dice.percent(if self.topic == Topic::Keys { 4 } else { 1 })
     }
 
-    pub(super) fn draw_key(&mut self) -> Bytes {
+    fn draw_key(&mut self) -> Bytes {
         Bytes::from_static(self.dice.pick::<&[u8]>(&KEYS))
     }
 
+    /// At times the range has no key, or ends before it begins.
+    fn draw_bounds(&mut self) -> (Bytes, Bytes) {
+        let KeyRange { key, range_end } = self.draw_range();
+        match self.is_odd() {
+            true if self.accounts.is_enabled || self.dice.percent(30) => (Bytes::new(), range_end),
+            true => (key, self.draw_key()),
+            false => (key, range_end),
+        }
+    }
+
+    fn draw_revision(&mut self) -> i64 {
+        let (newest, compacted) = (self.keys.revision(), self.keys.compacted());
+        let any = self.dice.between(1, newest as u64) as i64;
+        *self.dice.pick(&[newest, compacted, any, any]) + self.dice.below(3) as i64 - 1
+    }
+
+    fn draw_value(&mut self) -> Bytes {
+        format!("v{}", self.dice.below(4)).into()
+    }
+
+    fn draw_put_lease(&mut self) -> i64 {
+        self.draw_lease()
+    }
+
+    fn guess_row(&mut self, key: &[u8]) -> KeyValue {
+        self.keys.at(key, self.keys.revision()).unwrap_or_default()
+    }
+}
+
+impl Session {
     /// Draws a range that is not empty.
     pub(super) fn draw_range(&mut self) -> KeyRange {
         let key = if self.dice.percent(8) { Bytes::from_static(b"\0") } else { self.draw_key() };
@@ -75,83 +115,6 @@ impl Session {
             _ => b"\0",
         };
         KeyRange { key, range_end: Bytes::from_static(range_end) }
-    }
-
-    /// Draws a range. At times it has no key, or ends before it begins.
-    fn draw_any_range(&mut self) -> KeyRange {
-        let keys = self.draw_range();
-        match self.is_odd() {
-            true if self.accounts.is_enabled || self.dice.percent(30) => KeyRange { key: Bytes::new(), ..keys },
-            true => KeyRange { range_end: self.draw_key(), ..keys },
-            false => keys,
-        }
-    }
-
-    /// Draws a revision near one that matters.
-    fn draw_revision(&mut self) -> i64 {
-        let (newest, compacted) = (self.keys.revision(), self.keys.compacted());
-        let any = self.dice.between(1, newest as u64) as i64;
-        *self.dice.pick(&[newest, compacted, any, any]) + self.dice.below(3) as i64 - 1
-    }
-
-    fn draw_read(&mut self) -> pb::RangeRequest {
-        let KeyRange { key, range_end } = self.draw_any_range();
-        let mut rarely = |percent| if self.dice.percent(percent) { self.draw_revision() } else { 0 };
-        let (revision, filters) = (rarely(25), [rarely(8), rarely(8), rarely(8), rarely(8)]);
-        let is_sorted = self.dice.percent(50);
-        let mut sort = |valid| match (self.is_odd(), is_sorted) {
-            (true, _) => valid as i32,
-            (_, true) => self.dice.below(valid) as i32,
-            _ => 0,
-        };
-        pb::RangeRequest {
-            sort_order: sort(3),
-            sort_target: sort(5),
-            key,
-            range_end,
-            revision,
-            limit: *self.dice.pick(&[0, 0, 0, 1, 2, 3, -1]),
-            serializable: self.dice.percent(30),
-            keys_only: self.dice.percent(15),
-            count_only: self.dice.percent(10),
-            min_mod_revision: filters[0].max(0),
-            max_mod_revision: filters[1].max(0),
-            min_create_revision: filters[2].max(0),
-            max_create_revision: filters[3].max(0),
-        }
-    }
-
-    fn draw_put(&mut self) -> pb::PutRequest {
-        let (ignore_value, ignore_lease) = (self.dice.percent(12), self.dice.percent(12));
-        let has_value = !ignore_value && self.dice.percent(90) || self.is_odd();
-        let has_lease = !ignore_lease && self.dice.percent(40) || self.is_odd();
-        pb::PutRequest {
-            key: if self.is_odd() { Bytes::new() } else { self.draw_key() },
-            value: if has_value { format!("v{}", self.dice.below(4)).into() } else { Bytes::new() },
-            lease: if has_lease { self.draw_lease() } else { 0 },
-            prev_kv: self.dice.percent(35),
-            ignore_value,
-            ignore_lease,
-        }
-    }
-
-    fn draw_compare(&mut self) -> pb::Compare {
-        let KeyRange { key, range_end } = self.draw_any_range();
-        let range_end = if self.dice.percent(60) { Bytes::new() } else { range_end };
-        let row = self.keys.at(&key, self.keys.revision()).unwrap_or_default();
-        let (off, target) = (*self.dice.pick(&[-1, 0, 0, 1]), self.dice.below(5));
-        // At times the value belongs to another target.
-        let value = match if self.is_odd() { self.dice.below(6) } else { target } {
-            0 => Some(TargetUnion::Version(row.version + off)),
-            1 => Some(TargetUnion::CreateRevision(row.create_revision + off)),
-            2 => Some(TargetUnion::ModRevision(row.mod_revision + off)),
-            3 => Some(TargetUnion::Value(if off == 0 { row.value } else { "v1".into() })),
-            4 => Some(TargetUnion::Lease(row.lease + off)),
-            _ => None,
-        };
-        let result = if self.is_odd() { 9 } else { self.dice.below(4) as i32 };
-        let target = if self.is_odd() { 9 } else { target as i32 };
-        pb::Compare { result, target, key, range_end, target_union: value }
     }
 
     /// Draws a part of a request. Most parts are allowed, so that the one that is not decides the outcome.
@@ -177,11 +140,7 @@ impl Session {
             txn_of(vec![op(match kind {
                 0..3 => Op::RequestRange(session.draw_read()),
                 3..7 => Op::RequestPut(session.draw_put()),
-                _ => {
-                    let KeyRange { key, range_end } = session.draw_any_range();
-                    let range_end = if session.dice.percent(50) { Bytes::new() } else { range_end };
-                    Op::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv: session.dice.percent(50) })
-                }
+                _ => Op::RequestDeleteRange(session.draw_delete()),
             })])
         };
         self.draw_part(draw).success.remove(0).request.expect("it was just made")
