@@ -44,16 +44,20 @@ pub fn of_peer_url(night: &Night, trouble: &mut Trouble) {
         (Cause::Partition | Cause::OneWayLink, _) => trouble.links.iter().flat_map(|link| [link.0, link.1]).collect(),
         _ => return,
     };
-    let mut lines =
-        (0..night.members.len()).flat_map(|by| night.lines_between(by, trouble.from - 12 * LAG, trouble.from));
+    let lines = (0..night.members.len()).flat_map(|by| night.lines_between(by, trouble.from - 12 * LAG, trouble.from));
     // A member that starts applies old entries again.
-    let update = lines.find_map(|(proof, event)| {
+    let updates = lines.filter_map(|(proof, event)| {
         let is_update = event.fact.kind == Kind::Act(Act::PeerUrl) && night.members[proof.member].runs_at(event.at);
         Some((proof, night.index_of(event.fact.peer).filter(|member| is_update && dialled.contains(member))?))
     });
-    if let Some((proof, member)) = update.filter(|_| !trouble.is_over) {
+    let updates = Vec::from_iter(updates);
+    // No peer URL can cut a link between two other members.
+    let is_explained = |link: &(usize, usize)| updates.iter().any(|(_, member)| [link.0, link.1].contains(member));
+    if let Some(&(proof, member)) =
+        updates.first().filter(|_| !trouble.is_over && trouble.links.iter().all(is_explained))
+    {
         let what = format!("The peer URL of {} was updated. {}", night.name(member), trouble.what);
-        trouble.doubt = None;
+        trouble.doubt = Some("Whether the new URL is wrong, or the network failed soon after the update.".to_owned());
         let blamed = Trouble { reason: Some(Reason::MembershipChange), what, ..trouble.clone() }.shown_by([proof]);
         *trouble = blamed.advising(
             "Compare its peer URL in `member list` with its --listen-peer-urls, and correct it with `member update`.",

@@ -94,6 +94,8 @@ fn campaigns_in_vain_blame_the_network_only_if_a_connection_times_out() {
     assert_eq!(blamed(&with(silent.clone())), "partition cedar");
     let updated = lines(&[(0, 55.0, "updated member $c [http://192.0.2.9:1] in cluster 77aa77aa77aa77aa")]);
     assert_says(&with([silent.clone(), updated].concat()), &["Likely cause: a membership change"], &["firewall"]);
+    let of_another = lines(&[(0, 55.0, "updated member $a [http://192.0.2.9:1] in cluster 77aa77aa77aa77aa")]);
+    assert_eq!(blamed(&with([silent.clone(), of_another].concat())), "partition cedar");
 
     let refused = |at| (0, 59.0 + f64::from(at) / 10.0, "rejected connection (tls: bad certificate)".to_owned());
     assert_eq!(blamed(&with((0..130).map(refused).collect())), "tls-failure cedar");
