@@ -132,6 +132,7 @@ pub enum Act {
     /// The peer gets another peer URL.
     PeerUrl,
     AuthEnabled,
+    AuthDisabled,
     /// A password is changed, or a user, a role or a permission is taken away.
     AuthChanged,
 }

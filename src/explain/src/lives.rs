@@ -18,7 +18,9 @@ pub fn find_changes(members: &mut [Member]) {
                 // A forced member removes all others. That is true only for those that do not run on.
                 Kind::Removed if is_forced => {
                     let runs_on = |other: &Member| {
-                        other.id == event.fact.peer && other.log_end().is_some_and(|end| end > event.at - REPLAY)
+                        other.id == event.fact.peer
+                            && other.log_end().is_some_and(|end| end > event.at - REPLAY)
+                            && !other.logged(Kind::Ended(Ending::Removed), event.at, Micros::MAX)
                     };
                     changes.extend((!members.iter().any(runs_on)).then_some((
                         event.at,

@@ -110,6 +110,17 @@ pub fn certificate(text: &str) -> Option<Detail> {
         let advice = "Issue the certificate again with that address, or make one of its names resolve to it. If it has \
                       the address already, try a newer release: early ones of etcd 3.2 refuse it all the same.";
         (format!("No name in a certificate matches the address {address}."), advice)
+    } else if has(&["private key does not match"]) {
+        (
+            "A certificate and its private key do not match.".to_owned(),
+            "Install the key that belongs to the certificate.",
+        )
+    } else if has(&["unsupported versions", "protocol version not supported"]) {
+        let advice = "Compare --tls-min-version and --tls-max-version with the versions that the other side has.";
+        ("The two sides have no version of TLS in common.".to_owned(), advice)
+    } else if has(&["client certificate authentication failed"]) {
+        let advice = "Compare its names with --peer-cert-allowed-cn and the --*-cert-allowed-hostname flags.";
+        ("A certificate has a name that is not allowed.".to_owned(), advice)
     } else if has(&["incompatible key usage"]) {
         let advice = "Issue it again with both usages, server auth and client auth.";
         ("A certificate may not be used for this side of a connection.".to_owned(), advice)

@@ -27,6 +27,8 @@ pub(crate) use stalls::doubt;
 pub use trouble::{Finding, Incident, Trouble, Verdict};
 pub(crate) use trouble::{Gravity, Stall};
 
+use std::collections::BTreeSet;
+
 use crate::event::{Event, Kind, Micros, SECOND};
 use crate::leaders::{self, Election};
 use crate::member::Proof;
@@ -184,7 +186,7 @@ fn share_out_elections(night: &Night, troubles: &mut [Trouble]) -> Vec<Election>
         Cause::SlowNetwork | Cause::LargeReads | Cause::UnequalSettings | Cause::Defragmentation => 1,
         _ => 0,
     };
-    let mut ranks = vec![None; elections.len()];
+    let (mut ranks, mut counted) = (vec![None; elections.len()], BTreeSet::new());
     troubles.sort_by_key(rank);
     let after = 3 * night.longest_timeout() + 2 * SECOND;
     // A refused client or a name that resolves a moment later deposes no leader.
@@ -200,7 +202,8 @@ fn share_out_elections(night: &Night, troubles: &mut [Trouble]) -> Vec<Election>
             }
             if taken.is_none_or(|taken| taken == rank(trouble)) && explains(night, trouble, election) {
                 *taken = Some(rank(trouble));
-                trouble.elections += 1;
+                // Troubles of one kind and of the same members are added up later.
+                trouble.elections += usize::from(counted.insert((election.at, trouble.cause, trouble.members.clone())));
                 trouble.harm += ELECTION_HARM + election.at - election.missed;
                 trouble.gravity = trouble.gravity.max(Gravity::Fault);
                 if trouble.elections == 1 {

@@ -32,10 +32,13 @@ pub fn find(night: &Night) -> Vec<Trouble> {
         let during = if until - from >= SECOND { format!(" in {}", span(until - from)) } else { String::new() };
         let refusals = count(total(lines), "warning");
         let what = format!("{} logged {refusals}{during} about refused credentials.", names(night, &members));
+        let is_disabled =
+            |&member: &usize| night.members[member].logged(Kind::Act(Act::AuthDisabled), until - SECOND, night.end);
+        let is_over = night.end - until > PAUSE || members.iter().any(is_disabled);
         let trouble = Trouble::new(Cause::Unknown, members, (from, until), gravity, what)
             .shown_by(change.map(|(proof, _)| proof).into_iter().chain([lines[0].0, lines[lines.len() - 1].0]))
             .doubting("Which clients were refused, and whether they succeeded at the next try.");
-        Trouble { reason: Some(Reason::Authentication), is_over: night.end - until > PAUSE, harm, ..trouble }
+        Trouble { reason: Some(Reason::Authentication), is_over, harm, ..trouble }
     };
     runs.map(judge).collect()
 }

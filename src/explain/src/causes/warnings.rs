@@ -387,13 +387,15 @@ fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
 
 fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
     let member = lines[0].0.member;
-    let what = format!("{} logged {}.", night.name(member), count(total(lines), "failed TLS handshake"));
+    let (from, until) = times(lines);
+    let during = if until - from >= SECOND { format!(" in {}", span(until - from)) } else { String::new() };
+    let what = format!("{} logged {}{during}.", night.name(member), count(total(lines), "failed TLS handshake"));
     let has_ended = lines.iter().any(|(_, event)| event.text.contains("expired"));
     let is_much = fill_the_logs(night, lines) || total(lines) >= FLOOD;
     let gravity = if is_much || (has_ended && total(lines) > 1) { Gravity::Warning } else { Gravity::Slight };
     let stated =
         lines.iter().rev().take(1000).find_map(|(proof, event)| Some((*proof, details::certificate(&event.text)?)));
-    let trouble = Trouble::new(Cause::TlsFailure, vec![member], (lines[0].1.at, lines[0].1.at), gravity, what)
+    let trouble = Trouble::new(Cause::TlsFailure, vec![member], (from, from), gravity, what)
         .shown_by([stated.as_ref().map_or(lines[0].0, |(proof, _)| *proof)])
         .detailed(stated.map(|(_, detail)| detail));
     trouble.doubting(match lines.iter().all(|(_, event)| event.text.contains("client endpoint")) {

@@ -153,6 +153,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["sending database snapshot to client"], |_| just(Kind::Act(Act::Backup))),
     (&["updated member"], |m| m.with_peer(Kind::Act(Act::PeerUrl))),
     (&["enabled authentication", "Authentication enabled"], |_| just(Kind::Act(Act::AuthEnabled))),
+    (&["disabled authentication", "Authentication disabled"], |_| just(Kind::Act(Act::AuthDisabled))),
     (&["changed a password of a user", "deleted a user", "deleted a role", "auth: deleted role ", "revoked a role from a user",
        "revoked a permission", "auth: revoked "], |_| just(Kind::Act(Act::AuthChanged))),
     // Alarms.

@@ -73,7 +73,12 @@ impl Night {
             text += &format!(" This happened {} times.", finding.times);
         }
         if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
-            text += &format!(" That cost {}.", count(finding.elections, "election"));
+            let elections = count(finding.elections, "election");
+            text += &match trouble.cause {
+                // Slowness may be an effect of whatever has caused them.
+                Cause::Overload => format!(" That time saw {elections}."),
+                _ => format!(" That cost {elections}."),
+            };
         }
         let is_open = self.verdict.not_judged.iter().any(|open| open.worst == finding.worst);
         if is_open { text + " " + doubt(self, trouble) } else { text }

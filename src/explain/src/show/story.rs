@@ -74,6 +74,7 @@ impl Night {
                     // A member that starts applies old entries again.
                     _ if !member.runs_at(event.at) => {}
                     Kind::Act(Act::AuthEnabled) => add(event.at, "authentication is enabled".to_owned()),
+                    Kind::Act(Act::AuthDisabled) => add(event.at, "authentication is disabled".to_owned()),
                     Kind::Act(Act::AuthChanged) => add(event.at, "a password or a permission is changed".to_owned()),
                     Kind::Act(Act::PeerUrl) if let Some(peer) = self.index_of(event.fact.peer) => {
                         add(event.at, format!("the peer URL of {} is updated", self.name(peer)));

@@ -213,3 +213,38 @@ fn the_largest_term_after_a_start_breaks_no_rule() {
         lines(&[(0, 49.0, "etcd Version: 3.4.1"), (0, 50.0, "$a became follower at term 18446744073709551615")]);
     assert_says(&night_with(start), &["no line shows a violation"], &[]);
 }
+
+#[test]
+fn refusals_end_when_authentication_is_disabled() {
+    let refused = every(61.0, 0.1, 120, |at| (0, at, "invalid auth token".to_owned()));
+    let log = [lines(&[(0, 60.0, "enabled authentication")]), refused].concat();
+    assert_says(&night_with(log.clone()), &["refuses the"], &[]);
+    let disabled = lines(&[(0, 73.0, "disabled authentication")]);
+    assert_says(&night_with([log, disabled].concat()), &["failed authentication"], &["refuses the"]);
+}
+
+#[test]
+fn a_failed_handshake_gets_the_advice_for_its_error() {
+    for (error, advice) in [
+        ("tls: private key does not match public key", "Install the key"),
+        ("tls: client offered only unsupported versions: [303]", "--tls-min-version"),
+        ("client certificate authentication failed", "--peer-cert-allowed-cn"),
+    ] {
+        let refused = every(60.0, 0.1, 121, |at| (0, at, format!("rejected connection ({error})")));
+        assert_says(&night_with(refused), &["handshakes in 12 s", advice], &["expiry"]);
+    }
+}
+
+#[test]
+fn a_forced_member_leads_alone_when_the_others_exit_as_removed() {
+    let forced = lines(&[
+        (0, 60.0, "forcing restart of member $a in cluster 77aa77aa77aa77aa at commit index 9"),
+        (0, 60.1, "removed member $b from cluster 77aa77aa77aa77aa"),
+        (0, 60.1, "removed member $c from cluster 77aa77aa77aa77aa"),
+        (1, 60.5, "the member has been permanently removed from the cluster"),
+        (2, 60.5, "the member has been permanently removed from the cluster"),
+        (0, 61.0, "$a became leader at term 3"),
+        (0, 61.0, "raft.node: $a elected leader $a at term 3"),
+    ]);
+    assert_says(&explain(&files(&[founding(), forced].concat(), &text)), &["is up", "a forced new cluster"], &["DOWN"]);
+}
