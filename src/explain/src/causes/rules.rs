@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cause, Gravity, Trouble};
+use super::{Cause, Gravity, Reason, Trouble};
 use crate::event::{Id, Kind, Micros, Note, Role, SECOND, Start};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
@@ -101,7 +101,8 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
             continue;
         }
         let broken = |earlier: Proof, cause, gravity, what: String| {
-            Trouble::new(cause, vec![member], (event.at, event.at), gravity, what)
+            let reason = (cause == Cause::ForcedNewCluster).then_some(Reason::Restore);
+            Trouble { reason, ..Trouble::new(cause, vec![member], (event.at, event.at), gravity, what) }
                 .shown_by([Some(earlier), start, Some(proof)].into_iter().flatten())
         };
         let doubt = "Whether the disk lost it, or older files were put back.";

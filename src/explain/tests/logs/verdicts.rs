@@ -549,3 +549,10 @@ fn the_hint_after_a_slow_request_is_no_warning_of_its_own() {
         [(0, 1.0, "apply entries took too long [700ms for 3 entries]"), (0, 1.0, "avoid queries with large ranges")];
     assert_says(&explain(&[log(&lines(&pair), &text)]), &["slow requests"], &["does not know"]);
 }
+
+#[test]
+fn a_restore_is_not_blamed_on_a_flag() {
+    let night =
+        night_with([lines(&[(2, 50.0, "received terminated signal, shutting down...")]), start(2, 60.0, 1)].concat());
+    assert_says(&night, &["a restore from a snapshot", "the same file"], &["--force-new-cluster"]);
+}
