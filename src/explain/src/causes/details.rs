@@ -89,7 +89,7 @@ pub fn name(text: &str) -> Option<Detail> {
 
 pub fn certificate(text: &str) -> Option<Detail> {
     const RENEW: &str = "Renew that certificate (with kubeadm: `kubeadm certs check-expiration`, `kubeadm certs renew`), \
-                         and restart the program that presents it.";
+                         and restart the program that presents it. Check the date of its CA too.";
     const NAMES: &str = "Issue the certificate again with that name or address, or correct the URL.";
     let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
     let (what, advice) = if let Some(date) = word_after(text, " is after ") {

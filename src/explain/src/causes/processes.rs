@@ -37,10 +37,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
                     if member.id != 0
                         && let Some(earlier) = earlier.take() =>
                 {
-                    let what = format!(
-                        "{} was started with an empty data directory, under the id that it had before.",
-                        member.name
-                    );
+                    let what = format!("{} was started without a WAL, under the id that it had before.", member.name);
                     let trouble =
                         Trouble::new(Cause::WipedMember, vec![at], (event.at, event.at), Gravity::Grave, what);
                     troubles.push(trouble.shown_by([earlier, proof]).doubting("Why its data were gone."));
@@ -292,9 +289,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             "What damaged them.",
         ),
         Exit::Failed(Ending::Bootstrapped) => {
-            let what = format!(
-                "{name} was started with an empty data directory, but the cluster knows that it has run before."
-            );
+            let what = format!("{name} found no WAL at its start, but the cluster knows that it has run before.");
             (Cause::WipedMember, Gravity::Grave, what, "Why its data were gone.")
         }
         Exit::Failed(Ending::LogTooShort) => {

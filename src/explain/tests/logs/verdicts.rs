@@ -415,7 +415,7 @@ fn days_without_power_do_not_make_an_old_cause_recent() {
     let anew = founding().into_iter().map(|(member, second, text)| (member, second + 9000.0, text)).collect();
     let form = |line: &Line| if line.1 > 8000.0 { text(line).replace("05-06", "05-12") } else { text(line) };
     let night = explain(&files(&[founding(), quota, anew].concat(), &form));
-    assert_says(&night, &["Likely cause: a lost data directory", "Earlier: an exceeded space quota"], &[]);
+    assert_says(&night, &["Likely cause: a missing WAL", "Earlier: an exceeded space quota"], &[]);
 }
 
 #[test]
