@@ -160,6 +160,10 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     troubles.extend(unknown);
     stalls::share_out(night, &mut troubles);
     troubles.iter_mut().for_each(|trouble| changes::of_leader(night, trouble));
+    // A scanner may fail its handshakes for days. So only their beginning could explain an election or a stall.
+    for refused in troubles.iter_mut().filter(|trouble| trouble.cause == Cause::TlsFailure) {
+        refused.until = refused.until.max(refused.from + std::mem::take(&mut refused.amount));
+    }
     troubles.extend(startups::find(night, &troubles));
     troubles.extend(refusals::find(night));
     troubles.extend(warnings::floods(night, &away, &troubles));

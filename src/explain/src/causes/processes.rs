@@ -310,6 +310,12 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                 )
             }
         }
+        Exit::Failed(Ending::Removed) if most_believe_a_removal(night) => (
+            Cause::MemberCrashed,
+            Gravity::Lasting,
+            format!("{name} exited as if it had been removed. Most members did so, but no log shows a removal."),
+            "Who answered at the peer URLs.",
+        ),
         Exit::Failed(Ending::Removed) => {
             let began = start.map_or(down.from - RESTART, |(_, event)| event.at);
             if member.left.is_some_and(|left| left > began) {
@@ -330,6 +336,13 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     }
     trouble = match down.exit {
         Exit::Stopped if is_alone => trouble.advising(format!("Start it again. {}", Cause::RestartLoop.advice())),
+        Exit::Failed(Ending::Removed) if member.left.is_none() => trouble.advising(
+            "Keep its data. etcd takes each HTTP status 403 at a peer URL for its removal, also that of a proxy (HTTP_PROXY). \
+             If `member list` lacks it, it can come back only as a new member, by `member add`.",
+        ),
+        Exit::Failed(Ending::OutOfMemory) if text.contains("cannot allocate memory") => trouble.advising(
+            "An allocation was refused: check its limit of address space (`ulimit -v`, LimitAS), vm.overcommit_memory and the free memory.",
+        ),
         Exit::Failed(Ending::Killed) if text.contains("code=exited") => trouble
             .advising("Read its own last lines before this one (`journalctl -u` with its unit), and give them too."),
         Exit::Failed(Ending::Other | Ending::Configuration) if cause == Cause::MemberCrashed => trouble
@@ -338,4 +351,12 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     };
     let trouble = trouble.detailed(detail).shown_by(reason.map(|(proof, _)| proof));
     Some(Trouble { is_over: down.until.is_some(), doubt: (!doubt.is_empty()).then(|| doubt.to_owned()), ..trouble })
+}
+
+/// True if several members, and most, exit as removed although no log shows their removal.
+fn most_believe_a_removal(night: &Night) -> bool {
+    let believers = night.members.iter().filter(|member| {
+        member.left.is_none() && member.downs.iter().any(|down| down.exit == Exit::Failed(Ending::Removed))
+    });
+    believers.count() >= night.voters_and_quorum(night.end).1.max(2)
 }

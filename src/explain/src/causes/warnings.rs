@@ -398,6 +398,7 @@ fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
     let trouble = Trouble::new(Cause::TlsFailure, vec![member], (from, from), gravity, what)
         .shown_by([stated.as_ref().map_or(lines[0].0, |(proof, _)| *proof)])
         .detailed(stated.map(|(_, detail)| detail));
+    let trouble = Trouble { amount: if is_much { until - from } else { 0 }, ..trouble };
     trouble.doubting(match lines.iter().all(|(_, event)| event.text.contains("client endpoint")) {
         true => "Which clients those were: look up their addresses.",
         false => "Whether those were members or clients: compare their addresses.",

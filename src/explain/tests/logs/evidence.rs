@@ -231,7 +231,7 @@ fn a_failed_handshake_gets_the_advice_for_its_error() {
         ("client certificate authentication failed", "--peer-cert-allowed-cn"),
     ] {
         let refused = every(60.0, 0.1, 121, |at| (0, at, format!("rejected connection ({error})")));
-        assert_says(&night_with(refused), &["handshakes in 12 s", advice], &["expiry"]);
+        assert_says(&night_with(refused), &["12:01:00 to 12:01:12", advice], &["expiry"]);
     }
 }
 
@@ -247,4 +247,11 @@ fn a_forced_member_leads_alone_when_the_others_exit_as_removed() {
         (0, 61.0, "raft.node: $a elected leader $a at term 3"),
     ]);
     assert_says(&explain(&files(&[founding(), forced].concat(), &text)), &["is up", "a forced new cluster"], &["DOWN"]);
+}
+
+#[test]
+fn a_removal_that_most_members_believe_and_none_has_logged_is_not_blamed() {
+    let exits = [0, 1, 2].map(|member| (member, 60.0, "the member has been permanently removed from the cluster"));
+    let night = explain(&files(&[founding(), lines(&exits)].concat(), &text));
+    assert_says(&night, &["Cause unknown", "HTTP_PROXY"], &["Keep it stopped"]);
 }
