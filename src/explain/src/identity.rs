@@ -8,6 +8,9 @@ use crate::read::heap::Stream;
 use crate::read::{Error, LogFile};
 use crate::words::{count, list};
 
+/// The beginning of the doubt about logs of other clusters.
+pub const OTHER_CLUSTER: &str = "What happened in another cluster";
+
 /// More members than this are not looked at.
 const MEMBERS_MAX: usize = 32;
 
@@ -262,7 +265,7 @@ pub fn keep_one_cluster(
         if !other_clusters.is_empty() {
             let logs = count(strangers.iter().filter(|&&at| members[at].has_log()).count(), "member");
             doubts.push(format!(
-                "What happened in another cluster, {}, of which the files have {logs} too. Choose it with --cluster.",
+                "{OTHER_CLUSTER}, {}, of which the files have {logs} too. Choose it with --cluster.",
                 listed(&other_clusters)
             ));
         }

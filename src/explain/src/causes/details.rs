@@ -110,6 +110,8 @@ pub fn certificate(text: &str) -> Option<Detail> {
         let advice = "Issue the certificate again with that address, or make one of its names resolve to it. If it has \
                       the address already, try a newer release: early ones of etcd 3.2 refuse it all the same.";
         (format!("No name in a certificate matches the address {address}."), advice)
+    } else if has(&["rejected connection"]) && has(&["no such file", "permission denied"]) {
+        ("A certificate or its key cannot be read.".to_owned(), "Put the file back: it is read at each handshake.")
     } else if has(&["private key does not match"]) {
         (
             "A certificate and its private key do not match.".to_owned(),
@@ -148,7 +150,7 @@ fn lock(text: &str) -> Option<Detail> {
 }
 
 /// An address or a path that the machine refuses.
-fn machine(text: &str) -> Option<Detail> {
+pub fn machine(text: &str) -> Option<Detail> {
     let (error, advice) = [
         (
             ": bind: address already in use",
@@ -156,7 +158,7 @@ fn machine(text: &str) -> Option<Detail> {
         ),
         (
             ": bind: cannot assign requested address",
-            "This machine does not have that address: correct the --listen-… URL.",
+            "This machine does not have that address: bring it up, or correct the --listen-… URL.",
         ),
         (
             ": permission denied",

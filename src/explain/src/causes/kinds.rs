@@ -46,6 +46,8 @@ pub(crate) enum Reason {
     Authentication,
     MembershipChange,
     Restore,
+    RefusedMemory,
+    Unusable,
     SnapshotTransfer,
 }
 
@@ -55,9 +57,12 @@ impl Reason {
         match self {
             Self::Authentication => ("auth-failure", "failed authentication or authorization",
                 "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. With JWT, all members need the same key."),
-            // Programs know it under the name of its cause.
+            // Programs know the next three under the names of their causes.
             Self::Restore => (Cause::ForcedNewCluster.name(), "a restore from a snapshot",
                 "Writes after the snapshot are gone. All members must be restored from the same file: compare `endpoint hashkv --cluster`. Restart the programs that watch keys, unless the restore had --bump-revision and --mark-compacted."),
+            Self::RefusedMemory => (Cause::OutOfMemory.name(), "a refused request for memory",
+                "Check its limits of address space and of locked memory (`ulimit -v` and `-l`; LimitAS, LimitMEMLOCK), vm.overcommit_memory and the free memory."),
+            Self::Unusable => (Cause::BadConfiguration.name(), "an address or a file that cannot be used", Cause::BadConfiguration.advice()),
             Self::SnapshotTransfer => ("snapshot-transfer", "a slow snapshot transfer",
                 "Keep the member out of the clients' endpoints until it is healthy. Compact and defragment to make the snapshot smaller, and check the bandwidth between the members."),
             Self::MembershipChange => ("membership-change", "a membership change",

@@ -1,7 +1,7 @@
 //! Troubles of a member's process: it ends, does not start, or starts without its data.
 
 use super::trouble::LAG;
-use super::{Cause, Gravity, Trouble, details, names, warnings};
+use super::{Cause, Gravity, Reason, Trouble, details, names, warnings};
 use crate::event::{Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Down, Exit, Proof, Standing};
 use crate::night::Night;
@@ -340,16 +340,21 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             "Keep its data. etcd takes each HTTP status 403 at a peer URL for its removal, also that of a proxy (HTTP_PROXY). \
              If `member list` lacks it, it can come back only as a new member, by `member add`.",
         ),
-        Exit::Failed(Ending::OutOfMemory) if text.contains("cannot allocate memory") => trouble.advising(
-            "An allocation was refused: check its limit of address space (`ulimit -v`, LimitAS), vm.overcommit_memory and the free memory.",
-        ),
+        Exit::Failed(Ending::OutOfMemory) if text.contains("cannot allocate memory") => {
+            let what = format!("{name} exited because the system refused it memory.{how_long}");
+            Trouble { reason: Some(Reason::RefusedMemory), what, ..trouble }
+        }
         Exit::Failed(Ending::Killed) if text.contains("code=exited") => trouble
             .advising("Read its own last lines before this one (`journalctl -u` with its unit), and give them too."),
         Exit::Failed(Ending::Other | Ending::Configuration) if cause == Cause::MemberCrashed => trouble
             .advising("Its last line gives its reason, which is not one that is known here. Begin with that text."),
         _ => trouble,
     };
-    let trouble = trouble.detailed(detail).shown_by(reason.map(|(proof, _)| proof));
+    let mut trouble = trouble.detailed(detail).shown_by(reason.map(|(proof, _)| proof));
+    // The flags may be right, and the machine may have changed.
+    if trouble.cause == Cause::BadConfiguration && details::machine(text).is_some() {
+        trouble.reason = Some(Reason::Unusable);
+    }
     Some(Trouble { is_over: down.until.is_some(), doubt: (!doubt.is_empty()).then(|| doubt.to_owned()), ..trouble })
 }
 

@@ -108,7 +108,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["prober found high round-trip time"], |m| Some(m.with_peer(Kind::Congested)?.value(m.duration("rtt", "")))),
     (&["rejected connection"], |m| {
         let error = m.fields.get("error").unwrap_or(m.after);
-        let is_tls = ["x509", "certificate", "tls: "].iter().any(|words| error.contains(words));
+        let is_tls = ["x509", "certificate", "tls: ", "open "].iter().any(|words| error.contains(words));
         Some(Fact::new(if is_tls { Kind::TlsRefused } else { Kind::Warning }).topic(&shape(error)))
     }),
     // The line before has told the same of this peer.

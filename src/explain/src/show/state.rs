@@ -23,7 +23,10 @@ impl Night {
             State::Down => "the cluster is DOWN.",
             State::Unknown => "it is not known whether the cluster is up.",
         };
-        (state, format!("At the end of the logs {word} {why}"))
+        // Members that were meant to be one cluster may have formed several.
+        let has_others = self.doubts.iter().any(|doubt| doubt.starts_with(crate::identity::OTHER_CLUSTER));
+        let others = if has_others { " Some of the logs are from another cluster." } else { "" };
+        (state, format!("At the end of the logs {word} {why}{others}"))
     }
 
     fn state_and_reason(&self) -> (State, String) {

@@ -125,6 +125,9 @@ impl Night {
                     Exit::Failed(Ending::Killed) if self.event(down.proof).text.contains("code=exited") => {
                         "exits with an error"
                     }
+                    Exit::Failed(Ending::OutOfMemory) if self.event(down.proof).text.contains("cannot allocate") => {
+                        "exits with an error"
+                    }
                     Exit::Failed(Ending::Killed | Ending::OutOfMemory) => "is killed",
                     Exit::Failed(_) => "exits with an error",
                 };

@@ -228,6 +228,7 @@ fn a_failed_handshake_gets_the_advice_for_its_error() {
     for (error, advice) in [
         ("tls: private key does not match public key", "Install the key"),
         ("tls: client offered only unsupported versions: [303]", "--tls-min-version"),
+        ("open /etc/s.crt: no such file or directory", "Put the file back"),
         ("client certificate authentication failed", "--peer-cert-allowed-cn"),
     ] {
         let refused = every(60.0, 0.1, 121, |at| (0, at, format!("rejected connection ({error})")));
@@ -254,4 +255,15 @@ fn a_removal_that_most_members_believe_and_none_has_logged_is_not_blamed() {
     let exits = [0, 1, 2].map(|member| (member, 60.0, "the member has been permanently removed from the cluster"));
     let night = explain(&files(&[founding(), lines(&exits)].concat(), &text));
     assert_says(&night, &["Cause unknown", "HTTP_PROXY"], &["Keep it stopped"]);
+}
+
+#[test]
+fn an_error_of_the_system_is_named_without_a_guess_at_its_reason() {
+    for (error, heading) in [
+        ("cannot open database at /data/db (cannot allocate memory)", "a refused request for memory"),
+        ("listen tcp 192.0.2.1:2380: bind: cannot assign requested address", "an address or a file"),
+    ] {
+        let night = explain(&[format!("2024-05-06 12:00:00.000000 C | etcdmain: {error}")]);
+        assert_says(&night, &[heading], &["OOM", "is killed", "configuration error"]);
+    }
 }
