@@ -113,8 +113,6 @@ impl ArchiveAuditor {
 
     /// Notes what each member with a small lag claims. The store can restore the entry `restorable`.
     fn read_lags(&self, readings: &mut BTreeMap<ProcessId, Readings>, restorable: u64) {
-        // A snapshot may have been stored, checked and lost between two readings.
-        let best = restorable.max(self.bucket.take_restorable_before_losses());
         for machine in self.cluster.members() {
             let (Some(member), process) = (machine.member(), (machine.machine, machine.starts())) else { continue };
             let ([lag_secs, requests, applies], at) = (figures(&member), clock::now());
@@ -122,7 +120,7 @@ impl ArchiveAuditor {
             // Entries without a request have no data, and the backlog may leave them out.
             let has_no_news = std::mem::replace(&mut earlier.applies, applies) == applies;
             let same = earlier.entries.last().filter(|_| has_no_news).map(|(_, entry, _)| *entry);
-            earlier.entries.push((at, same.unwrap_or(member.view().applied().0.0), best));
+            earlier.entries.push((at, same.unwrap_or(member.view().applied().0.0), restorable));
             if std::mem::replace(&mut earlier.requests, requests) == requests || lag > SMALL_LAG {
                 continue;
             }
@@ -136,12 +134,12 @@ impl ArchiveAuditor {
             // The entries that a process has found at its start never pass its backlog.
             if claimed > earlier.entries[0].1 {
                 let meanwhile = since.iter().filter(|_| may_err).map(|(.., restorable)| *restorable);
-                lock(&self.lags).push(LagClaim {
-                    at,
-                    process,
-                    claimed,
-                    restorable: meanwhile.fold(restorable, u64::max),
-                });
+                let mut restorable = meanwhile.fold(restorable, u64::max);
+                // The member may have checked a snapshot before its loss, and seen the entry's piece only after that.
+                if may_err && claimed > restorable {
+                    restorable = restorable.max(self.bucket.restorable_without_losses(since[0].0));
+                }
+                lock(&self.lags).push(LagClaim { at, process, claimed, restorable });
             }
         }
     }

@@ -63,7 +63,8 @@ struct State {
     harmed: BTreeSet<String>,
     /// The paths of those objects, until they are stored.
     lacking: BTreeSet<String>,
-    restorable_before_losses: u64,
+    /// The objects that it had and has lost, each with the time.
+    lost: Vec<(SimTime, String, Bytes)>,
     /// The most keys that an answer covers.
     page_names: usize,
     trouble: Trouble,
@@ -103,7 +104,7 @@ impl SimBucket {
             harmed_at: None,
             harmed: BTreeSet::new(),
             lacking: BTreeSet::new(),
-            restorable_before_losses: 0,
+            lost: Vec::new(),
             page_names,
             objects: BTreeMap::new(),
             trouble: Trouble::None,
@@ -148,12 +149,15 @@ impl SimBucket {
     /// For each complete snapshot of an announced series: that series, and the snapshot up to the last entry to which pieces
     /// lead from it. This is worked out without the product's reader, which is under test.
     pub fn restorable(&self) -> Vec<(String, RangeInclusive<Stamp>)> {
-        lock(&self.state).restorable()
+        State::restorable(&lock(&self.state).objects)
     }
 
-    /// The last entry that could be restored just before any of the losses since the last call.
-    pub(crate) fn take_restorable_before_losses(&self) -> u64 {
-        std::mem::take(&mut lock(&self.state).restorable_before_losses)
+    /// The last entry that could be restored if the store had lost no object after `since`.
+    pub(crate) fn restorable_without_losses(&self, since: SimTime) -> u64 {
+        let state = lock(&self.state);
+        let (mut objects, lost) = (state.objects.clone(), state.lost.iter().filter(|(at, ..)| *at > since));
+        objects.extend(lost.map(|(_, path, object)| (path.clone(), object.clone())));
+        State::restorable(&objects).iter().map(|(_, range)| range.end().index).max().unwrap_or(0)
     }
 
     pub(crate) fn copy(&self) -> StoreCopy {
@@ -197,8 +201,8 @@ impl SimBucket {
 }
 
 impl State {
-    fn restorable(&self) -> Vec<(String, RangeInclusive<Stamp>)> {
-        let (objects, mut all) = (&self.objects, Vec::new());
+    fn restorable(objects: &BTreeMap<String, Bytes>) -> Vec<(String, RangeInclusive<Stamp>)> {
+        let mut all = Vec::new();
         let folder = |folder: String| {
             let prefix = folder + "/";
             objects.range(prefix.clone()..).map_while(move |(path, _)| path.strip_prefix(&prefix))
@@ -265,9 +269,7 @@ impl State {
         match (self.dice.below(5), earlier) {
             (0, Some(hidden)) => drop(self.hidden.insert(hidden, clock::now().plus(time))),
             (1 | 2, Some(lost)) => {
-                let ends = self.restorable().into_iter().map(|(_, range)| range.end().index);
-                self.restorable_before_losses = ends.fold(self.restorable_before_losses, u64::max);
-                self.objects.remove(&lost);
+                self.lost.extend(self.objects.remove(&lost).map(|object| (clock::now(), lost.clone(), object)));
                 self.harm(&lost, Duration::ZERO);
             }
             (3, _) => {
