@@ -73,7 +73,7 @@ struct State {
     skips_next: bool,
     /// True if no write was answered since a tick without a backlog has admitted some.
     awaits_answer: bool,
-    /// During a pause, the number of writes that were under way when it began.
+    /// During a pause, the number of writes that are to be under way after it.
     paused_with: Option<usize>,
 }
 
@@ -142,7 +142,9 @@ impl WriteQueue {
             self.admit(&mut state, paused_with.map_or(count, as_before));
         }
         let is_open = self.waiters(None).0 > 0 || !lag.is_zero();
-        state.paused_with = (is_pause && is_open).then(|| paused_with.unwrap_or_else(|| self.under_way()));
+        // At a large lag two answers admit one write, also in a pause. Otherwise the backlog would outlast each pause.
+        let to_resume = || self.under_way().div_ceil(if lag < 2 * LAG_HIGH { 1 } else { 2 });
+        state.paused_with = (is_pause && is_open).then(|| paused_with.unwrap_or_else(to_resume));
         self.is_open.store(is_open, Ordering::Release);
     }
 
@@ -244,6 +246,24 @@ mod tests {
             queue.under_way() == 1
         });
         assert_eq!(is_admitted, [false, false, true]);
+    }
+
+    #[test]
+    fn half_of_the_writes_resume_after_a_pause_that_began_at_a_large_lag() {
+        for (lag, resumed) in [(LAG_HIGH, IDLE_ADMISSIONS), (2 * LAG_HIGH, IDLE_ADMISSIONS / 2)] {
+            let (queue, rt) = (Arc::<WriteQueue>::default(), TestDisk::default().rt());
+            tick(&queue, 200, 0);
+            let first = queue.enter(Ticket::default()).now_or_never();
+            let mut writes = Vec::from_iter((0..20).map(|_| Box::pin(queue.enter(Ticket::default()))));
+            assert!(writes.iter_mut().all(|write| write.now_or_never().is_none()));
+            queue.admit(&mut queue.lock(), IDLE_ADMISSIONS - 1);
+            let others = Vec::from_iter(writes.iter_mut().filter_map(|write| write.now_or_never()));
+            let backlog = Some(Backlog { lag, stall: Duration::ZERO });
+            queue.on_tick(&rt, backlog, true);
+            drop((first, others));
+            queue.on_tick(&rt, backlog, false);
+            assert_eq!(queue.under_way(), resumed);
+        }
     }
 
     #[test]
