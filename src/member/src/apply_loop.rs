@@ -315,7 +315,7 @@ impl ApplyLoop {
         self.context.lessor.end();
         self.context.watches.ring();
         self.follow_membership();
-        self.context.v2_clock.restart(self.store.reader().v2_time(), self.context.rt.mono_now());
+        self.context.v2_clock.restore(self.store.reader().v2_time(), self.context.rt.mono_now());
         self.context.status.applied.store(index.0, Ordering::Release);
         self.context.metrics.snapshot_applies.set(0);
         if let Some(feed) = &self.context.archive {

@@ -26,6 +26,10 @@ struct ClockState {
     is_running: bool,
     /// The term of the last entry that has told the time, or made it run.
     told_in: Term,
+    /// The number of applied entries that have told the time.
+    tellings: u64,
+    /// False while the time may be that of old entries: after the start, and after a snapshot.
+    is_current: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +54,12 @@ impl TimeCount {
 impl V2Clock {
     /// Makes a clock that continues from `told`, the time in the log.
     pub fn new(told: V2Time, now: MonoTime) -> Self {
-        let state = watch::Sender::new(ClockState { is_running: told.is_running, told_in: Term(0) });
+        let state = watch::Sender::new(ClockState {
+            is_running: told.is_running,
+            told_in: Term(0),
+            tellings: 0,
+            is_current: false,
+        });
         Self { count: Mutex::new(TimeCount { time: told.last, since: now, told }), state }
     }
 
@@ -73,10 +82,30 @@ impl V2Clock {
         let _ = self.state.subscribe().wait_for(|state| !state.is_running || state.told_in >= term).await;
     }
 
+    /// False if [`Self::become_current`] has not completed since the start or the last snapshot.
+    pub(super) fn is_current(&self) -> bool {
+        self.state.borrow().is_current
+    }
+
+    /// Waits for the next entry that tells the time, unless the time stands still. The member must have caught up.
+    pub(super) async fn become_current(&self) {
+        let tellings = self.state.borrow().tellings;
+        let _ = self.state.subscribe().wait_for(|state| !state.is_running || state.tellings > tellings).await;
+        self.state.send_modify(|state| state.is_current = true);
+    }
+
+    /// Continues from `told`, the time in a snapshot.
+    pub fn restore(&self, told: V2Time, now: MonoTime) {
+        self.restart(told, now);
+        self.state.send_modify(|state| state.is_current = false);
+    }
+
     /// Notes an applied entry about v2 keys, before the clock follows it. `tells_time` is true for a `SYNC` entry.
     pub fn note_entry(&self, term: Term, tells_time: bool) {
         self.state.send_if_modified(|state| {
-            (tells_time || !state.is_running) && std::mem::replace(&mut state.told_in, term) != term
+            state.tellings += u64::from(tells_time);
+            let is_new = (tells_time || !state.is_running) && std::mem::replace(&mut state.told_in, term) != term;
+            is_new || (tells_time && !state.is_current)
         });
     }
 
@@ -155,6 +184,19 @@ mod tests {
         let clock = V2Clock::new(told(1000, true), at(0));
         clock.restart(told(1010, true), at(60));
         assert_eq!(now(&clock, 61), 1011);
+    }
+
+    #[test]
+    fn only_an_entry_after_the_catch_up_makes_a_running_clock_current() {
+        use futures_util::FutureExt as _;
+        let clock = V2Clock::new(told(1000, true), at(0));
+        clock.note_entry(Term(2), true);
+        let mut waiting = Box::pin(clock.become_current());
+        assert!((&mut waiting).now_or_never().is_none() && !clock.is_current());
+        clock.note_entry(Term(2), true);
+        assert!(waiting.now_or_never().is_some() && clock.is_current());
+        clock.restore(told(1010, true), at(60));
+        assert!(!clock.is_current());
     }
 
     #[test]

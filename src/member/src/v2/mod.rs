@@ -103,11 +103,18 @@ impl V2Handler {
     /// and a key that was timed by it would expire as much too early.
     async fn learn_time(&self) -> Result<(), Error> {
         let raft = self.status.raft();
-        if raft.leader.is_none() || self.reader.view().applied().1 < raft.term {
+        // A member that has just caught up cannot tell how old the last entry is, even if it is of this term.
+        let may_be_old = !self.clock.is_current() && self.status.leads_in().is_none();
+        if may_be_old || raft.leader.is_none() || self.reader.view().applied().1 < raft.term {
             self.linearize().await?;
         }
         // A leader tells no time while it doubts that all members can read it. No key expires meanwhile.
-        let told = self.clock.told_in(self.status.raft().term);
+        let told = async {
+            if may_be_old {
+                self.clock.become_current().await;
+            }
+            self.clock.told_in(self.status.raft().term).await;
+        };
         let _ = quorate_runtime::clock::timeout(&*self.rt, 2 * expiry::INTERVAL, told).await;
         Ok(())
     }
