@@ -99,7 +99,7 @@ pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reas
         (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
         (Reason::CannotApply, of.backlog.stall >= patience.election && !bug!("leader-stays-without-applying")),
         (Reason::NoRoom, of.room == Room::Spared),
-        (Reason::Damaged, of.is_damaged && !of.is_pausing),
+        (Reason::Damaged, of.is_damaged),
         (Reason::SlowWal, of.faster_wal.is_some() && !of.is_pausing),
     ];
     let leads = of.role == Role::Leader;
@@ -199,7 +199,7 @@ mod tests {
             (Symptoms { room: Room::Short, ..leader }, well, None),
             (damaged, lags(5000, 0), Some(Damaged)),
             (damaged, unfit, None),
-            (pausing(damaged), well, None),
+            (pausing(damaged), well, Some(Damaged)),
             (slow, behind, Some(SlowWal)),
             (pausing(slow), well, None),
         ] {
