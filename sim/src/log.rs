@@ -38,6 +38,8 @@ struct CollectorState {
     decisions: Vec<Decision>,
     /// When the removal of each member was first applied, and its peer URLs.
     removals: BTreeMap<String, (SimTime, String)>,
+    /// The same for its addition.
+    additions: BTreeMap<String, (SimTime, String)>,
 }
 
 /// A line of a member's log.
@@ -96,14 +98,22 @@ impl LogCollector {
 
     /// For each removed member that had the URL `peer_url`, the time at which its removal was first applied.
     pub fn removals(&self, peer_url: &str) -> Vec<SimTime> {
-        let is_its = |urls: &str| urls.contains(&format!("{peer_url:?}"));
-        lock(&self.state).removals.values().filter(|(_, urls)| is_its(urls)).map(|(at, _)| *at).collect()
+        times_of(&lock(&self.state).removals, peer_url)
+    }
+
+    /// The same for their additions.
+    pub(crate) fn additions(&self, peer_url: &str) -> Vec<SimTime> {
+        times_of(&lock(&self.state).additions, peer_url)
     }
 
     /// How often each message was logged, by level and text.
     pub fn counts(&self) -> BTreeMap<String, u64> {
         lock(&self.state).counts.clone()
     }
+}
+
+fn times_of(changes: &BTreeMap<String, (SimTime, String)>, peer_url: &str) -> Vec<SimTime> {
+    changes.values().filter(|(_, urls)| urls.contains(&format!("{peer_url:?}"))).map(|(at, _)| *at).collect()
 }
 
 /// The message without ids, numbers and times, so that equal messages are counted together.
@@ -146,7 +156,9 @@ impl Subscriber for LogCollector {
             state.decisions.push(Decision { at: clock::now(), from: line.from, to });
         }
         if line.message == REMOVAL {
-            state.removals.entry(line.removed_id).or_insert_with(|| (clock::now(), line.removed_urls));
+            state.removals.entry(line.peer_id).or_insert_with(|| (clock::now(), line.peer_urls));
+        } else if ["added member", "recovered/added member from store"].contains(&line.message.as_str()) {
+            state.additions.entry(line.peer_id).or_insert_with(|| (clock::now(), line.peer_urls));
         }
         if state.lines.len() == KEPT_LINES {
             state.lines.pop_front();
@@ -173,8 +185,9 @@ struct LoggedEvent {
     /// The versions in a decision about the cluster's version.
     from: Option<Minor>,
     to: Option<Minor>,
-    removed_id: String,
-    removed_urls: String,
+    /// The member that is added or removed.
+    peer_id: String,
+    peer_urls: String,
 }
 
 impl Visit for LoggedEvent {
@@ -192,8 +205,10 @@ impl Visit for LoggedEvent {
         } else {
             match field.name() {
                 "from" => self.from = Minor::of(&format!("{value:?}")),
-                REMOVED_ID => self.removed_id = format!("{value:?}"),
-                REMOVED_URLS => self.removed_urls = format!("{value:?}"),
+                REMOVED_ID | "added_peer_id" | "recovered_remote_peer_id" => self.peer_id = format!("{value:?}"),
+                REMOVED_URLS | "added_peer_peer_urls" | "recovered_remote_peer_urls" => {
+                    self.peer_urls = format!("{value:?}")
+                }
                 "to" | "cluster_version" => self.to = Minor::of(&format!("{value:?}")),
                 _ => {}
             }

@@ -161,6 +161,9 @@ pub struct Evidence {
     pub decisions: Vec<Decision>,
     /// For each machine, the times at which the removal of a member on it was first applied.
     pub removals: BTreeMap<MachineId, Vec<SimTime>>,
+    /// The same for additions.
+    #[doc(hidden)]
+    pub additions: BTreeMap<MachineId, Vec<SimTime>>,
     /// Describes the problem if the healed cluster did not reach the version of its oldest member.
     pub version_unsettled: Option<String>,
     /// True if no member takes an alarm back by itself in this run.

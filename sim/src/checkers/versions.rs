@@ -14,6 +14,7 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use super::{Case, Checker, Evidence};
 use crate::history::Outcome;
 use crate::history::operator::OperatorRequest;
+use crate::world::clock::SimTime;
 use crate::world::release::{Decision, Installed, Minor};
 
 /// Checks the versions that the cluster decides to speak.
@@ -62,11 +63,14 @@ fn members<'a>(evidence: &'a Evidence, decision: &Decision) -> impl Iterator<Ite
             members.remove(&news.machine);
         }
     }
-    let is_removed = move |member: &Installed| {
-        let applied = evidence.removals.get(&member.machine).into_iter().flatten();
-        applied.into_iter().any(|at| *at <= decision.at && free_at.get(&member.machine).is_none_or(|free| at > free))
-    };
-    members.into_values().filter(move |member| member.release.is_some() && !is_removed(member))
+    members.into_values().filter(move |member| {
+        let [mut additions, mut removals] =
+            [&evidence.additions, &evidence.removals].map(|times| times.get(&member.machine).into_iter().flatten());
+        let is_done = |at: &SimTime| *at <= decision.at && free_at.get(&member.machine).is_none_or(|free| at > free);
+        // With `--auto-join` a process runs before it is a member.
+        let waits = additions.clone().any(|at| *at > decision.at) && !additions.any(is_done);
+        member.release.is_some() && !waits && !removals.any(is_done)
+    })
 }
 
 fn was_asked_for(evidence: &Evidence, decision: &Decision) -> bool {
@@ -87,7 +91,6 @@ mod tests {
 
     use super::*;
     use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorCall};
-    use crate::world::clock::SimTime;
     use crate::world::net::MachineId;
 
     fn at(ms: u64) -> SimTime {
@@ -119,6 +122,16 @@ mod tests {
         ];
         let evidence = Evidence { installed, decisions: vec![decision], removals, operators, ..Evidence::default() };
         VersionsChecker.check(&Case::of(&evidence))
+    }
+
+    #[test]
+    fn a_process_that_is_not_added_yet_is_no_member() {
+        let judge = |added_ms| {
+            let installed = vec![Installed { at: at(0), machine: 1, release: Some("3.6.12") }];
+            let (decisions, additions) = (vec![decided(10, "3.6", "3.7")], [(1, vec![at(added_ms)])].into());
+            VersionsChecker.check(&Case::of(&Evidence { installed, decisions, additions, ..Evidence::default() }))
+        };
+        assert!(judge(9).is_err() && judge(11).is_ok());
     }
 
     #[test]

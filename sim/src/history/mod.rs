@@ -260,7 +260,9 @@ impl RecordedHistory {
         // revision.
         let makes_none = matches!(operation.request, KvRequest::Compact(_));
         let lacks = |loss: &DeclaredLoss| loss.may_have_lost(operation.start, revision + i64::from(makes_none));
-        self.meets_a_loss(operation) && self.losses.iter().any(lacks)
+        // A refusal names no revision, and may rest on any entry that was applied before it.
+        let is_refusal = self.kept_until.is_some() && matches!(operation.outcome, Outcome::Refused { .. });
+        self.meets_a_loss(operation) && (is_refusal || self.losses.iter().any(lacks))
     }
 
     /// Returns `calls`. If a call meets a loss, its outcome becomes unknown, because its effect may be lost.

@@ -332,6 +332,7 @@ async fn play(
         rollbacks: cluster.rollbacks(),
         decisions: log.decisions(),
         removals: cluster.machines.iter().map(|of| (of.machine, log.removals(&of.peer_url))).collect(),
+        additions: cluster.machines.iter().map(|of| (of.machine, log.additions(&of.peer_url))).collect(),
         version_unsettled: version_unsettled.filter(|_| cluster.complaints().is_empty()),
         // A member takes back its alarm after a full disk. A leader takes back those of removed members.
         leaves_alarms_to_clients: is_random
