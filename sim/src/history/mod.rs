@@ -244,7 +244,10 @@ impl RecordedHistory {
     /// True if the answer tells of a revision that the survivor of a loss did not hold.
     fn is_lost(&self, operation: &Operation) -> bool {
         let revision = operation.answer().map_or(0, KvAnswer::revision);
-        self.meets_a_loss(operation) && self.losses.iter().any(|loss| loss.may_have_lost(operation.end, revision))
+        // A refusal names no revision, and may rest on any entry before it. Left out, it still must have had no effect.
+        let is_refusal = self.kept_until.is_some() && matches!(operation.outcome, Outcome::Refused { .. });
+        let tells_of_lost = |loss: &DeclaredLoss| is_refusal || loss.may_have_lost(operation.end, revision);
+        self.meets_a_loss(operation) && self.losses.iter().any(tells_of_lost)
     }
 
     /// True if the call was under way between the first entry that may be lost and the declaration of that loss.
@@ -260,9 +263,7 @@ impl RecordedHistory {
         // revision.
         let makes_none = matches!(operation.request, KvRequest::Compact(_));
         let lacks = |loss: &DeclaredLoss| loss.may_have_lost(operation.start, revision + i64::from(makes_none));
-        // A refusal names no revision, and may rest on any entry that was applied before it.
-        let is_refusal = self.kept_until.is_some() && matches!(operation.outcome, Outcome::Refused { .. });
-        self.meets_a_loss(operation) && (is_refusal || self.losses.iter().any(lacks))
+        self.meets_a_loss(operation) && self.losses.iter().any(lacks)
     }
 
     /// Returns `calls`. If a call meets a loss, its outcome becomes unknown, because its effect may be lost.
