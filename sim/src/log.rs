@@ -38,7 +38,7 @@ struct CollectorState {
     decisions: Vec<Decision>,
     /// When the removal of each member was first applied, and its peer URLs.
     removals: BTreeMap<String, (SimTime, String)>,
-    /// The same for its addition.
+    /// When the addition of each member was first applied, and its peer URLs.
     additions: BTreeMap<String, (SimTime, String)>,
 }
 
@@ -101,7 +101,7 @@ impl LogCollector {
         times_of(&lock(&self.state).removals, peer_url)
     }
 
-    /// The same for their additions.
+    /// For each member that was added with the URL `peer_url`, the time at which that was first applied.
     pub(crate) fn additions(&self, peer_url: &str) -> Vec<SimTime> {
         times_of(&lock(&self.state).additions, peer_url)
     }

@@ -161,7 +161,7 @@ pub struct Evidence {
     pub decisions: Vec<Decision>,
     /// For each machine, the times at which the removal of a member on it was first applied.
     pub removals: BTreeMap<MachineId, Vec<SimTime>>,
-    /// The same for additions.
+    /// For each machine, the times at which the addition of a member on it was first applied.
     #[doc(hidden)]
     pub additions: BTreeMap<MachineId, Vec<SimTime>>,
     /// Describes the problem if the healed cluster did not reach the version of its oldest member.
