@@ -87,6 +87,7 @@ pub const MARKS: &[&str] = &[
     "renewal_waits_for_the_end",
     "renewals_passed_on_together",
     "repair_overtakes_the_log",
+    "rested_for_a_slower_voter",
     "rollback_noticed_at_the_start",
     "row_cut_into_blocks",
     "row_imported_with_its_base",

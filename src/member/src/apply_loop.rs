@@ -23,6 +23,7 @@ mod jobs;
 pub(crate) mod lease_keys;
 pub(crate) mod old_entries;
 pub(crate) mod replaced;
+mod rests;
 pub(crate) mod testify;
 pub(crate) mod waiters;
 
@@ -45,6 +46,7 @@ use quorate_types::{Error, LogIndex, MemberId, Revision, Term};
 use crate::apply_loop::jobs::RunningJob;
 use crate::apply_loop::old_entries::LoggedRequest;
 use crate::apply_loop::replaced::ReplacedDatabases;
+use crate::apply_loop::rests::Rests;
 use crate::apply_loop::waiters::Waiters;
 use crate::archiving::ArchiveFeed;
 use crate::auth::{SimpleTokens, TokenChange};
@@ -199,7 +201,10 @@ impl ApplyLoop {
         let stopping = Arc::clone(&self.context.stopping);
         let stop = stopping.asked();
         quorate_runtime::pin!(stop);
+        let mut rests = Rests::default();
         loop {
+            // Before the next flush begins, or a member that waits for its disk would lose no speed.
+            rests.take(&self.context.rt, self.context.status.rest_percent.load(Ordering::Relaxed)).await;
             if job.is_none() {
                 self.begin_defragmentation();
                 job = self.start_job();

@@ -83,8 +83,6 @@ struct QueueState {
     arrivals: u64,
     /// The places that were given in a row to other callers than the first one in the line.
     passes: u32,
-    /// So many of the next places go strictly in turn.
-    strict_places: u32,
     /// The time for which finished work has held its places, as a moving average.
     secs_per_byte: Option<f64>,
     /// The time after which clients without a deadline have given up, as a moving average.
@@ -141,11 +139,6 @@ impl Queue {
         let now = self.rt.mono_now();
         let next = self.lock().take_next(now);
         next.map(|waiter| self.give_place(waiter, now)).is_some()
-    }
-
-    /// Lets the first two callers go next. After a pause their work looks late, and a flood's fresh work would pass it.
-    pub(crate) fn resume_in_turn(&self) {
-        self.lock().strict_places = 2;
     }
 
     /// The number of all waiters, and of those of `caller`.
@@ -234,8 +227,7 @@ impl QueueState {
     /// The waiter that is next, if its places are free. If none can finish in time, that is the one with the most time.
     fn take_next(&mut self, now: MonoTime) -> Option<Waiter> {
         let first = *self.line.values().next()?;
-        let is_strict =
-            (self.passes >= PASSES_MAX || self.strict_places > 0) && !bug!("fresh-work-passes-a-quiet-caller");
+        let is_strict = self.passes >= PASSES_MAX && !bug!("fresh-work-passes-a-quiet-caller");
         let callers = if is_strict { 1 } else { self.line.len() };
         let in_line = || self.line.values().take(callers).flat_map(|caller| self.waiters_of(*caller));
         let in_time = in_line().find(|(_, waiter)| self.can_finish(waiter, now));
@@ -243,7 +235,6 @@ impl QueueState {
         let (id, places, size_bytes) =
             in_time.or_else(latest).map(|(id, it)| (*id, it.places, it.ticket.size_bytes))?;
         self.free = self.free.checked_sub(places)?;
-        self.strict_places = self.strict_places.saturating_sub(1);
         self.passes = if id.0 == first { 0 } else { self.passes + 1 };
         self.base_rank += (size_bytes as u64).div_ceil(SMALL_ADVANTAGE * self.line.len() as u64);
         self.under_way += 1;

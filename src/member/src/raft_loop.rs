@@ -348,7 +348,7 @@ impl RaftLoop {
     }
 
     fn send(&mut self, mut messages: Vec<raftpb::Message>) {
-        self.pacing.stamp(|| self.context.rt.mono_now(), &mut messages);
+        self.pacing.stamp(&mut messages);
         self.outbox.send(messages);
     }
 
@@ -358,7 +358,7 @@ impl RaftLoop {
         promises::note(&mut self.promises, messages);
         self.elections.messages(now, &self.raft_status, messages);
         for message in messages.drain(..) {
-            self.pacing.on_message(now, self.raft_status.term, |peer| self.node.voters().contains(&peer), &message);
+            self.pacing.on_message(|peer| self.node.voters().contains(&peer), &message);
             if message.r#type() == raftpb::MessageType::MsgSnap {
                 self.on_snapshot(message);
                 continue;
@@ -522,10 +522,9 @@ impl RaftLoop {
         self.queues.on_tick();
         self.context.status.revocations.on_applied(self.applied.0);
         let backlog = self.queues.backlog(limits.heartbeat);
-        let is_pause = self.pacing.on_tick(now, self.raft_status.is_leader, backlog.unwrap_or_default());
-        let writes = &self.context.status.writes;
-        let backlog = if writes.is_open() { self.pacing.backlog_for_writes(now, backlog) } else { backlog };
-        writes.on_tick(&self.context.rt, backlog, is_pause);
+        let (status, rest_percent) = (&self.context.status, self.pacing.on_tick(backlog.unwrap_or_default()));
+        status.writes.on_tick(&self.context.rt, backlog);
+        status.rest_percent.store(if status.writes.is_open() { rest_percent } else { 0 }, Ordering::Relaxed);
         self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {
             self.hold_proposals(proposals);

@@ -5,7 +5,7 @@
 //! different moments.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
@@ -58,6 +58,8 @@ pub struct PublishedStatus {
     pub revocations: Revocations,
     /// Where clients' writes wait while this member is overloaded.
     pub writes: Arc<WriteQueue>,
+    /// How long the apply loop rests for a slower voter, in percent of its time at work (`raft_loop::pacing`).
+    pub(crate) rest_percent: AtomicU32,
     /// True once a peer has asked for this member's vote.
     pub was_asked_to_vote: AtomicBool,
     /// The bytes that a waiting flush or compaction lacks on the database's volume; 0 if none waits.
@@ -101,6 +103,7 @@ impl PublishedStatus {
             health: SharedHealth::default(),
             revocations: Revocations::default(),
             writes: Arc::default(),
+            rest_percent: AtomicU32::default(),
             was_asked_to_vote: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),
             is_apply_queue_full: AtomicBool::default(),

@@ -9,7 +9,6 @@
 //! - The queue opens when entries lag although the member applies. One long entry or a hanging disk is no overload.
 //! - Each answered write admits the next: two while the lag is small, and one for two while it is large.
 //! - Small and large writes take turns.
-//! - An open queue admits nothing while the cluster pauses for a slower voter (`raft_loop::pacing`).
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +23,7 @@ use crate::health::Backlog;
 use crate::queue::{Place, Queue, Ticket};
 
 /// From this lag on no more writes are under way than before. From twice as much on, fewer are.
-pub const LAG_HIGH: Duration = Duration::from_millis(200);
+const LAG_HIGH: Duration = Duration::from_millis(200);
 /// A write with fewer bytes is small.
 pub const SMALL_BYTES: usize = 2 << 10;
 /// At most so many ranged writes are under way while there is no queue. Otherwise a burst would be in the log before any lag shows.
@@ -73,8 +72,6 @@ struct State {
     skips_next: bool,
     /// True if no write was answered since a tick without a backlog has admitted some.
     awaits_answer: bool,
-    /// During a pause, the number of writes that are to be under way after it.
-    paused_with: Option<usize>,
 }
 
 /// The place of a write that is under way. It goes with the write, and is dropped when that is answered.
@@ -118,12 +115,12 @@ impl WriteQueue {
     }
 
     /// Called at each tick, with the backlog if there is one.
-    pub fn on_tick(&self, rt: &Rt, backlog: Option<Backlog>, is_pause: bool) {
+    pub fn on_tick(&self, rt: &Rt, backlog: Option<Backlog>) {
         let Backlog { lag, stall } = backlog.unwrap_or_default();
         if !self.is_open() && (lag < LAG_HIGH || !stall.is_zero() || bug!("writes-enter-the-log-at-any-lag")) {
             return;
         }
-        let lanes = self.lanes.get_or_init(|| [Queue::new(rt, 0), Queue::new(rt, 0)]);
+        self.lanes.get_or_init(|| [Queue::new(rt, 0), Queue::new(rt, 0)]);
         let mut state = self.lock();
         state.lag = lag;
         // A write may be given up just after its admission. Then no answer admits the next one.
@@ -133,23 +130,12 @@ impl WriteQueue {
         let is_idle = backlog.is_none() && !may_be_stalled;
         state.awaits_answer |= is_idle;
         let count = if is_idle { self.under_way() + IDLE_ADMISSIONS } else { is_stuck.into() };
-        let paused_with = state.paused_with.take();
-        if is_pause {
-            lanes.iter().for_each(Queue::resume_in_turn);
-        } else {
-            // Those that are still under way keep their places.
-            let as_before = |before: usize| before.max(1).saturating_sub(self.under_way());
-            self.admit(&mut state, paused_with.map_or(count, as_before));
-        }
-        let is_open = self.waiters(None).0 > 0 || !lag.is_zero();
-        // At a large lag two answers admit one write, also in a pause. Otherwise the backlog would outlast each pause.
-        let to_resume = || self.under_way().div_ceil(if lag < 2 * LAG_HIGH { 1 } else { 2 });
-        state.paused_with = (is_pause && is_open).then(|| paused_with.unwrap_or_else(to_resume));
-        self.is_open.store(is_open, Ordering::Release);
+        self.admit(&mut state, count);
+        self.is_open.store(self.waiters(None).0 > 0 || !lag.is_zero(), Ordering::Release);
     }
 
     fn admit(&self, state: &mut State, count: usize) {
-        let Some(lanes) = self.lanes.get().filter(|_| state.paused_with.is_none()) else { return };
+        let Some(lanes) = self.lanes.get() else { return };
         for _ in 0..count {
             let in_turn = [state.next_lane, 1 - state.next_lane];
             let Some(lane) = in_turn.into_iter().find(|lane| lanes[*lane].admit_next()) else { return };
@@ -194,7 +180,7 @@ mod tests {
 
     fn tick(queue: &WriteQueue, lag_ms: u64, stall_ms: u64) {
         let backlog = Backlog { lag: Duration::from_millis(lag_ms), stall: Duration::from_millis(stall_ms) };
-        queue.on_tick(&TestDisk::default().rt(), Some(backlog), false);
+        queue.on_tick(&TestDisk::default().rt(), Some(backlog));
     }
 
     #[test]
@@ -229,41 +215,8 @@ mod tests {
         tick(&queue, 200, 0);
         let mut writes = Vec::from_iter((0..100).map(|_| Box::pin(queue.enter(Ticket::default()))));
         let _first = Vec::from_iter(writes.iter_mut().filter_map(|write| write.now_or_never()));
-        (0..5).for_each(|_| queue.on_tick(&rt, None, false));
+        (0..5).for_each(|_| queue.on_tick(&rt, None));
         assert_eq!(queue.under_way(), 2 + IDLE_ADMISSIONS);
-    }
-
-    #[test]
-    fn a_pause_holds_writes_only_at_an_open_queue() {
-        let (queue, rt) = (Arc::<WriteQueue>::default(), TestDisk::default().rt());
-        queue.on_tick(&rt, None, true);
-        assert!(!queue.is_open());
-        queue.on_tick(&rt, Some(Backlog { lag: LAG_HIGH, stall: Duration::ZERO }), true);
-        let mut write = Box::pin(queue.enter(Ticket::default()));
-        let is_admitted = [true, true, false].map(|is_pause| {
-            assert!((&mut write).now_or_never().is_none());
-            queue.on_tick(&rt, None, is_pause);
-            queue.under_way() == 1
-        });
-        assert_eq!(is_admitted, [false, false, true]);
-    }
-
-    #[test]
-    fn half_of_the_writes_resume_after_a_pause_that_began_at_a_large_lag() {
-        for (lag, resumed) in [(LAG_HIGH, IDLE_ADMISSIONS), (2 * LAG_HIGH, IDLE_ADMISSIONS / 2)] {
-            let (queue, rt) = (Arc::<WriteQueue>::default(), TestDisk::default().rt());
-            tick(&queue, 200, 0);
-            let first = queue.enter(Ticket::default()).now_or_never();
-            let mut writes = Vec::from_iter((0..20).map(|_| Box::pin(queue.enter(Ticket::default()))));
-            assert!(writes.iter_mut().all(|write| write.now_or_never().is_none()));
-            queue.admit(&mut queue.lock(), IDLE_ADMISSIONS - 1);
-            let others = Vec::from_iter(writes.iter_mut().filter_map(|write| write.now_or_never()));
-            let backlog = Some(Backlog { lag, stall: Duration::ZERO });
-            queue.on_tick(&rt, backlog, true);
-            drop((first, others));
-            queue.on_tick(&rt, backlog, false);
-            assert_eq!(queue.under_way(), resumed);
-        }
     }
 
     #[test]

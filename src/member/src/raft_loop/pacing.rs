@@ -1,87 +1,67 @@
-//! Lets an overloaded cluster pause its writes now and then, so that a somewhat slower voter keeps up.
+//! Slows the faster members of an overloaded cluster down to the speed of a somewhat slower voter.
 //!
-//! Each member admits writes as fast as it applies them (`write_queue`), so the fastest one sets the rate. Followers tell
-//! their lag in their answers to heartbeats, and the leader tells the pauses in its heartbeats. Both use `reject_hint`, which
-//! Raft ignores in these messages. A voter that falls behind in spite of the pauses is sick, and causes no more of them.
+//! Each member admits writes as fast as it applies them (`write_queue`), so the fastest one would set the rate. Followers
+//! tell their lag in their answers to heartbeats, and the leader tells the largest lag in its heartbeats. Both use
+//! `log_term`, which Raft ignores in these messages. The further a member is ahead, the more its apply loop rests.
 
 use std::time::Duration;
 
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_runtime::bug;
-use quorate_runtime::clock::MonoTime;
-use quorate_types::{MemberId, Term};
+use quorate_types::MemberId;
 
-use crate::calls::write_queue::LAG_HIGH;
 use crate::health::Backlog;
 
-/// A voter that keeps applying with a lag in this range causes pauses.
-const LAGS: std::ops::Range<Duration> = Duration::from_secs(1)..Duration::from_secs(7);
+/// A voter with this lag or this stall is sick, and nobody waits for it.
+const LAG_MAX: Duration = Duration::from_secs(7);
 const STALL_MAX: Duration = Duration::from_millis(500);
-/// A pause is longer than the usual backlog, or no member would be idle in it.
-const PAUSE: Duration = Duration::from_millis(700);
-/// At most one pause begins in this time. With the backlog that lasts into a pause, the rate falls by a third.
-const CYCLE: Duration = Duration::from_millis(1300);
+/// Equal members differ by so much, because a told lag is a few ticks old.
+const LEAD_MIN: Duration = Duration::from_millis(300);
+/// Rest shows in the slower voter's lag only a second later. With a steeper rise, the write rate would swing.
+const LEAD_PER_PERCENT: Duration = Duration::from_millis(20);
+/// So a much slower voter costs at most a third of the write rate.
+const PERCENT_MAX: u32 = 50;
 
-/// What the raft loop remembers for the pauses.
+/// What the raft loop remembers of the voters' lags.
 #[derive(Debug, Default)]
 pub struct Pacing {
-    /// This member's lag, or zero if it does not apply.
-    own_lag: Duration,
-    /// True if a voter has told a lag in [`LAGS`] since the last tick.
-    is_asked: bool,
-    /// When the last pause began.
-    began_at: Option<MonoTime>,
-    /// When the present pause ends at the latest.
-    ends_at: Option<MonoTime>,
+    /// This member's lag, or zero if it is sick.
+    own: Duration,
+    /// The largest lag that was told since the last tick, and in the tick before. A heartbeat may just miss a tick.
+    told: [Duration; 2],
 }
 
 impl Pacing {
-    /// Notes a message that has arrived at `now`.
-    pub fn on_message(&mut self, now: MonoTime, term: Term, is_voter: impl Fn(MemberId) -> bool, message: &Message) {
-        let told = Duration::from_millis(message.reject_hint());
-        match message.r#type() {
-            MessageType::MsgHeartbeatResp => {
-                self.is_asked |= LAGS.contains(&told) && is_voter(MemberId(message.from()))
-            }
-            MessageType::MsgHeartbeat if message.term() >= term.0 => {
-                self.began_at = if told.is_zero() || self.ends_at.is_some() { self.began_at } else { Some(now) };
-                self.ends_at = (!told.is_zero()).then(|| now + told.min(PAUSE));
-            }
-            _ => {}
+    /// Notes the lag that a heartbeat or its answer tells.
+    pub fn on_message(&mut self, is_voter: impl Fn(MemberId) -> bool, message: &Message) {
+        let is_heartbeat = matches!(message.r#type(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResp);
+        if is_heartbeat && message.log_term() != 0 && is_voter(MemberId(message.from())) {
+            self.told[0] = self.told[0].max(Duration::from_millis(message.log_term()));
         }
     }
 
-    /// Notes a tick, and returns true during a pause.
-    pub fn on_tick(&mut self, now: MonoTime, is_leader: bool, backlog: Backlog) -> bool {
-        self.own_lag = if backlog.stall < STALL_MAX { backlog.lag } else { Duration::ZERO };
-        let is_asked = std::mem::take(&mut self.is_asked) || LAGS.contains(&self.own_lag);
-        // With long ticks, such as heartbeats of 500 ms, one pause would otherwise follow the other without a gap.
-        let may_begin = is_leader && self.ends_at.is_none() && self.began_at.is_none_or(|at| now - at >= CYCLE);
-        if is_asked && may_begin && !bug!("fastest-member-sets-the-rate") {
-            (self.began_at, self.ends_at) = (Some(now), Some(now + PAUSE));
-        }
-        self.ends_at.take_if(|at| *at <= now);
-        self.ends_at.is_some()
+    /// Notes a tick. Returns how long the apply loop should rest under overload, in percent of its time at work.
+    pub fn on_tick(&mut self, Backlog { lag, stall }: Backlog) -> u32 {
+        self.own = if lag < LAG_MAX && stall < STALL_MAX { lag } else { Duration::ZERO };
+        let lead = self.largest_told().saturating_sub(lag + LEAD_MIN);
+        self.told = [Duration::ZERO, self.told[0]];
+        let percent = lead.div_duration_f64(LEAD_PER_PERCENT) as u32;
+        if bug!("fastest-member-sets-the-rate") { 0 } else { percent.min(PERCENT_MAX) }
     }
 
-    /// The backlog by which an open queue admits writes. It is not small after a pause, or the queue would make up for
-    /// that. Only a member that is idle between two pauses admits more than before.
-    pub fn backlog_for_writes(&self, now: MonoTime, own: Option<Backlog>) -> Option<Backlog> {
-        let lasts = LAG_HIGH + if own.is_some() { CYCLE } else { PAUSE };
-        let is_paced = self.began_at.is_some_and(|at| now - at < lasts);
-        let Backlog { lag, stall } = own.unwrap_or_default();
-        if is_paced { Some(Backlog { lag: lag.max(LAG_HIGH), stall }) } else { own }
+    fn largest_told(&self) -> Duration {
+        self.told[0].max(self.told[1])
     }
 
-    /// Writes this member's lag and the rest of the pause into heartbeats and their answers.
-    pub fn stamp(&self, now: impl Fn() -> MonoTime, messages: &mut [Message]) {
+    /// Writes the lags into heartbeats and their answers.
+    pub fn stamp(&self, messages: &mut [Message]) {
         for message in messages {
-            let told = match message.r#type() {
-                MessageType::MsgHeartbeatResp => Some(self.own_lag).filter(|lag| LAGS.contains(lag)),
-                MessageType::MsgHeartbeat => self.ends_at.map(|at| at - now().min(at)),
+            let lag = match message.r#type() {
+                MessageType::MsgHeartbeatResp => self.own,
+                MessageType::MsgHeartbeat => self.own.max(self.largest_told()),
                 _ => continue,
             };
-            message.reject_hint = told.map(|time| time.as_millis() as u64);
+            message.log_term = (lag > LEAD_MIN).then_some(lag.as_millis() as u64);
         }
     }
 }
@@ -90,38 +70,42 @@ impl Pacing {
 mod tests {
     use super::*;
 
-    /// For each of 16 ticks, whether a leader and a follower pause.
-    fn pauses(lag_ms: u64, stall_ms: u64, is_voter: bool) -> [String; 2] {
-        let backlog = Backlog { lag: Duration::from_millis(lag_ms), stall: Duration::from_millis(stall_ms) };
-        let (mut leader, mut follower, mut seen) =
-            (Pacing::default(), Pacing::default(), [String::new(), String::new()]);
-        for tick in 0..16 {
-            let now = MonoTime::from_nanos(tick * 100_000_000);
-            let send = |from: &Pacing, to: &mut Pacing, kind: MessageType| {
+    fn backlog(lag_ms: u64, stall_ms: u64) -> Backlog {
+        Backlog { lag: Duration::from_millis(lag_ms), stall: Duration::from_millis(stall_ms) }
+    }
+
+    /// The rests of a leader and two followers after five ticks.
+    fn rests(members: &mut [Pacing; 3], backlogs: [Backlog; 3], is_voter: bool) -> [u32; 3] {
+        let mut percents = [0; 3];
+        for _ in 0..5 {
+            percents = [0, 1, 2].map(|member| members[member].on_tick(backlogs[member]));
+            for (from, to) in [(0, 1), (0, 2), (1, 0), (2, 0)] {
+                let kind = if from == 0 { MessageType::MsgHeartbeat } else { MessageType::MsgHeartbeatResp };
                 let mut messages = [Message { r#type: Some(kind.into()), ..Message::default() }];
-                from.stamp(|| now, &mut messages);
-                to.on_message(now, Term(0), |_| is_voter, &messages[0]);
-            };
-            seen[0].push(if leader.on_tick(now, true, Backlog::default()) { 'x' } else { '.' });
-            send(&leader, &mut follower, MessageType::MsgHeartbeat);
-            seen[1].push(if follower.on_tick(now, false, backlog) { 'x' } else { '.' });
-            send(&follower, &mut leader, MessageType::MsgHeartbeatResp);
+                members[from].stamp(&mut messages);
+                members[to].on_message(|_| is_voter, &messages[0]);
+            }
         }
-        seen
+        percents
     }
 
     #[test]
-    fn long_ticks_leave_a_tick_between_two_pauses() {
-        let (mut leader, backlog) = (Pacing::default(), Backlog { lag: LAGS.start, stall: Duration::ZERO });
-        let pauses = [0, 1, 2, 3].map(|tick| leader.on_tick(MonoTime::from_nanos(tick * 650_000_000), true, backlog));
-        assert_eq!(pauses, [true, true, false, true]);
+    fn a_member_rests_by_its_lead_over_the_slowest_voter() {
+        let mut members = Default::default();
+        for (lags_ms, expected) in [
+            ([200, 500, 1000], [25, 10, 0]),
+            ([6000, 200, 5500], [0, 50, 10]),
+            ([3000, 3100, 3200], [0; 3]),
+            ([0, 0, 0], [0; 3]),
+        ] {
+            assert_eq!(rests(&mut members, lags_ms.map(|lag_ms| backlog(lag_ms, 0)), true), expected, "{lags_ms:?}");
+        }
     }
 
     #[test]
-    fn all_pause_together_for_a_slower_voter_and_not_for_a_sick_one() {
-        assert_eq!(pauses(1000, 0, true), [".xxxxxxx......xx"; 2]);
-        for (lag_ms, stall_ms, is_voter) in [(900, 0, true), (7000, 0, true), (2000, 500, true), (2000, 0, false)] {
-            assert_eq!(pauses(lag_ms, stall_ms, is_voter), ["................"; 2]);
+    fn nobody_rests_for_a_sick_voter_or_a_learner() {
+        for (slowest, is_voter) in [(backlog(7000, 0), true), (backlog(2000, 500), true), (backlog(2000, 0), false)] {
+            assert_eq!(rests(&mut Default::default(), [backlog(0, 0), backlog(0, 0), slowest], is_voter), [0; 3]);
         }
     }
 }
