@@ -232,6 +232,8 @@ pub enum Note {
     Url(Id, String),
     /// A name and a peer URL of `--initial-cluster`.
     Founder(String, String),
+    /// The data directory of a start.
+    Directory(String),
     /// The beginning of the keys of a request.
     Prefix(String),
     /// The function in which a process has panicked.

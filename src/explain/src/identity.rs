@@ -8,9 +8,6 @@ use crate::read::heap::Stream;
 use crate::read::{Error, LogFile};
 use crate::words::{count, list};
 
-/// The beginning of the doubt about logs of other clusters.
-pub const OTHER_CLUSTER: &str = "What happened in another cluster";
-
 /// More members than this are not looked at.
 const MEMBERS_MAX: usize = 32;
 
@@ -228,12 +225,13 @@ fn recognise(
     }
 }
 
-/// Keeps the members of one cluster, and those of others that have talked to it. Returns its id.
+/// Keeps the members of one cluster, and those of others that have talked to it. Returns its id, and whether the
+/// logs have other clusters.
 pub fn keep_one_cluster(
     members: &mut Vec<Member>,
     wanted: Option<Id>,
     doubts: &mut Vec<String>,
-) -> Result<Option<Id>, Error> {
+) -> Result<(Option<Id>, bool), Error> {
     let clusters: Vec<BTreeSet<Id>> = members.iter().map(|member| member.clusters().collect()).collect();
     let knows: Vec<BTreeSet<Id>> =
         members.iter().map(|member| member.events.iter().flat_map(peers).collect()).collect();
@@ -250,6 +248,7 @@ pub fn keep_one_cluster(
         Some(_) => return Err(Error::NoSuchCluster(listed(&all))),
         None => all.iter().copied().take(MEMBERS_MAX).max_by_key(weight),
     };
+    let mut has_others = false;
     if let Some(chosen) = chosen {
         let ours = logs_of(chosen);
         let theirs: Vec<usize> =
@@ -262,10 +261,11 @@ pub fn keep_one_cluster(
         let strangers: Vec<usize> = (0..members.len()).filter(|at| !is_ours(at)).collect();
         let has_met = |member: &Member| member.events.iter().any(|event| event.fact.kind == Kind::Mismatch);
         let other_clusters: BTreeSet<Id> = strangers.iter().flat_map(|&at| clusters[at].iter().copied()).collect();
-        if !other_clusters.is_empty() {
+        has_others = !other_clusters.is_empty();
+        if has_others {
             let logs = count(strangers.iter().filter(|&&at| members[at].has_log()).count(), "member");
             doubts.push(format!(
-                "{OTHER_CLUSTER}, {}, of which the files have {logs} too. Choose it with --cluster.",
+                "What happened in another cluster, {}, of which the files have {logs} too. Choose it with --cluster.",
                 listed(&other_clusters)
             ));
         }
@@ -292,5 +292,5 @@ pub fn keep_one_cluster(
             member.name = format!("{}/{:.4}", member.name, format!("{:x}", member.id));
         }
     }
-    Ok(chosen)
+    Ok((chosen, has_others))
 }

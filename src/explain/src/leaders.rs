@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{Failure, Kind, Micros, Role, SECOND};
+use crate::event::{Failure, Id, Kind, Micros, Note, Role, SECOND};
 use crate::member::{Exit, Member, Proof, Standing};
 use crate::night::Night;
 
@@ -51,8 +51,17 @@ pub fn elections(night: &Night) -> Vec<Election> {
     let (mut term, mut leader) = (0, None);
     // For each member: its term, its last loss of a leader, and whether it has known none since its start.
     let mut states = vec![(0, None::<Proof>, false); night.members.len()];
+    let mut clusters = vec![None; night.members.len()];
     for (at, proof) in all_lines(night) {
         let (fact, state) = (&night.event(proof).fact, &mut states[proof.member]);
+        let cluster =
+            fact.notes.iter().find_map(|note| if let Note::Cluster(id @ 1..) = note { Some(*id) } else { None });
+        clusters[proof.member] = cluster.or(clusters[proof.member]);
+        if matches!(fact.kind, Kind::Became(_) | Kind::Leader)
+            && has_left_for_another(night, &clusters, proof.member, at)
+        {
+            continue;
+        }
         // A cluster that was restored or made anew counts its terms from the beginning.
         if fact.kind == Kind::Became(Role::Follower) && fact.term < state.0 && state.2 {
             term = term.min(fact.term);
@@ -107,6 +116,15 @@ pub fn elections(night: &Night) -> Vec<Election> {
         (term, leader) = (fact.term, Some(winner));
     }
     elections
+}
+
+/// True if `member` has an ID of its own among `clusters`, while a quorum runs with the ID that they all had.
+fn has_left_for_another(night: &Night, clusters: &[Option<Id>], member: usize, at: Micros) -> bool {
+    let stays = |(own, cluster): &(&Member, &Option<Id>)| {
+        **cluster == night.cluster && own.down_near(at, 0, 0).is_none() && own.log_end().is_some_and(|end| end > at)
+    };
+    clusters[member].is_some_and(|cluster| Some(cluster) != night.cluster)
+        && night.members.iter().zip(clusters).filter(stays).count() >= night.voters_and_quorum(at).1
 }
 
 /// Since when the leader was missed, if the member that won at `at` has logged that.

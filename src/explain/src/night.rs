@@ -38,6 +38,7 @@ pub struct Night {
     /// The times in which requests waited, in the order of their beginning.
     pub(crate) stalls: Vec<Stall>,
     pub(crate) calendar: Calendar,
+    pub(crate) has_other_clusters: bool,
     /// A sentence about the settings in which the members differ.
     pub(crate) differences: Option<String>,
     /// Sentences about the clocks and the files.
@@ -64,7 +65,7 @@ impl Night {
         let (mut remarks, mut doubts) = (Vec::new(), Vec::new());
         let calendar = order::complete_dates(&mut heap.streams);
         let mut members = identity::members(heap.streams, &files);
-        let cluster = identity::keep_one_cluster(&mut members, wanted, &mut doubts)?;
+        let (cluster, has_other_clusters) = identity::keep_one_cluster(&mut members, wanted, &mut doubts)?;
         let set_back: Vec<_> =
             members.iter_mut().map(|member| order::put_in_order(member, &files, &mut remarks)).collect();
         if calendar != Calendar::NoTimes {
@@ -85,6 +86,7 @@ impl Night {
             unseen: unseen(&members),
             files,
             cluster,
+            has_other_clusters,
             members,
             calendar,
             differences: None,

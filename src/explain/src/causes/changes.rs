@@ -1,9 +1,9 @@
-//! Changes of the membership or of the leader that tell more about a symptom.
+//! Changes of the membership, of the leader or of a data directory that tell more about a symptom.
 
 use super::trouble::LAG;
 use super::warnings::PAUSE;
 use super::{Cause, Reason, Trouble};
-use crate::event::{Act, Event, Kind, Micros, SECOND};
+use crate::event::{Act, Event, Kind, Micros, Note, SECOND};
 use crate::leaders::Election;
 use crate::member::Member;
 use crate::night::Night;
@@ -62,6 +62,27 @@ pub fn of_peer_url(night: &Night, trouble: &mut Trouble) {
         *trouble = blamed.advising(
             "Compare its peer URL in `member list` with its --listen-peer-urls, and correct it with `member update`.",
         );
+    }
+}
+
+/// Blames the data directory if a member finds no data, and has last served from another one.
+pub fn of_directory(night: &Night, trouble: &mut Trouble) {
+    let (Cause::WipedMember, &[member]) = (trouble.cause, &trouble.members[..]) else { return };
+    let before = |at| night.lines_between(member, Micros::MIN, at).rev();
+    let directory_at = |at| {
+        before(at).find_map(|(proof, event)| {
+            event.fact.notes.iter().find_map(|note| match note {
+                Note::Directory(path) => Some((proof, event.at, path)),
+                _ => None,
+            })
+        })
+    };
+    let Some((proof, started_at, new)) = directory_at(trouble.from) else { return };
+    let served = before(started_at).find(|(_, event)| event.fact.kind == Kind::Leader);
+    if let Some((.., old)) = served.and_then(|(_, event)| directory_at(event.at)).filter(|(.., old)| *old != new) {
+        let what = format!("{} Its data directory was {old} before, and is {new} now.", trouble.what);
+        let doubt = Some("Whether the old directory still has its data.".to_owned());
+        *trouble = Trouble { reason: Some(Reason::OtherDirectory), what, doubt, ..trouble.clone() }.shown_by([proof]);
     }
 }
 

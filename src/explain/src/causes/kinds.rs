@@ -48,6 +48,8 @@ pub(crate) enum Reason {
     Restore,
     RefusedMemory,
     Unusable,
+    OtherDirectory,
+    UnreadableWal,
     SnapshotTransfer,
 }
 
@@ -57,12 +59,17 @@ impl Reason {
         match self {
             Self::Authentication => ("auth-failure", "failed authentication or authorization",
                 "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. With JWT, all members need the same key."),
-            // Programs know the next three under the names of their causes.
+            // Programs know the next five under the names of their causes.
             Self::Restore => (Cause::ForcedNewCluster.name(), "a restore from a snapshot",
                 "Writes after the snapshot are gone. All members must be restored from the same file: compare `endpoint hashkv --cluster`. Restart the programs that watch keys, unless the restore had --bump-revision and --mark-compacted."),
             Self::RefusedMemory => (Cause::OutOfMemory.name(), "a refused request for memory",
                 "Check its limits of address space and of locked memory (`ulimit -v` and `-l`; LimitAS, LimitMEMLOCK), vm.overcommit_memory and the free memory."),
             Self::Unusable => (Cause::BadConfiguration.name(), "an address or a file that cannot be used", Cause::BadConfiguration.advice()),
+            Self::OtherDirectory => (Cause::WipedMember.name(), "a start with another data directory",
+                "Stop it, and start it with the directory that it had before, or move its files to the new one. With --config-file, etcd ignores all flags and variables."),
+            Self::UnreadableWal => (Cause::CorruptData.name(), "a WAL that fails its checks",
+                "Keep a copy of its data directory. List member/wal: the numbers of the segments must have no gap, and no file may come from elsewhere. \
+                 If they are in order, one is damaged. Do not change the files of healthy members. Without such members, restore a backup."),
             Self::SnapshotTransfer => ("snapshot-transfer", "a slow snapshot transfer",
                 "Keep the member out of the clients' endpoints until it is healthy. Compact and defragment to make the snapshot smaller, and check the bandwidth between the members."),
             Self::MembershipChange => ("membership-change", "a membership change",
@@ -141,7 +148,7 @@ impl Cause {
                 "Look for a second process on its data directory (`fuser -v member/snap/*`), and stop that process. If there is none, the database is \
                  large or the disk slow: raise the timeout of the startup probe or of the systemd unit."),
             Self::TlsFailure => ("tls-failure", "failed TLS handshakes",
-                "Check the expiry dates, the names (SANs) and the CA of the certificates on both sides, and that both sides use https."),
+                "Begin with the error in that line. Check the expiry dates, the names (SANs) and the CA of the certificates on both sides, and that both sides use https."),
             Self::UnresolvedName => ("unresolved-name", "a DNS failure", "Look the name up where the member runs, and correct the DNS or the URL."),
             Self::FileLimit => ("file-limit", "too many open files",
                 "Raise the limit of its process (LimitNOFILE=65536; /proc/PID/limits shows it), and look for a client that leaks connections (`ss -tn`)."),

@@ -49,6 +49,7 @@ impl Trouble {
             until,
             is_over: true,
             amount: 0,
+            lasts_until: None,
             links,
             proofs,
             elections: 0,
@@ -96,6 +97,7 @@ impl Trouble {
         let anew = "with an empty data directory and --initial-cluster-state=existing";
         let is_alike = |other: &Trouble| other.cause == self.cause && other.members != self.members;
         match self.cause {
+            _ if self.reason == Some(Reason::OtherDirectory) => advice.to_owned(),
             // Several members with this trouble may have the only copies that are left.
             _ if self.gravity < Gravity::Grave || night.troubles.iter().any(is_alike) => advice.to_owned(),
             Cause::WipedMember | Cause::CorruptData | Cause::LostWrites | Cause::DiskError => format!(
@@ -153,6 +155,7 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     night.outages = leaders::outages(night, &spans);
     troubles.extend(pauses::joined(night, absences).into_iter().chain(warnings).chain(majority::find(night, &away)));
     troubles.iter_mut().for_each(|trouble| changes::of_peer_url(night, trouble));
+    troubles.iter_mut().for_each(|trouble| changes::of_directory(night, trouble));
     mending::find(night, &mut troubles);
     let unexplained = share_out_elections(night, &mut troubles);
     majority::take_over_harm(&mut troubles);
@@ -160,9 +163,8 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     troubles.extend(unknown);
     stalls::share_out(night, &mut troubles);
     troubles.iter_mut().for_each(|trouble| changes::of_leader(night, trouble));
-    // A scanner may fail its handshakes for days. So only their beginning could explain an election or a stall.
-    for refused in troubles.iter_mut().filter(|trouble| trouble.cause == Cause::TlsFailure) {
-        refused.until = refused.until.max(refused.from + std::mem::take(&mut refused.amount));
+    for trouble in &mut troubles {
+        trouble.until = trouble.until.max(trouble.lasts_until.unwrap_or(trouble.until));
     }
     troubles.extend(startups::find(night, &troubles));
     troubles.extend(refusals::find(night));

@@ -17,6 +17,8 @@ const SHORT_LIFE: Micros = 10 * RESTART;
 /// So many short lives in a row are no operator's work.
 const LOOP: usize = 3;
 
+const NO_DATA: &str = "Whether its data were deleted, or are not where it looked for them.";
+
 pub fn find(night: &Night) -> Vec<Trouble> {
     let (together, mut troubles) = (ended_together(night), Vec::new());
     for (at, member) in night.members.iter().enumerate() {
@@ -40,7 +42,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
                     let what = format!("{} was started without a WAL, under the id that it had before.", member.name);
                     let trouble =
                         Trouble::new(Cause::WipedMember, vec![at], (event.at, event.at), Gravity::Grave, what);
-                    troubles.push(trouble.shown_by([earlier, proof]).doubting("Why its data were gone."));
+                    troubles.push(trouble.shown_by([earlier, proof]).doubting(NO_DATA));
                 }
                 Kind::Started(Start::Forced) => troubles.push(forced(night, proof)),
                 // The flag alone counts if the start has not got as far as its own line.
@@ -192,6 +194,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         && start.is_none_or(|(_, start)| member.logged(Kind::Leader, start.at, down.from - LAG / 2));
     detail = detail.filter(|detail| !had_served || detail.cause != Cause::BadConfiguration);
     let is_alone = night.members.iter().filter(|member| member.has_log()).count() == 1;
+    let is_of_wal = ["wal: ", "walpb: ", "wal error", " WAL"].iter().any(|word| text.contains(word));
     let (cause, gravity, what, doubt) = match down.exit {
         Exit::Stopped if is_own_restart(night, down) => return None,
         Exit::Stopped if is_alone && down.until.is_none() && member.left.is_none() => {
@@ -282,6 +285,12 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             format!("{name} panicked on data that it could not decode.{how_long}"),
             "Whether those data are damaged, or were written by another version.",
         ),
+        Exit::Failed(Ending::Damaged) if is_of_wal => (
+            Cause::CorruptData,
+            Gravity::Grave,
+            format!("{name} cannot read its WAL."),
+            "Whether a file of the WAL is damaged, is missing, or does not belong there.",
+        ),
         Exit::Failed(Ending::Damaged) => (
             Cause::CorruptData,
             Gravity::Grave,
@@ -290,7 +299,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         ),
         Exit::Failed(Ending::Bootstrapped) => {
             let what = format!("{name} found no WAL at its start, but the cluster knows that it has run before.");
-            (Cause::WipedMember, Gravity::Grave, what, "Why its data were gone.")
+            (Cause::WipedMember, Gravity::Grave, what, NO_DATA)
         }
         Exit::Failed(Ending::LogTooShort) => {
             // A new log has one entry for each founder.
@@ -299,7 +308,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                 let what = format!(
                     "{name} came back with an empty WAL, but the leader knows that it had acknowledged entries."
                 );
-                (Cause::WipedMember, Gravity::Grave, what, "Why its data were gone.")
+                (Cause::WipedMember, Gravity::Grave, what, NO_DATA)
             } else {
                 let what = format!("The WAL of {name} lacks entries that it had acknowledged to the leader.");
                 (
@@ -343,6 +352,9 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::OutOfMemory) if text.contains("cannot allocate memory") => {
             let what = format!("{name} exited because the system refused it memory.{how_long}");
             Trouble { reason: Some(Reason::RefusedMemory), what, ..trouble }
+        }
+        Exit::Failed(Ending::Damaged) if is_of_wal && cause == Cause::CorruptData => {
+            Trouble { reason: Some(Reason::UnreadableWal), ..trouble }
         }
         Exit::Failed(Ending::Killed) if text.contains("code=exited") => trouble
             .advising("Read its own last lines before this one (`journalctl -u` with its unit), and give them too."),

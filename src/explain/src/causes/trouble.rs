@@ -55,6 +55,8 @@ pub struct Trouble {
     pub is_over: bool,
     /// The longest sync of a slow disk, or how far a clock is ahead.
     pub amount: Micros,
+    /// Its end, if only its beginning can explain an election or a stall. It becomes `until` when those are explained.
+    pub(super) lasts_until: Option<Micros>,
     /// The links that failed: who sent, and who did not hear it.
     pub links: Vec<(usize, usize)>,
     /// The lines that show it, the best first.

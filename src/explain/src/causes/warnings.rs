@@ -107,11 +107,19 @@ pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> 
         };
         !night.members.iter().enumerate().any(is_changing)
     };
+    let have_settled = |at| night.members.iter().all(|own| own.down_near(at, SECOND, LAG / 2).is_none());
     let mut floods = Vec::new();
     for member in 0..night.members.len() {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for line in night.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Warning && is_calm(event.at)) {
+        for line in night.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Warning) {
             topics.entry(line.1.fact.topic).or_default().push(line);
+        }
+        for lines in topics.values_mut() {
+            // A restart explains only the warnings that end after it.
+            let last = times(lines).1;
+            if night.end - last > 2 * SECOND || !have_settled(last) {
+                lines.retain(|(_, event)| is_calm(event.at));
+            }
         }
         let runs = topics.values().flat_map(|lines| lines.chunk_by(|one, next| next.1.at - one.1.until <= 10 * PAUSE));
         for lines in runs.filter(|lines| total(lines) >= FLOOD || fill_the_logs(night, lines)) {
@@ -398,7 +406,8 @@ fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
     let trouble = Trouble::new(Cause::TlsFailure, vec![member], (from, from), gravity, what)
         .shown_by([stated.as_ref().map_or(lines[0].0, |(proof, _)| *proof)])
         .detailed(stated.map(|(_, detail)| detail));
-    let trouble = Trouble { amount: if is_much { until - from } else { 0 }, ..trouble };
+    // A scanner may fail its handshakes for days.
+    let trouble = Trouble { lasts_until: is_much.then_some(until), ..trouble };
     trouble.doubting(match lines.iter().all(|(_, event)| event.text.contains("client endpoint")) {
         true => "Which clients those were: look up their addresses.",
         false => "Whether those were members or clients: compare their addresses.",

@@ -203,6 +203,7 @@ impl Found<'_> {
         let notes = [
             get("name").and_then(word).map(Note::Name),
             program.map(Note::Program),
+            get("data-dir").and_then(word).map(Note::Directory),
             millis("heartbeat-interval"),
             millis("election-timeout"),
             plain("snapshot-count"),

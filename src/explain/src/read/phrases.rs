@@ -222,6 +222,7 @@ const COMMON: &[(&[&str], Meaning)] = &[
     (&["Running: "], |m| just(Kind::Boot).filter(|_| m.fields.get("args").is_some())),
     (&["received signal; shutting down", "received signal while starting", " signal, shutting down"], |_| just(Kind::Stopping)),
     (&["name = "], |m| about([Note::Name(word(m.after)?)]).filter(|_| m.before.is_empty() || m.before.ends_with(": "))),
+    (&["data dir = "], |m| about([Note::Directory(word(m.after)?)])),
     (&["force new cluster"], |_| about([Note::Setting("force-new-cluster", 1)])),
     (&["heartbeat = "], |m| m.setting("heartbeat-interval")),
     (&["election = "], |m| m.setting("election-timeout")),

@@ -24,8 +24,7 @@ impl Night {
             State::Unknown => "it is not known whether the cluster is up.",
         };
         // Members that were meant to be one cluster may have formed several.
-        let has_others = self.doubts.iter().any(|doubt| doubt.starts_with(crate::identity::OTHER_CLUSTER));
-        let others = if has_others { " Some of the logs are from another cluster." } else { "" };
+        let others = if self.has_other_clusters { " Some of the logs are from another cluster." } else { "" };
         (state, format!("At the end of the logs {word} {why}{others}"))
     }
 
@@ -117,11 +116,14 @@ impl Night {
             .troubles
             .iter()
             .any(|trouble| trouble.reason == Some(Reason::Authentication) && trouble.matters() && !trouble.is_over);
+        let fails_handshakes =
+            self.cause().is_some_and(|cause| cause.cause == Cause::TlsFailure && self.end - cause.until < 2 * SECOND);
         let has_majority = count >= ended.len() + missed.len() + quorum;
         let runs = |at: &usize| self.members[*at].has_log() && !ended.contains(at);
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {
             _ if times_out => (State::Unknown, ends + "Requests time out."),
             _ if refuses => (State::Unknown, ends + "It refuses the credentials of clients."),
+            _ if fails_handshakes => (State::Unknown, ends + "TLS handshakes fail in the last lines."),
             _ if stalls => (State::Unknown, ends + "Requests wait in the last lines."),
             _ if !has_majority || !voters().any(|at| runs(&at)) => (State::Unknown, ends.trim_end().to_owned()),
             Some(leader) => (State::Up, format!("{ends}{} leads.", self.name(leader))),

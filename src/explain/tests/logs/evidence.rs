@@ -267,3 +267,41 @@ fn an_error_of_the_system_is_named_without_a_guess_at_its_reason() {
         assert_says(&night, &[heading], &["OOM", "is killed", "configuration error"]);
     }
 }
+
+/// cedar is stopped, and starts again at second 62 with these lines.
+fn restarted(start: &[(usize, f64, &str)]) -> Vec<Line> {
+    let stop = [(2, 60.0, "received terminated signal, shutting down..."), (2, 62.0, "etcd Version: 3.4.1")];
+    lines(&[&stop, start].concat())
+}
+
+#[test]
+fn a_member_that_looks_in_another_directory_has_lost_no_data() {
+    let with = |directory| {
+        let start = [(2, 62.1, directory), (2, 62.2, "starting member $c in cluster 77aa77aa77aa77aa")];
+        night_with([lines(&[(2, 0.1, "data dir = /old")]), restarted(&start), alive(90.0)].concat())
+    };
+    assert_says(&with("data dir = /new"), &["another data directory", "was /old before"], &["member remove"]);
+    assert_says(&with("data dir = /old"), &["a missing WAL", "member remove"], &["another data directory"]);
+}
+
+#[test]
+fn a_member_that_founds_another_cluster_does_not_lead_this_one() {
+    let start = [
+        (2, 62.2, "starting member $c in cluster 1234567812345678"),
+        (2, 62.3, "$c became follower at term 1"),
+        (2, 63.0, "$c became leader at term 2"),
+    ];
+    assert_says(&night_with([restarted(&start), alive(90.0)].concat()), &["ash leads."], &["cedar leads"]);
+}
+
+#[test]
+fn a_restart_explains_only_the_warnings_that_end_after_it() {
+    let with = |step| {
+        let start = restarted(&[(2, 62.2, "restarting member $c in cluster 77aa77aa77aa77aa")]);
+        let warnings = every(63.0, step, 30, |at| (0, at, "cannot sign".to_owned()));
+        let form = |line: &Line| text(line).replace(" I | etcdserver: cannot", " W | etcdserver: cannot");
+        explain(&files(&[founding(), start, warnings, alive(71.0)].concat(), &form))
+    };
+    assert_says(&with(0.27), &["30 warnings like this"], &["no fault was found"]);
+    assert_says(&with(0.1), &["no fault was found"], &[]);
+}

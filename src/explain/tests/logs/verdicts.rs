@@ -302,8 +302,8 @@ fn advice_that_destroys_data_names_its_member_or_is_not_given() {
     let damaged = |member| (member, 60.0, "walpb: crc mismatch".to_owned());
     assert_says(&night_with(vec![damaged(1)]), &["`member remove b2b2b2b2b2b2b2b2`", "start birch with an empty"], &[]);
     let destructive = ["member remove", "empty", "force-new-cluster"];
-    assert_says(&night_with(vec![damaged(1), damaged(2)]), &["data corruption"], &destructive);
-    assert_says(&explain(&[text(&damaged(0))]), &["data corruption"], &destructive);
+    assert_says(&night_with(vec![damaged(1), damaged(2)]), &["a WAL that fails its checks"], &destructive);
+    assert_says(&explain(&[text(&damaged(0))]), &["a WAL that fails its checks", "member/wal"], &destructive);
     assert_says(&explain(&[log(&alone(2, 60.0), &text)]), &["a loss of quorum"], &destructive);
 }
 
