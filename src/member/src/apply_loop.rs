@@ -204,7 +204,8 @@ impl ApplyLoop {
         let mut rests = Rests::default();
         loop {
             // Before the next flush begins, or a member that waits for its disk would lose no speed.
-            rests.take(&self.context.rt, self.context.status.rest_percent.load(Ordering::Relaxed)).await;
+            let percent = self.context.status.rest_percent.load(Ordering::Relaxed);
+            rests.take(&self.context.rt, percent, Duration::from_millis(self.context.config.heartbeat_ms)).await;
             if job.is_none() {
                 self.begin_defragmentation();
                 job = self.start_job();

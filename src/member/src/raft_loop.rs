@@ -522,9 +522,11 @@ impl RaftLoop {
         self.queues.on_tick();
         self.context.status.revocations.on_applied(self.applied.0);
         let backlog = self.queues.backlog(limits.heartbeat);
-        let (status, rest_percent) = (&self.context.status, self.pacing.on_tick(backlog.unwrap_or_default()));
+        let status = &self.context.status;
+        let is_serving = status.health.get() == crate::health::Health::Serving;
+        let rest_percent = self.pacing.on_tick(limits.heartbeat, backlog.unwrap_or_default(), is_serving);
         status.writes.on_tick(&self.context.rt, backlog);
-        status.rest_percent.store(if status.writes.is_open() { rest_percent } else { 0 }, Ordering::Relaxed);
+        status.rest_percent.store(if status.writes.is_in_use() { rest_percent } else { 0 }, Ordering::Relaxed);
         self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {
             self.hold_proposals(proposals);

@@ -83,6 +83,11 @@ impl WriteQueue {
         self.is_open.load(Ordering::Acquire)
     }
 
+    /// True while the queue is open, and this member's own clients write. Only then does its speed set their rate.
+    pub fn is_in_use(&self) -> bool {
+        self.is_open() && self.waiters(None).0 + self.under_way() > 0
+    }
+
     /// The number of waiting writes that count against a further write of `caller`. A caller with few writes sees half of
     /// them, so that it is not refused for the flood of another one.
     pub fn len_for(&self, caller: Option<u64>) -> usize {

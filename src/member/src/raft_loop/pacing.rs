@@ -15,7 +15,9 @@ use crate::health::Backlog;
 /// A voter with this lag or this stall is sick, and nobody waits for it.
 const LAG_MAX: Duration = Duration::from_secs(7);
 const STALL_MAX: Duration = Duration::from_millis(500);
-/// Equal members differ by so much, because a told lag is a few ticks old.
+/// A member with this lag does not set the rate: its queue admits ever fewer writes. Rests would only delay its clients.
+const OWN_LAG_MAX: Duration = Duration::from_millis(700);
+/// Equal members differ by so much, or by a tick, because a told lag is a few ticks old.
 const LEAD_MIN: Duration = Duration::from_millis(300);
 /// Rest shows in the slower voter's lag only a second later. With a steeper rise, the write rate would swing.
 const LEAD_PER_PERCENT: Duration = Duration::from_millis(20);
@@ -41,12 +43,12 @@ impl Pacing {
     }
 
     /// Notes a tick. Returns how long the apply loop should rest under overload, in percent of its time at work.
-    pub fn on_tick(&mut self, Backlog { lag, stall }: Backlog) -> u32 {
-        self.own = if lag < LAG_MAX && stall < STALL_MAX { lag } else { Duration::ZERO };
-        let lead = self.largest_told().saturating_sub(lag + LEAD_MIN);
+    pub fn on_tick(&mut self, tick: Duration, Backlog { lag, stall }: Backlog, is_serving: bool) -> u32 {
+        self.own = if is_serving && lag < LAG_MAX && stall < STALL_MAX { lag } else { Duration::ZERO };
+        let lead = self.largest_told().saturating_sub(lag + LEAD_MIN.max(tick));
         self.told = [Duration::ZERO, self.told[0]];
         let percent = lead.div_duration_f64(LEAD_PER_PERCENT) as u32;
-        if bug!("fastest-member-sets-the-rate") { 0 } else { percent.min(PERCENT_MAX) }
+        if lag >= OWN_LAG_MAX || bug!("fastest-member-sets-the-rate") { 0 } else { percent.min(PERCENT_MAX) }
     }
 
     fn largest_told(&self) -> Duration {
@@ -78,7 +80,8 @@ mod tests {
     fn rests(members: &mut [Pacing; 3], backlogs: [Backlog; 3], is_voter: bool) -> [u32; 3] {
         let mut percents = [0; 3];
         for _ in 0..5 {
-            percents = [0, 1, 2].map(|member| members[member].on_tick(backlogs[member]));
+            percents =
+                [0, 1, 2].map(|member| members[member].on_tick(Duration::from_millis(100), backlogs[member], true));
             for (from, to) in [(0, 1), (0, 2), (1, 0), (2, 0)] {
                 let kind = if from == 0 { MessageType::MsgHeartbeat } else { MessageType::MsgHeartbeatResp };
                 let mut messages = [Message { r#type: Some(kind.into()), ..Message::default() }];
@@ -94,12 +97,19 @@ mod tests {
         let mut members = Default::default();
         for (lags_ms, expected) in [
             ([200, 500, 1000], [25, 10, 0]),
-            ([6000, 200, 5500], [0, 50, 10]),
+            ([6000, 200, 700], [0, 50, 0]),
             ([3000, 3100, 3200], [0; 3]),
             ([0, 0, 0], [0; 3]),
         ] {
             assert_eq!(rests(&mut members, lags_ms.map(|lag_ms| backlog(lag_ms, 0)), true), expected, "{lags_ms:?}");
         }
+    }
+
+    #[test]
+    fn one_long_tick_is_no_lead_and_a_stale_member_tells_no_lag() {
+        let mut pacing = Pacing { told: [Duration::from_secs(1); 2], ..Pacing::default() };
+        assert_eq!(pacing.on_tick(Duration::from_millis(500), backlog(500, 0), false), 0);
+        assert_eq!(pacing.own, Duration::ZERO);
     }
 
     #[test]
