@@ -74,7 +74,7 @@ pub const ALL: &[Bug] = bugs! {
         "a member that has stepped aside or is far behind keeps its watches open and silent";
     "streams-wait-for-a-hanging-read", service::STREAMS, "found here: by a service run":
         "watches stay open and silent while a read for them hangs, because their member still applies in memory";
-    "fastest-member-sets-the-rate", service::BYSTANDER, "found here: by a service run":
+    "fastest-member-sets-the-rate", service::OVERLOAD, "found here: by a service run":
         "under overload a somewhat slower voter falls ever further behind, and its clients wait long after the load";
     "lease-known-by-its-id", service::LEASE_TIMES, "found here: on real processes":
         "after a hand-over a lease gets the remaining time of an earlier lease with its id";

@@ -21,6 +21,8 @@ const MEASURES: Duration = Duration::from_secs(4);
 const LASTS: Duration = Duration::from_secs(12);
 /// So long after the load, small calls must be as quick as ever.
 const RECOVERY: Duration = Duration::from_secs(5);
+/// The slowest voter may be behind by the work of this time.
+const BEHIND: Duration = Duration::from_secs(2);
 const STALL: Duration = Duration::from_millis(700);
 const HANG: Duration = Duration::from_millis(2500);
 
@@ -38,7 +40,8 @@ pub async fn overload(scene: &Scene, load: Load) {
     // Machines are never quite equal. The others must not leave a slower follower behind.
     let has_slower = load == Load::Writes && scene.world.dice("slower follower").percent(50);
     let slower = scene.voters().find(|machine| has_slower && Some(*machine) != scene.cluster.leader());
-    scene.set_reads(|machine| if Some(machine) == slower { READ * 5 / 4 } else { READ });
+    let read = if load == Load::Writes { READ / 2 } else { READ };
+    scene.set_reads(|machine| if Some(machine) == slower { read * 5 / 4 } else { read });
     let mut dice = scene.world.dice("overload");
     let (term, timeout) = (scene.term(), Duration::from_millis(dice.between(1500, 3000)));
     let calls = Calls { load, states_deadlines: dice.percent(40), count: Cell::new(0) };
@@ -58,10 +61,11 @@ pub async fn overload(scene: &Scene, load: Load) {
             calls.states_deadlines
         );
         let applied = |machine| scene.cluster.machine(machine).member().map(|member| member.raft_status().applied.0);
-        scene
-            .world
-            .tell(format!("{what}; the members have applied {:?}", Vec::from_iter(scene.voters().filter_map(applied))));
-        if 2.0 * answered < capacity || capacity < 1.0 {
+        let applied = Vec::from_iter(scene.voters().filter_map(applied));
+        let behind = applied.iter().max().zip(applied.iter().min()).map_or(0, |(most, least)| most - least);
+        let what = format!("{what}; the members have applied {applied:?}");
+        scene.world.tell(what.clone());
+        if 2.0 * answered < capacity || capacity < 1.0 || behind as f64 > capacity * BEHIND.as_secs_f64() {
             scene.violate(OVERLOAD, what);
         }
         clock::sleep(RECOVERY).await;
@@ -108,9 +112,10 @@ impl Calls {
 
     /// True if the call succeeds. `None` if the client gives up.
     async fn make(&self, kv: &mut RecordedClient, timeout: Duration) -> Option<bool> {
-        let keys = if self.load == Load::Writes { 10 } else { 30 };
-        // The calls go round all keys, which no cache holds. So each member has about the same work.
-        let first = self.count.replace(self.count.get() + 1) * keys % SMALL_KEYS;
+        // The calls go round all keys, which no cache holds. Writes leap, so that one costs the same whether or not the
+        // one before it was served.
+        let (keys, leap) = if self.load == Load::Writes { (10, 67) } else { (30, 1) };
+        let first = self.count.replace(self.count.get() + 1) * keys * leap % SMALL_KEYS;
         let calling = async {
             if self.load == Load::Writes {
                 return kv.txn(self.request(slow_txn(first, keys), timeout)).await.is_ok();
