@@ -15,8 +15,8 @@ use crate::health::Backlog;
 /// A voter with this lag or this stall is sick, and nobody waits for it.
 const LAG_MAX: Duration = Duration::from_secs(7);
 const STALL_MAX: Duration = Duration::from_millis(500);
-/// A member with this lag does not set the rate: its queue admits ever fewer writes. Rests would only delay its clients.
-const OWN_LAG_MAX: Duration = Duration::from_millis(700);
+/// The lag of the member that sets the rate swings below this. Rests of one with more would only delay its clients.
+const OWN_LAG_MAX: Duration = Duration::from_millis(1500);
 /// Equal members differ by so much, or by a tick, because a told lag is a few ticks old.
 const LEAD_MIN: Duration = Duration::from_millis(300);
 /// Rest shows in the slower voter's lag only a second later. With a steeper rise, the write rate would swing.
@@ -97,7 +97,7 @@ mod tests {
         let mut members = Default::default();
         for (lags_ms, expected) in [
             ([200, 500, 1000], [25, 10, 0]),
-            ([6000, 200, 700], [0, 50, 0]),
+            ([6000, 200, 1500], [0, 50, 0]),
             ([3000, 3100, 3200], [0; 3]),
             ([0, 0, 0], [0; 3]),
         ] {
