@@ -17,6 +17,7 @@ use crate::world::clock::{self, SimTime, by};
 use crate::world::net::MachineId;
 
 const READ: Duration = Duration::from_millis(5);
+const WRITE: Duration = Duration::from_millis(40);
 const MEASURES: Duration = Duration::from_secs(4);
 const LASTS: Duration = Duration::from_secs(12);
 /// So long after the load, small calls must be as quick as ever.
@@ -40,8 +41,11 @@ pub async fn overload(scene: &Scene, load: Load) {
     // Machines are never quite equal. The others must not leave a slower follower behind.
     let has_slower = load == Load::Writes && scene.world.dice("slower follower").percent(50);
     let slower = scene.voters().find(|machine| has_slower && Some(*machine) != scene.cluster.leader());
-    let read = if load == Load::Writes { READ / 2 } else { READ };
-    scene.set_reads(|machine| if Some(machine) == slower { read * 5 / 4 } else { read });
+    if load == Load::Writes {
+        set_cost_of_writes(scene, |machine| if Some(machine) == slower { WRITE * 5 / 4 } else { WRITE });
+    } else {
+        scene.set_reads(|_| READ);
+    }
     let mut dice = scene.world.dice("overload");
     let (term, timeout) = (scene.term(), Duration::from_millis(dice.between(1500, 3000)));
     let calls = Calls { load, states_deadlines: dice.percent(40), count: Cell::new(0) };
@@ -72,11 +76,22 @@ pub async fn overload(scene: &Scene, load: Load) {
     };
     beside_holders(scene, loading).await;
     let bystanders = join_all(scene.voters().map(|machine| Box::pin(bystander::call(scene, machine))));
+    set_cost_of_writes(scene, |_| Duration::ZERO);
     scene.set_reads(|_| scene.plan.read);
     // A call that hangs is reported only after its bound.
     by(clock::now().plus(bystander::bound(scene, clock::now()) + Duration::from_secs(2)), bystanders).await;
     if scene.term() != term {
         scene.violate(OVERLOAD, format!("the term has gone from {term} to {} under load", scene.term()));
+    }
+}
+
+/// Gives each [`slow_txn`] one wait for the disk. The number of its reads would depend on the layout of a member's file.
+fn set_cost_of_writes(scene: &Scene, cost: impl Fn(MachineId) -> Duration) {
+    scene.set_reads(|_| Duration::from_micros(20));
+    for of in &scene.cluster.machines {
+        let seek = cost(of.machine);
+        let misses_until = clock::now().plus(if seek.is_zero() { seek } else { MEASURES + LASTS + RECOVERY });
+        of.disk.tune(|knobs| (knobs.seek, knobs.misses_until) = (seek, misses_until));
     }
 }
 

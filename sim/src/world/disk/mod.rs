@@ -51,6 +51,8 @@ use crate::world::{lock, reactors};
 pub struct DiskKnobs {
     /// Duration of a read, mostly from the cache.
     pub read: Latency,
+    /// A worker's job that begins with a read takes so much longer, however much it reads.
+    pub seek: Duration,
     /// Duration of a write into the cache.
     pub write: Latency,
     /// Duration of a sync, or of a change of a name.
@@ -80,6 +82,7 @@ impl Default for DiskKnobs {
         }
         Self {
             read: micros(2, 20, 1000, 5000),
+            seek: Duration::ZERO,
             write: micros(2, 20, 500, 2000),
             sync: micros(80, 900, 20_000, 30_000),
             slowness_percent: 100,
@@ -450,6 +453,9 @@ impl DiskState {
             let mut cost_ns = latency.draw(&mut self.dice) * self.knobs.slowness_percent / 100;
             // The cache moves about 1 GB a second.
             cost_ns += words[2].min(1 << 40);
+            if call == DiskCall::Read && self.cursor == Some(clock::now()) {
+                cost_ns += self.knobs.seek.as_nanos() as u64;
+            }
             if call == DiskCall::Name {
                 cost_ns /= 20;
             }
