@@ -3,7 +3,7 @@
 use super::trouble::LAG;
 use super::warnings::PAUSE;
 use super::{Cause, Reason, Trouble};
-use crate::event::{Act, Event, Kind, Micros, Note, SECOND};
+use crate::event::{Act, Ending, Event, Kind, Micros, Note, SECOND};
 use crate::leaders::Election;
 use crate::member::Member;
 use crate::night::Night;
@@ -72,17 +72,24 @@ pub fn of_directory(night: &Night, trouble: &mut Trouble) {
     let directory_at = |at| {
         before(at).find_map(|(proof, event)| {
             event.fact.notes.iter().find_map(|note| match note {
-                Note::Directory(path) => Some((proof, event.at, path)),
+                Note::Directory(path) => Some((proof, event.at, path.trim_end_matches('/'))),
                 _ => None,
             })
         })
     };
     let Some((proof, started_at, new)) = directory_at(trouble.from) else { return };
     let served = before(started_at).find(|(_, event)| event.fact.kind == Kind::Leader);
-    if let Some((.., old)) = served.and_then(|(_, event)| directory_at(event.at)).filter(|(.., old)| *old != new) {
+    // An operator may have given up a directory that is broken.
+    let is_sound = |since: &Micros| {
+        let mut lines = night.lines_between(member, *since, started_at);
+        !lines.any(|(_, event)| matches!(event.fact.kind, Kind::Ended(Ending::Damaged | Ending::DiskError)))
+    };
+    let old = served.map(|(_, event)| event.at).filter(is_sound).and_then(directory_at);
+    if let Some((.., old)) = old.filter(|(.., old)| *old != new) {
         let what = format!("{} Its data directory was {old} before, and is {new} now.", trouble.what);
         let doubt = Some("Whether the old directory still has its data.".to_owned());
-        *trouble = Trouble { reason: Some(Reason::OtherDirectory), what, doubt, ..trouble.clone() }.shown_by([proof]);
+        *trouble = Trouble { reason: Some(Reason::OtherDirectory), what, doubt, advice: None, ..trouble.clone() }
+            .shown_by([proof]);
     }
 }
 

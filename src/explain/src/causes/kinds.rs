@@ -69,7 +69,7 @@ impl Reason {
                 "Stop it, and start it with the directory that it had before, or move its files to the new one. With --config-file, etcd ignores all flags and variables."),
             Self::UnreadableWal => (Cause::CorruptData.name(), "a WAL that fails its checks",
                 "Keep a copy of its data directory. List member/wal: the numbers of the segments must have no gap, and no file may come from elsewhere. \
-                 If they are in order, one is damaged. Do not change the files of healthy members. Without such members, restore a backup."),
+                 If they are in order, one is probably damaged. Do not change the files of healthy members. Without such members, restore a backup."),
             Self::SnapshotTransfer => ("snapshot-transfer", "a slow snapshot transfer",
                 "Keep the member out of the clients' endpoints until it is healthy. Compact and defragment to make the snapshot smaller, and check the bandwidth between the members."),
             Self::MembershipChange => ("membership-change", "a membership change",

@@ -194,7 +194,8 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         && start.is_none_or(|(_, start)| member.logged(Kind::Leader, start.at, down.from - LAG / 2));
     detail = detail.filter(|detail| !had_served || detail.cause != Cause::BadConfiguration);
     let is_alone = night.members.iter().filter(|member| member.has_log()).count() == 1;
-    let is_of_wal = ["wal: ", "walpb: ", "wal error", " WAL"].iter().any(|word| text.contains(word));
+    let is_of_wal =
+        ["wal: ", "walpb: ", "wal error", " WAL"].iter().any(|word| text.contains(word)) && !text.contains("snapshot");
     let (cause, gravity, what, doubt) = match down.exit {
         Exit::Stopped if is_own_restart(night, down) => return None,
         Exit::Stopped if is_alone && down.until.is_none() && member.left.is_none() => {

@@ -98,16 +98,15 @@ fn is_calm(night: &Night, away: &Away, at: Micros) -> bool {
 /// Many warnings that are not understood, at a time at which no trouble and no restart explains them.
 pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> {
     let faults: Vec<_> = troubles.iter().filter(|trouble| trouble.gravity >= Gravity::Fault).collect();
-    let is_calm = |at: Micros| {
+    let is_calm = |at: Micros, lag: Micros| {
         let is_changing = |(member, own): (usize, &crate::member::Member)| {
             let has_changed =
-                [own.left, own.joined].into_iter().flatten().any(|change| change.abs_diff(at) < LAG as u64);
-            let is_restarting = own.down_near(at, SECOND, LAG).is_some() || away.has(member, at, LAG);
+                [own.left, own.joined].into_iter().flatten().any(|change| change.abs_diff(at) < lag as u64);
+            let is_restarting = own.down_near(at, SECOND, lag).is_some() || away.has(member, at, lag);
             has_changed || is_restarting
         };
         !night.members.iter().enumerate().any(is_changing)
     };
-    let have_settled = |at| night.members.iter().all(|own| own.down_near(at, SECOND, LAG / 2).is_none());
     let mut floods = Vec::new();
     for member in 0..night.members.len() {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
@@ -116,10 +115,9 @@ pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> 
         }
         for lines in topics.values_mut() {
             // A restart explains only the warnings that end after it.
-            let last = times(lines).1;
-            if night.end - last > 2 * SECOND || !have_settled(last) {
-                lines.retain(|(_, event)| is_calm(event.at));
-            }
+            let last = lines.chunk_by(|one, next| next.1.at - one.1.until <= LAG).next_back().map(times);
+            let open = last.filter(|(_, until)| night.end - until <= 2 * SECOND && is_calm(*until, LAG / 2));
+            lines.retain(|(_, event)| is_calm(event.at, LAG) || open.is_some_and(|(from, _)| event.at >= from));
         }
         let runs = topics.values().flat_map(|lines| lines.chunk_by(|one, next| next.1.at - one.1.until <= 10 * PAUSE));
         for lines in runs.filter(|lines| total(lines) >= FLOOD || fill_the_logs(night, lines)) {

@@ -123,10 +123,12 @@ impl Night {
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {
             _ if times_out => (State::Unknown, ends + "Requests time out."),
             _ if refuses => (State::Unknown, ends + "It refuses the credentials of clients."),
-            _ if fails_handshakes => (State::Unknown, ends + "TLS handshakes fail in the last lines."),
             _ if stalls => (State::Unknown, ends + "Requests wait in the last lines."),
             _ if !has_majority || !voters().any(|at| runs(&at)) => (State::Unknown, ends.trim_end().to_owned()),
-            Some(leader) => (State::Up, format!("{ends}{} leads.", self.name(leader))),
+            Some(leader) => {
+                let but = if fails_handshakes { " But TLS handshakes fail in the last lines." } else { "" };
+                (State::Up, format!("{ends}{} leads.{but}", self.name(leader)))
+            }
             None => (State::Unknown, ends + "No line names its present leader."),
         }
     }

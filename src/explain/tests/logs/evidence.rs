@@ -281,7 +281,10 @@ fn a_member_that_looks_in_another_directory_has_lost_no_data() {
         night_with([lines(&[(2, 0.1, "data dir = /old")]), restarted(&start), alive(90.0)].concat())
     };
     assert_says(&with("data dir = /new"), &["another data directory", "was /old before"], &["member remove"]);
-    assert_says(&with("data dir = /old"), &["a missing WAL", "member remove"], &["another data directory"]);
+    assert_says(&with("data dir = /old/"), &["a missing WAL", "member remove"], &["another data directory"]);
+    let broken = lines(&[(2, 0.1, "data dir = /old"), (2, 59.0, "walpb: crc mismatch")]);
+    let start = restarted(&[(2, 62.1, "data dir = /new"), (2, 62.2, "starting member $c in cluster 77aa77aa77aa77aa")]);
+    assert_says(&night_with([broken, start, alive(90.0)].concat()), &[], &["was /old before"]);
 }
 
 #[test]
