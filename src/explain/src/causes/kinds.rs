@@ -58,7 +58,7 @@ impl Reason {
     pub(super) fn words(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Authentication => ("auth-failure", "failed authentication or authorization",
-                "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. With JWT, all members need the same key."),
+                "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. After a change of users or roles, clients must log in again. With JWT, all members need the same key."),
             // Programs know the next five under the names of their causes.
             Self::Restore => (Cause::ForcedNewCluster.name(), "a restore from a snapshot",
                 "Writes after the snapshot are gone. All members must be restored from the same file: compare `endpoint hashkv --cluster`. Restart the programs that watch keys, unless the restore had --bump-revision and --mark-compacted."),
@@ -130,13 +130,13 @@ impl Cause {
             Self::LostWrites => ("lost-writes", "a loss of synced data",
                 "Look for deleted WAL files, a restored or rolled-back volume, --unsafe-no-fsync, or a write cache that ignores flushes."),
             Self::DiskFull => ("disk-full", "a full disk",
-                "Free space on the volume of the data directory, and start the member if it has exited. Then check `alarm list`."),
+                "Free space or inodes (`df -h`, `df -i`) on the volume of the data directory, and start the member if it has exited. Then check `alarm list`."),
             Self::WipedMember => ("wiped-member", "a missing WAL or data directory",
                 "Check that --data-dir and --wal-dir are the old directories, and that their volumes are mounted and persist across restarts."),
             Self::CorruptData => ("corrupt-data", "data corruption",
                 "Keep a copy of the corrupt data directory, and do not change those of the other members. Without other members, restore a backup."),
             Self::QuotaFull => ("quota-full", "an exceeded space quota",
-                "Run `compact`, `defrag` on each member, and `alarm disarm`. Compacting drops the history that `undelete` needs: save a snapshot first. Set --auto-compaction-retention, or raise --quota-backend-bytes. `quoratectl du` shows which prefix fills the database."),
+                "Check that all members have the intended --quota-backend-bytes. Then run `compact`, `defrag` on each member, and `alarm disarm`. Compacting drops the history that `undelete` needs: save a snapshot first. Set --auto-compaction-retention, or raise --quota-backend-bytes. `quoratectl du` shows which prefix fills the database."),
             Self::DiskError => ("disk-error", "a disk failure", "Read the kernel's log of that machine, and replace the disk."),
             Self::ForeignCluster => ("foreign-cluster", "a cluster ID mismatch",
                 "Compare the cluster IDs in `endpoint status -w json` of all members, and their --initial-cluster and --initial-cluster-token. Stop the member of the other cluster, or correct its peer URLs."),
@@ -153,7 +153,7 @@ impl Cause {
             Self::FileLimit => ("file-limit", "too many open files",
                 "Raise the limit of its process (LimitNOFILE=65536; /proc/PID/limits shows it), and look for a client that leaks connections (`ss -tn`)."),
             Self::Panic => ("panic", "a panic",
-                "Read its text: etcd also panics to refuse a setting or a version. Other panics come from a bug or from corrupt data. \
+                "Read its text: etcd also panics at an error of the system, and to refuse a setting or a version. Other panics come from a bug or from corrupt data. \
                  Search the program's issues for the text, and try the newest patch release. If only this member panics, and at each start, suspect its files."),
             Self::RestartLoop => ("restart-loop", "a restart loop",
                 "Read the log of the supervisor that sends the signal (`journalctl -u kubelet`, `kubectl describe pod`). Look for a failed probe, a start \

@@ -250,7 +250,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                 Note::Frame(frame) => Some(format!(" in {frame}")),
                 _ => None,
             });
-            let doubt = "Whether a bug or damaged data made it panic.";
+            let doubt = "Whether the error in its text, a bug or damaged data made it panic.";
             (Cause::Panic, lasting(), format!("{name} panicked{}.{how_long}", frame.unwrap_or_default()), doubt)
         }
         Exit::Failed(Ending::Killed) => {
@@ -273,9 +273,12 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             format!("{name} ran out of memory.{how_long}{}", warnings::reads_before(night, at, down.from)),
             "",
         ),
-        Exit::Failed(Ending::DiskFull) => {
-            (Cause::DiskFull, Gravity::Grave, format!("{name} exited because its disk was full."), "")
-        }
+        Exit::Failed(Ending::DiskFull) => (
+            Cause::DiskFull,
+            Gravity::Grave,
+            format!("{name} exited because its disk was out of space or of inodes."),
+            "",
+        ),
         Exit::Failed(Ending::DiskError) => {
             (Cause::DiskError, Gravity::Grave, format!("{name} exited because its disk failed."), "")
         }

@@ -307,6 +307,7 @@ impl<'a> Line<'a> {
                 self.writer = Writer::Member;
             }
             (_, Some("INFO:" | "WARN:"), ..) => return text[5..].trim_start(),
+            _ if super::phrases::DUMPS.contains(&text) => (self.writer, self.is_fatal) = (Writer::Alike, true),
             _ if text.starts_with("panic: ") || text.starts_with("fatal error: ") => {
                 self.writer = if self.writer == Writer::Member { Writer::Member } else { Writer::Alike };
                 self.is_fatal = true;

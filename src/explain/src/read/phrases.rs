@@ -233,6 +233,7 @@ const COMMON: &[(&[&str], Meaning)] = &[
         |m| m.failed(Kind::Unreachable, false).filter(|fact| fact.peer != 0 && m.after.contains(" on "))),
     (&["no such host", "server misbehaving", "failure in name resolution", "dial tcp: lookup "], |_| just(Kind::Unresolved)),
     (&["x509: ", "tls: bad certificate", "HTTP response to HTTPS client"], |_| just(Kind::TlsRefused)),
+    (&DUMPS, |_| ended(Ending::Killed)),
     (&AUTH_ERRORS, |_| just(Kind::AuthRefused)),
     (&["too many open files"], |_| just(Kind::FileLimit)),
     (&["no space left on device", "No space left on device", "disk quota exceeded"], |_| just(Kind::DiskFull)),
@@ -244,6 +245,9 @@ const COMMON: &[(&[&str], Meaning)] = &[
        "wal error: unexpected EOF"],
         |_| ended(Ending::Damaged)),
 ];
+
+/// The first lines of the stack dumps with which signals end a Go program.
+pub const DUMPS: [&str; 2] = ["SIGQUIT: quit", "SIGABRT: abort"];
 
 /// The errors with which a member refuses credentials.
 const AUTH_ERRORS: [&str; 9] = [

@@ -123,6 +123,9 @@ impl Night {
         };
         let leader = match self.leader_at(self.end) {
             None => "No line shows that the cluster had a leader.".to_owned(),
+            Some(_) if let Some(wait) = self.wait_for_first_leader() => {
+                format!("The first leader was elected {} after the first start.", span(wait))
+            }
             Some(_) if self.outages.is_empty() => "No line shows a time without a leader.".to_owned(),
             Some(_) => format!("There was no leader for {}.", span(self.leaderless())),
         };
@@ -130,6 +133,13 @@ impl Night {
             "{leader} {slowest} That does not prove that clients were served: a member logs neither requests that do \
              not reach it, nor most requests that it refuses, nor a short pause of its process."
         )
+    }
+
+    /// The time from the start with which the logs begin to the first leader, if it is more than an election takes.
+    fn wait_for_first_leader(&self) -> Option<Micros> {
+        let starts = self.lines().filter(|(_, event)| event.fact.kind == Kind::Boot).map(|(_, event)| event.at);
+        let wait = self.elections.first()?.at - starts.filter(|at| *at >= self.begin).min()?;
+        (self.outages.is_empty() && wait > 5 * self.election_timeout).then_some(wait)
     }
 
     fn is_main(&self, incident: &Incident) -> bool {

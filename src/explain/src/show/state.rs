@@ -116,8 +116,12 @@ impl Night {
             .troubles
             .iter()
             .any(|trouble| trouble.reason == Some(Reason::Authentication) && trouble.matters() && !trouble.is_over);
-        let fails_handshakes =
-            self.cause().is_some_and(|cause| cause.cause == Cause::TlsFailure && self.end - cause.until < 2 * SECOND);
+        let lately = self.elections.iter().map(|election| election.at).fold(self.end - 2 * SECOND, Micros::max);
+        // A prober repeats its last error for a while.
+        let fails_handshakes = self.cause().is_some_and(|cause| cause.cause == Cause::TlsFailure)
+            && self.lines().any(|(_, event)| {
+                event.fact.kind == Kind::TlsRefused && event.until > lately && event.text.contains("rejected")
+            });
         let has_majority = count >= ended.len() + missed.len() + quorum;
         let runs = |at: &usize| self.members[*at].has_log() && !ended.contains(at);
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {

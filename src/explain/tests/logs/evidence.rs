@@ -308,3 +308,16 @@ fn a_restart_explains_only_the_warnings_that_end_after_it() {
     assert_says(&with(0.27), &["30 warnings like this"], &["no fault was found"]);
     assert_says(&with(0.1), &["no fault was found"], &[]);
 }
+
+#[test]
+fn a_stack_dump_shows_the_signal_that_ended_a_member() {
+    let mut logs = files(&[founding(), alive(50.0)].concat(), &text);
+    logs[2] += "SIGQUIT: quit\nPC=0x4723a1 m=0 sigcode=0\n";
+    assert_says(&explain(&logs), &["cedar was killed", "SIGQUIT"], &["without a log line"]);
+}
+
+#[test]
+fn a_long_wait_for_the_first_leader_is_told() {
+    let late = founding().into_iter().map(|(member, at, line)| (member, if at < 1.0 { at } else { at + 15.0 }, line));
+    assert_says(&explain(&files(&Vec::from_iter(late), &text)), &["elected 16 s after the first start"], &[]);
+}
