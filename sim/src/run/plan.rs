@@ -358,6 +358,10 @@ impl Plan {
             if options.loses_data || is_production || has_short_logs { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] };
         let members = options.members.unwrap_or(*dice.pick(sizes));
         let loses_data = faults.iter().any(|fault| fault.name() == lost_data::NAME);
+        // A sole founder's flags name no peer. Without its database, it finds them only by the streams that they open.
+        if members == 1 && loses_data && options.depth.is_none() {
+            limits.depth = Depth::Full;
+        }
         draw_mending(&mut limits.settings, loses_data, &mut Dice::new(options.seed, "mending"));
         Self {
             members,

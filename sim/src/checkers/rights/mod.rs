@@ -267,7 +267,11 @@ impl RightsJudge<'_> {
                     header.auth_revision, header.username
                 ));
             }
-            newest = newest.max(header.auth_revision);
+            // A signed token outlives a forced start, with an auth revision that the survivor may not have reached yet.
+            let follows_a_loss = self.evidence.losses.iter().any(|loss| revision > loss.revision);
+            if !(follows_a_loss && self.evidence.are_tokens_signed) {
+                newest = newest.max(header.auth_revision);
+            }
         }
         Ok(())
     }
