@@ -338,6 +338,11 @@ impl Kind {
 }
 
 impl Fact {
+    /// The writer's cluster, if the line has it.
+    pub fn cluster(&self) -> Option<Id> {
+        self.notes.iter().find_map(|note| if let Note::Cluster(id @ 1..) = note { Some(*id) } else { None })
+    }
+
     pub fn new(kind: Kind) -> Self {
         Self { kind, own: 0, peer: 0, term: 0, value: 0, size: 0, is_fatal: false, topic: 0, notes: Vec::new() }
     }

@@ -203,9 +203,15 @@ fn recognise(
     let begin = part.events[0].at;
     let distance =
         |member: &Member| member.events.iter().map(|event| (event.at - begin).abs()).min().unwrap_or(Micros::MAX);
+    let is_unknown = |name: &String| names.values().all(|known| known != name);
+    let has_one_id =
+        logs.iter().filter(|(other, (_, its))| matches!(other, Writer::Id(_)) && its == places).count() == 1;
     let fits = |other: &Writer, other_places: &BTreeSet<String>| match (writer, other) {
         (_, Writer::Id(id)) if others.contains(id) => false,
-        (Writer::Named(name), Writer::Id(id)) if names.contains_key(id) => names[id] == *name,
+        // A start under a name that no member has may be a mistake, so its file decides.
+        (Writer::Named(name), Writer::Id(id)) if names.contains_key(id) => {
+            names[id] == *name || (is_unknown(name) && has_one_id && places == other_places)
+        }
         (Writer::Place(host), Writer::Id(id)) if names.get(id) == Some(host) => true,
         (Writer::Place(host), Writer::Id(_)) if other_places.iter().any(|place| short(place) == Some(host)) => true,
         (_, Writer::Id(_)) | (Writer::Place(_), Writer::Named(_)) => !places.is_disjoint(other_places),
@@ -268,6 +274,13 @@ pub fn keep_one_cluster(
                 "What happened in another cluster, {}, of which the files have {logs} too. Choose it with --cluster.",
                 listed(&other_clusters)
             ));
+        }
+        for &at in &ours {
+            let Some(last) = members[at].events.last() else { continue };
+            let later = strangers.iter().flat_map(|&stranger| &members[stranger].events);
+            let mut starts = later.filter(|event| event.file == last.file && event.first_line > last.first_line);
+            members[at].next_cluster =
+                starts.find_map(|event| event.fact.kind.is_start().then(|| event.fact.cluster())?);
         }
         for &at in strangers.iter().rev() {
             if has_met(&members[at]) {

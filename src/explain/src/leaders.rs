@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{Failure, Id, Kind, Micros, Note, Role, SECOND};
+use crate::event::{Failure, Id, Kind, Micros, Role, SECOND};
 use crate::member::{Exit, Member, Proof, Standing};
 use crate::night::Night;
 
@@ -54,9 +54,7 @@ pub fn elections(night: &Night) -> Vec<Election> {
     let mut clusters = vec![None; night.members.len()];
     for (at, proof) in all_lines(night) {
         let (fact, state) = (&night.event(proof).fact, &mut states[proof.member]);
-        let cluster =
-            fact.notes.iter().find_map(|note| if let Note::Cluster(id @ 1..) = note { Some(*id) } else { None });
-        clusters[proof.member] = cluster.or(clusters[proof.member]);
+        clusters[proof.member] = fact.cluster().or(clusters[proof.member]);
         if matches!(fact.kind, Kind::Became(_) | Kind::Leader)
             && has_left_for_another(night, &clusters, proof.member, at)
         {

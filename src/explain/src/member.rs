@@ -31,6 +31,8 @@ pub struct Member {
     pub(crate) settings: Vec<Setting>,
     /// True if its log has the steps of Raft. One that was filtered for warnings does not show what the member heard.
     pub(crate) shows_raft: bool,
+    /// The other cluster with which the file of its log goes on.
+    pub(crate) next_cluster: Option<Id>,
     pub(crate) lacks_zone: bool,
     pub(crate) is_coarse: bool,
 }

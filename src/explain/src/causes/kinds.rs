@@ -50,6 +50,8 @@ pub(crate) enum Reason {
     Unusable,
     OtherDirectory,
     UnreadableWal,
+    RefusedConnections,
+    OtherCluster,
     SnapshotTransfer,
 }
 
@@ -59,7 +61,7 @@ impl Reason {
         match self {
             Self::Authentication => ("auth-failure", "failed authentication or authorization",
                 "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. After a change of users or roles, clients must log in again. With JWT, all members need the same key."),
-            // Programs know the next five under the names of their causes.
+            // Programs know the next seven under the names of their causes.
             Self::Restore => (Cause::ForcedNewCluster.name(), "a restore from a snapshot",
                 "Writes after the snapshot are gone. All members must be restored from the same file: compare `endpoint hashkv --cluster`. Restart the programs that watch keys, unless the restore had --bump-revision and --mark-compacted."),
             Self::RefusedMemory => (Cause::OutOfMemory.name(), "a refused request for memory",
@@ -70,6 +72,11 @@ impl Reason {
             Self::UnreadableWal => (Cause::CorruptData.name(), "a WAL that fails its checks",
                 "Keep a copy of its data directory. List member/wal: the numbers of the segments must have no gap, and no file may come from elsewhere. \
                  If they are in order, one is probably damaged. Do not change the files of healthy members. Without such members, restore a backup."),
+            Self::RefusedConnections => (Cause::Partition.name(), "refused connections between running members",
+                "Compare the --listen-peer-urls of each member with its peer URL in `member list`. If they fit, look for a firewall that rejects the peer port, or a proxy that is down."),
+            Self::OtherCluster => (Cause::ForeignCluster.name(), "a restart as another cluster",
+                "Keep all data directories. Compare the cluster IDs and `member list` at each member. A restore needs --name, --initial-cluster and \
+                 --initial-advertise-peer-urls, or each member forms a cluster of its own. Explain the new cluster with --cluster."),
             Self::SnapshotTransfer => ("snapshot-transfer", "a slow snapshot transfer",
                 "Keep the member out of the clients' endpoints until it is healthy. Compact and defragment to make the snapshot smaller, and check the bandwidth between the members."),
             Self::MembershipChange => ("membership-change", "a membership change",

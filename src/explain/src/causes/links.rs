@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::absences::{Away, Complaint};
 use super::stalls::is_late;
 use super::trouble::{LAG, STALL};
-use super::{Cause, Gravity, Trouble, details, names};
+use super::{Cause, Gravity, Reason, Trouble, details, names};
 use crate::event::{Failure, Kind, Micros, Role, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
@@ -356,10 +356,10 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let time = span(until - from);
     let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
     let proofs = || links.values().map(|sign| sign.proof).take(3);
+    let all = names(night, &Vec::from_iter(involved.iter().copied()));
     let is_of_network = blames_network(night, signs);
     if !is_of_network {
         let members = if centre.is_empty() { Vec::from_iter(involved.iter().copied()) } else { centre.clone() };
-        let all = names(night, &Vec::from_iter(involved.iter().copied()));
         let lines = involved.iter().flat_map(|&member| night.lines_between(member, from - LAG / 2, until));
         let refusals =
             lines.filter(|(_, event)| event.fact.kind == Kind::TlsRefused && !event.text.contains("client endpoint"));
@@ -419,17 +419,22 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             _ => (Cause::OneWayLink, if centre.is_empty() { Vec::from_iter(involved) } else { centre }, what),
         }
     };
-    let trouble = Trouble::new(cause, members, (from, until), Gravity::Fault, what).shown_by(proofs());
+    let mut trouble = Trouble::new(cause, members, (from, until), Gravity::Fault, what).shown_by(proofs());
+    let mut doubt = "Where between the machines the messages were lost, and whether the link was down or saturated.";
+    // A refusal is an answer, so the machines reach each other.
+    let failure = |sign: &&Sign| night.event(sign.proof).fact.kind.failure();
+    let refusal = signs.iter().find(|sign| failure(sign) == Some(Failure::Refused));
+    let has_lost_some = signs.iter().any(|sign| matches!(failure(&sign), Some(Failure::Silent | Failure::NoAnswer)));
+    if let Some(refusal) = refusal.filter(|_| cause == Cause::Partition && !has_lost_some) {
+        let what = format!("For about {time}, connections between {all} were refused. The processes kept running.");
+        trouble = Trouble { reason: Some(Reason::RefusedConnections), what, ..trouble.shown_by([refusal.proof]) };
+        doubt = "Whether nothing listened at the peer URLs, or a firewall rejected the connections.";
+    }
     let both_ways = |&(sender, receiver): &(usize, usize)| [(sender, receiver), (receiver, sender)];
     let links: BTreeSet<_> = if cause == Cause::Partition {
         links.keys().flat_map(both_ways).collect()
     } else {
         links.into_keys().collect()
     };
-    Some(Trouble {
-        links: Vec::from_iter(links),
-        is_over,
-        ..trouble
-            .doubting("Where between the machines the messages were lost, and whether the link was down or saturated.")
-    })
+    Some(Trouble { links: Vec::from_iter(links), is_over, ..trouble.doubting(doubt) })
 }

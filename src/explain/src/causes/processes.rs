@@ -3,7 +3,7 @@
 use super::trouble::LAG;
 use super::{Cause, Gravity, Reason, Trouble, details, names, warnings};
 use crate::event::{Ending, Kind, Micros, Note, SECOND, Start, Step};
-use crate::member::{Down, Exit, Proof, Standing};
+use crate::member::{Down, Exit, Member, Proof, Standing};
 use crate::night::Night;
 use crate::read::phrases::is_panic;
 use crate::words::span;
@@ -56,8 +56,22 @@ pub fn find(night: &Night) -> Vec<Trouble> {
             }
         }
     }
-    troubles.extend(together);
+    troubles.extend(together.into_iter().chain(went_to_another_cluster(night)));
     troubles
+}
+
+/// The members whose logs go on with a start in another cluster.
+fn went_to_another_cluster(night: &Night) -> Option<Trouble> {
+    let has_gone = |own: &&Member| own.left.is_none() && own.next_cluster.is_some();
+    let gone = night.members.iter().enumerate().filter(|(_, own)| has_gone(own));
+    let (members, downs): (Vec<_>, Vec<&Down>) =
+        gone.filter_map(|(at, own)| Some((at, own.downs.last().filter(|down| down.until.is_none())?))).unzip();
+    let from = downs.iter().map(|down| down.from).min()?;
+    let what =
+        format!("After that exit, the log of {} goes on with a start in another cluster.", names(night, &members));
+    let trouble = Trouble::new(Cause::ForeignCluster, members, (from, night.end), Gravity::Lasting, what);
+    let trouble = trouble.shown_by(downs.iter().map(|down| down.proof)).doubting("Whether that was intended.");
+    Some(Trouble { reason: Some(Reason::OtherCluster), is_over: false, ..trouble })
 }
 
 /// Members that ended unseen, and perhaps at one moment, as in a power cut.

@@ -44,6 +44,9 @@ impl Night {
             (1, false) => format!("{} is down. ", names(&ended)),
             (_, false) => format!("{} are down. ", names(&ended)),
         };
+        if count < ended.len() + quorum && ended.iter().any(|&member| self.members[member].next_cluster.is_some()) {
+            return (State::Unknown, "Under its old ID it has no quorum.".to_owned());
+        }
         if count < ended.len() + quorum {
             let is_alone = count == 1
                 && self.distinct_members().count() == 1
