@@ -203,6 +203,12 @@ fn recognise(
     let begin = part.events[0].at;
     let distance =
         |member: &Member| member.events.iter().map(|event| (event.at - begin).abs()).min().unwrap_or(Micros::MAX);
+    let has_ended = |member: &Member| {
+        let mut kinds = member.events.iter().filter(|event| event.at < begin).map(|event| event.fact.kind);
+        kinds
+            .rfind(|kind| kind.is_start() || matches!(kind, Kind::Stopping | Kind::Ended(_)))
+            .is_some_and(|kind| !kind.is_start())
+    };
     let is_unknown = |name: &String| names.values().all(|known| known != name);
     let has_one_id =
         logs.iter().filter(|(other, (_, its))| matches!(other, Writer::Id(_)) && its == places).count() == 1;
@@ -210,7 +216,8 @@ fn recognise(
         (_, Writer::Id(id)) if others.contains(id) => false,
         // A start under a name that no member has may be a mistake, so its file decides.
         (Writer::Named(name), Writer::Id(id)) if names.contains_key(id) => {
-            names[id] == *name || (is_unknown(name) && has_one_id && places == other_places)
+            names[id] == *name
+                || (is_unknown(name) && has_one_id && places == other_places && has_ended(&logs[other].0))
         }
         (Writer::Place(host), Writer::Id(id)) if names.get(id) == Some(host) => true,
         (Writer::Place(host), Writer::Id(_)) if other_places.iter().any(|place| short(place) == Some(host)) => true,
@@ -277,6 +284,10 @@ pub fn keep_one_cluster(
         }
         for &at in &ours {
             let Some(last) = members[at].events.last() else { continue };
+            // In a file of several members, a later start may be anybody's.
+            if ours.iter().any(|&other| other != at && members[other].events.iter().any(|it| it.file == last.file)) {
+                continue;
+            }
             let later = strangers.iter().flat_map(|&stranger| &members[stranger].events);
             let mut starts = later.filter(|event| event.file == last.file && event.first_line > last.first_line);
             members[at].next_cluster =

@@ -199,7 +199,7 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
         Trouble::new(cause, vec![about], (from, began.map_or(until, |began| until.min(began))), gravity, what);
     let why = match member.may_be_among(&night.members) {
         true => "no log shows that id as its own",
-        false if member.startups.iter().any(|(begun, ready)| *begun <= until && from <= *ready) => "it was starting",
+        false if member.startups.iter().any(|(begun, ready)| (*begun..=*ready).contains(&from)) => "it was starting",
         false => "its log of that time is missing",
     };
     let doubt = match cause {

@@ -423,10 +423,20 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let mut doubt = "Where between the machines the messages were lost, and whether the link was down or saturated.";
     // A refusal is an answer, so the machines reach each other.
     let failure = |sign: &&Sign| night.event(sign.proof).fact.kind.failure();
-    let refusal = signs.iter().find(|sign| failure(sign) == Some(Failure::Refused));
-    let has_lost_some = signs.iter().any(|sign| matches!(failure(&sign), Some(Failure::Silent | Failure::NoAnswer)));
+    let refusals = || signs.iter().filter(|sign| failure(sign) == Some(Failure::Refused));
+    let is_refused = |ends: &(usize, usize)| {
+        refusals().any(|sign| [(sign.sender, sign.receiver), (sign.receiver, sign.sender)].contains(ends))
+    };
+    let refusal = refusals().next().filter(|_| links.keys().all(is_refused));
+    let has_lost_some = signs
+        .iter()
+        .any(|sign| matches!(failure(&sign), Some(Failure::Silent | Failure::NoAnswer | Failure::Unserved)));
     if let Some(refusal) = refusal.filter(|_| cause == Cause::Partition && !has_lost_some) {
-        let what = format!("For about {time}, connections between {all} were refused. The processes kept running.");
+        let sides = match trouble.members[..] {
+            [one] => format!("between {} and its peers", night.name(one)),
+            _ => format!("between {all}"),
+        };
+        let what = format!("For about {time}, connections {sides} were refused. The processes kept running.");
         trouble = Trouble { reason: Some(Reason::RefusedConnections), what, ..trouble.shown_by([refusal.proof]) };
         doubt = "Whether nothing listened at the peer URLs, or a firewall rejected the connections.";
     }

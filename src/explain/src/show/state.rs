@@ -44,7 +44,7 @@ impl Night {
             (1, false) => format!("{} is down. ", names(&ended)),
             (_, false) => format!("{} are down. ", names(&ended)),
         };
-        if count < ended.len() + quorum && ended.iter().any(|&member| self.members[member].next_cluster.is_some()) {
+        if ended.iter().filter(|&&member| self.members[member].next_cluster.is_some()).count() >= quorum {
             return (State::Unknown, "Under its old ID it has no quorum.".to_owned());
         }
         if count < ended.len() + quorum {

@@ -1,7 +1,7 @@
 //! A cause needs evidence that overlaps the harm in time and can produce it. Harm is measured, and never assumed.
 
 use super::stalls::{alive, late, transfer, waited};
-use super::verdicts::{assert_says, night_with};
+use super::verdicts::{alone, assert_says, night_with};
 use super::*;
 
 /// `times` lines, `step` seconds apart.
@@ -320,4 +320,34 @@ fn a_stack_dump_shows_the_signal_that_ended_a_member() {
 fn a_long_wait_for_the_first_leader_is_told() {
     let late = founding().into_iter().map(|(member, at, line)| (member, if at < 1.0 { at } else { at + 15.0 }, line));
     assert_says(&explain(&files(&Vec::from_iter(late), &text)), &["elected 16 s after the first start"], &[]);
+}
+
+#[test]
+fn a_start_under_a_wrong_name_is_no_further_member() {
+    let start = [(2, 62.1, "name = host7"), (2, 62.2, "couldn't find local name \"host7\" in the initial cluster")];
+    let night = night_with([restarted(&start), alive(61.0)].concat());
+    assert_eq!((blamed(&night), night.members.len()), ("bad-configuration cedar".to_owned(), 3));
+}
+
+#[test]
+fn members_that_start_as_another_cluster_are_not_just_stopped() {
+    let anew = |at: usize| {
+        [
+            (at, 60.0, "received terminated signal, shutting down...".to_owned()),
+            (at, 62.0, "etcd Version: 3.4.1".to_owned()),
+            (at, 62.2, "restarting member 8e9e05c52164694d in cluster cdf818194e3a8c32".to_owned()),
+        ]
+    };
+    assert_says(&night_with((0..3).flat_map(anew).collect()), &["a restart as another cluster"], &["are stopped"]);
+}
+
+#[test]
+fn refused_connections_are_no_partition() {
+    let with = |error: &str| {
+        let probe = format!("health check for peer {} could not connect: dial tcp: {error}", IDS[2]);
+        let probes = [0, 1].map(|by| every(61.0, 5.0, 4, |at| (by, at, probe.clone()))).concat();
+        night_with([alone(2, 60.0), probes, alive(70.0), alive(90.0)].concat())
+    };
+    assert_says(&with("i/o timeout"), &["a network partition"], &[]);
+    assert_says(&with("connection refused"), &["--listen-peer-urls"], &["a network partition"]);
 }
