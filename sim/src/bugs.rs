@@ -423,7 +423,9 @@ pub const ALL: &[Bug] = bugs! {
     "v2-write-timed-by-an-old-entry", "v2", "found here: seed 35 of a scenario":
         "a member computes when a v2 key expires before the new leader has told the time";
     "certificates-read-for-each-handshake", EXPECT, "found here: seed 457 with membership changes":
-        "each handshake queues its own read of the certificate files, which runs also after it has timed out";
+        "each handshake queues its own read of the certificate files, and waits for it without a limit";
+    "handshakes-wait-for-a-hanging-disk", EXPECT, "found here: seed 17989000351":
+        "a handshake waits for the certificate files without a limit, so a member whose disk hangs reaches no peer anew";
     "snapshot-overtakes-a-membership-change", "equal_states", "found here: seed 1760 with membership changes":
         "Raft takes a snapshot's configuration while an older membership change still waits to be applied";
     "pages-of-an-old-read-stay", AUDIT, "found here: seed 743 with membership changes":

@@ -10,14 +10,19 @@
 //! certificates (`revocation`) are read in this way.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures_util::future::{FutureExt as _, Shared};
 use quorate_runtime::disk::read_file;
 use quorate_runtime::spawn::Worker;
 use quorate_runtime::sync::oneshot;
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::{Rt, bug, clock};
 use quorate_types::io_error_text;
+
+/// Each side of a handshake reads twice, and a peer's dial must still end in time.
+const READ_LIMIT: Duration = Duration::from_millis(400);
 
 /// Reads a file. The error has Go's text, with the path.
 pub fn read(rt: &Rt, path: &Path) -> Result<Vec<u8>, String> {
@@ -44,6 +49,8 @@ struct FileCacheState<T> {
     last: Mutex<CachedContent<T>>,
     /// A read that has not begun, and so sees each change that was made before a caller joins it.
     queued: Mutex<Option<QueuedRead<T>>>,
+    /// True if the last handshake has not waited for its read.
+    is_late: AtomicBool,
 }
 
 /// The contents of the files when they were last parsed with success, and the result.
@@ -65,11 +72,11 @@ impl<T: Send + Sync + 'static> FileCache<T> {
             parse,
             last: Mutex::new(CachedContent { contents, parsed, error: None }),
             queued: Mutex::new(None),
+            is_late: AtomicBool::new(false),
         })))
     }
 
     /// The last parsed content, without reading the files again.
-    #[cfg(test)]
     pub fn known(&self) -> Arc<T> {
         self.0.last.lock().unwrap_or_else(PoisonError::into_inner).parsed.clone()
     }
@@ -98,11 +105,21 @@ impl<T: Send + Sync + 'static> FileCache<T> {
     }
 
     /// Reads the files again, on `worker`. If that fails, the content that was read last stays valid. So a renewal that
-    /// replaces two files one after the other refuses no connection.
+    /// replaces two files one after the other refuses no connection, nor does a file system that hangs.
     pub async fn now_or_last(&self, rt: &Rt, worker: &dyn Worker) -> Arc<T> {
-        match self.now(rt, worker).await {
-            Ok(parsed) => parsed,
-            Err(error) => {
+        let waits = bug!("certificates-read-for-each-handshake") || bug!("handshakes-wait-for-a-hanging-disk");
+        let read =
+            clock::timeout(&**rt, if waits { READ_LIMIT * 1000 } else { READ_LIMIT }, self.now(rt, worker)).await;
+        let was_late = self.0.is_late.swap(read.is_err(), Ordering::Relaxed);
+        match read {
+            Ok(Ok(parsed)) => parsed,
+            Err(_late) => {
+                if !was_late {
+                    tracing::warn!(files = ?self.0.paths, "the files are slow to read; using their earlier content");
+                }
+                self.known()
+            }
+            Ok(Err(error)) => {
                 let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);
                 if last.error.as_ref() != Some(&error) {
                     let files = &self.0.paths;
