@@ -164,6 +164,11 @@ impl Api {
 
     async fn auth<R: AuthResponse>(&self, mut request: InternalRaftRequest) -> Result<R, Status> {
         self.sign(&mut request).await?;
+        // Applying these entries checks only the user's roles, and this member may not know yet that the token is void.
+        if self.credentials.token.is_some() && self.member.auth().is_enabled() {
+            self.member.linearize().await.map_err(status)?;
+            self.sign(&mut request).await?;
+        }
         let response = self.propose_in_span(Box::new(request)).await?;
         let Response::Auth { revision, answer } = response else {
             return Err(mismatch("request about users and roles", &response));
