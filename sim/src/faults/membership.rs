@@ -169,12 +169,25 @@ impl Operator {
             self.retire_all_but(&list).iter().for_each(|machine| _ = self.stage.cluster.kill(machine, Death::Kill));
             if let Some(learner) = list.iter().find(|member| member.is_learner) {
                 if !self.promote(learner.id).await {
+                    if self.stage.cluster.members().iter().any(|machine| machine.member().is_none()) {
+                        self.cancel_downgrade().await;
+                    }
                     clock::sleep(RETRY_AFTER).await;
                 }
             } else if self.disarm_of_others(&list).await {
                 return;
             }
         }
+    }
+
+    /// False if no downgrade is under way. As in etcd, it keeps members of the newer release from joining.
+    async fn cancel_downgrade(&mut self) -> bool {
+        let mut members = self.stage.cluster.members().into_iter().filter_map(|machine| machine.member());
+        let is_under_way = members.any(|member| member.view().downgrade_target().is_some());
+        if is_under_way {
+            self.ask(operate::downgrade(pb::downgrade_request::DowngradeAction::Cancel, "")).await;
+        }
+        is_under_way
     }
 
     /// Adds and removes members until the run has had an addition and, if `wants_snapshot`, a snapshot. This is needed
@@ -192,11 +205,10 @@ impl Operator {
             if !self.look().await {
                 continue;
             }
-            let mut members = stage.cluster.members().into_iter().filter_map(|machine| machine.member());
-            if members.any(|member| member.view().downgrade_target().is_some()) {
-                // As in etcd, it keeps members of the newer release from joining.
-                self.ask(operate::downgrade(pb::downgrade_request::DowngradeAction::Cancel, "")).await;
-            } else if stage.cluster.machines.iter().any(|machine| machine.is_spare()) {
+            if self.cancel_downgrade().await {
+                continue;
+            }
+            if stage.cluster.machines.iter().any(|machine| machine.is_spare()) {
                 let machine = self.pick(true);
                 self.add(&machine, 50).await;
                 clock::sleep(JOINS_WITHIN).await;

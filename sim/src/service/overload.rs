@@ -2,7 +2,7 @@
 //!
 //! No member is better than the leader then, so it must stay, and leases must live and end as usual.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,8 +14,10 @@ use super::scene::{SMALL_KEYS, SYNC, Scene, small_key, steady, wait};
 use super::{HAND_OVERS, OVERLOAD, bystander, watchman};
 use crate::actions::Action;
 use crate::world::clock::{self, SimTime, by};
+use crate::world::dice::Dice;
 use crate::world::net::MachineId;
 
+const RANGE_KEYS: u64 = 30;
 const READ: Duration = Duration::from_millis(5);
 const WRITE: Duration = Duration::from_millis(40);
 const MEASURES: Duration = Duration::from_secs(4);
@@ -33,6 +35,7 @@ struct Calls {
     /// True if clients tell the member when they give up.
     states_deadlines: bool,
     count: Cell<u64>,
+    dice: RefCell<Dice>,
 }
 
 /// Measures the capacity with few patient clients, and then sends three times as much from clients that time out and retry.
@@ -48,7 +51,12 @@ pub async fn overload(scene: &Scene, load: Load) {
     }
     let mut dice = scene.world.dice("overload");
     let (term, timeout) = (scene.term(), Duration::from_millis(dice.between(1500, 3000)));
-    let calls = Calls { load, states_deadlines: dice.percent(40), count: Cell::new(0) };
+    let calls = Calls {
+        load,
+        states_deadlines: dice.percent(40),
+        count: Cell::new(0),
+        dice: scene.world.dice("keys of writes").into(),
+    };
     let loading = async {
         let patient = if load == Load::Writes { 2 } else { 8 };
         let capacity = answers_per_sec(scene, &calls, patient, MEASURES, MEASURES).await;
@@ -127,15 +135,16 @@ impl Calls {
 
     /// True if the call succeeds. `None` if the client gives up.
     async fn make(&self, kv: &mut RecordedClient, timeout: Duration) -> Option<bool> {
-        // The calls go round all keys, which no cache holds. Writes leap, so that one costs the same whether or not the
-        // one before it was served.
-        let (keys, leap) = if self.load == Load::Writes { (10, 67) } else { (30, 1) };
-        let first = self.count.replace(self.count.get() + 1) * keys * leap % SMALL_KEYS;
         let calling = async {
             if self.load == Load::Writes {
-                return kv.txn(self.request(slow_txn(first, keys), timeout)).await.is_ok();
+                // The cache holds at most half of the keys, so nearly each write waits for the disk on each member.
+                let keys = Vec::from_iter((0..10).map(|_| self.dice.borrow_mut().below(SMALL_KEYS)));
+                let compare = keys.into_iter().flat_map(|key| slow_txn(key, 1).compare).collect();
+                return kv.txn(self.request(pb::TxnRequest { compare, ..slow_txn(0, 1) }, timeout)).await.is_ok();
             }
-            let (key, range_end) = (small_key(first), small_key(first + keys));
+            // The calls go round all keys, which no cache holds.
+            let first = self.count.replace(self.count.get() + 1) * RANGE_KEYS % SMALL_KEYS;
+            let (key, range_end) = (small_key(first), small_key(first + RANGE_KEYS));
             kv.range(self.request(pb::RangeRequest { key, range_end, ..Default::default() }, timeout)).await.is_ok()
         };
         by(clock::now().plus(timeout), calling).await

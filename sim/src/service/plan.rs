@@ -145,13 +145,11 @@ impl ServicePlan {
     fn settings(&self) -> MemberConfig {
         let usual = settings::defaults();
         let scaled = |bytes: usize| bytes / SCALE as usize;
-        // A cache that holds half of the small keys would decide by its content how fast each member applies.
-        let cache_part = if matches!(self.trial, Trial::Overload(Load::Writes)) { 8 } else { 1 };
         MemberConfig {
             wal_segment_bytes: usual.wal_segment_bytes / SCALE,
             wal_bytes_max: 8 << 20,
             pending_bytes_max: scaled(usual.pending_bytes_max),
-            cache_bytes: scaled(usual.cache_bytes) / cache_part,
+            cache_bytes: scaled(usual.cache_bytes),
             log_memory_bytes: scaled(usual.log_memory_bytes),
             defragment_slice_bytes: usual.defragment_slice_bytes / SCALE,
             // The rows of a slice are fewer where the buffer must last while they are read.

@@ -41,7 +41,7 @@ pub async fn check(scene: &Scene) {
 
 async fn empty(scene: &Scene) -> Result<(), Status> {
     let mut dice = scene.world.dice("emptying");
-    let (mut kv, machines) = (scene.kv(1).await, &scene.cluster.machines[..scene.plan.voters as usize]);
+    let machines = &scene.cluster.machines[..scene.plan.voters as usize];
     // Without free pages inside the file, each page that a job writes takes space.
     for machine in machines {
         let member = machine.member().ok_or_else(|| Status::unknown("a member is down"))?;
@@ -57,6 +57,9 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
         }
         wait(6000).await;
     }
+    // A member that was aside may have no room for the snapshot that it needs. The manual then says to use another one.
+    let applied = |machine| scene.cluster.machine(machine).member().map(|member| member.raft_status().applied);
+    let mut kv = scene.kv(scene.cluster.leader().filter(|leader| applied(1) < applied(*leader)).unwrap_or(1)).await;
     let slow_snapshot = machines[0].member().filter(|_| dice.percent(50)).map(|member| member.view());
     let snapshot_ends = async {
         wait(10_000).await;
