@@ -144,7 +144,7 @@ pub const RUNS_FOR_ALL: u64 = 2000;
 const JUDGED_PERCENT_MIN: u64 = 50;
 
 /// The conditions that have an exception, by the names that they give to `judges!`.
-const CONDITIONS: [&str; 14] = [
+const CONDITIONS: [&str; 15] = [
     "archive: prunings",
     "archive_claims: runs",
     "auto_compaction: compactions",
@@ -156,6 +156,7 @@ const CONDITIONS: [&str; 14] = [
     "quorum_serves: runs",
     "quorum_serves: watches",
     "raft_safety: forced starts",
+    "rights: writes",
     "v2: expiries",
     "whole_txns: revisions",
     "whole_txns: rows",

@@ -33,12 +33,13 @@ use self::facts::{Fact, Rights};
 use self::ranges::KeyInterval;
 use super::case::Truth;
 use super::replay::RevisionMaker;
-use super::{Case, Checker, Evidence, decode_row};
+use super::{Case, Checker, Evidence, decode_row, judges};
 use crate::history::access::{Access, Caller, KeyRange, Need, Verdict, is_about_rights};
 use crate::history::auth::{AuthAnswer, AuthCall, AuthRequest};
 use crate::history::watch::{WatchHistory, ZERO};
 use crate::history::{Operation, Outcome, revision_of};
 use crate::world::clock::SimTime;
+use crate::world::loss::DeclaredLoss;
 
 /// Checks that users can do what their roles allow, and nothing else.
 pub struct RightsChecker;
@@ -267,13 +268,26 @@ impl RightsJudge<'_> {
                     header.auth_revision, header.username
                 ));
             }
-            // A signed token outlives a forced start, with an auth revision that the survivor may not have reached yet.
-            let follows_a_loss = self.evidence.losses.iter().any(|loss| revision > loss.revision);
-            if !(follows_a_loss && self.evidence.are_tokens_signed) {
+            if judges!("rights: writes", !self.may_use_a_lost_login(truth, &header.username, revision)) {
                 newest = newest.max(header.auth_revision);
             }
         }
         Ok(())
+    }
+
+    /// True if `user` may have made `revision` with a signed token from before a forced start. Such a token stays valid,
+    /// with an auth revision that the survivor may not have reached yet.
+    fn may_use_a_lost_login(&self, truth: &Truth, user: &str, revision: i64) -> bool {
+        let may_be_its = |loss: &DeclaredLoss, access: &Access| {
+            let made_after = if access.verdict == Verdict::Unknown { loss.at } else { truth.existence.begun(revision) };
+            let is_old = |caller: &Caller| *caller.user == *user && self.login_began(caller) < Some(loss.at);
+            access.start <= truth.existence.by(revision)
+                && access.end >= made_after
+                && access.caller.as_ref().is_some_and(is_old)
+        };
+        let mut losses = self.evidence.losses.iter().filter(|loss| revision > loss.revision);
+        self.evidence.are_tokens_signed
+            && losses.any(|loss| self.evidence.accesses.iter().any(|access| may_be_its(loss, access)))
     }
 
     fn check_auth_call(&self, call: &AuthCall) -> Result<(), String> {
