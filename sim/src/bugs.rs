@@ -426,6 +426,8 @@ pub const ALL: &[Bug] = bugs! {
         "each handshake queues its own read of the certificate files, and waits for it without a limit";
     "handshakes-wait-for-a-hanging-disk", EXPECT, "found here: seed 17989000351":
         "a handshake waits for the certificate files without a limit, so a member whose disk hangs reaches no peer anew";
+    "void-token-changes-users", EXAM, "found here: seed 17989000456":
+        "a lagging member proposes a change of users for a token that the others have made void";
     "snapshot-overtakes-a-membership-change", "equal_states", "found here: seed 1760 with membership changes":
         "Raft takes a snapshot's configuration while an older membership change still waits to be applied";
     "pages-of-an-old-read-stay", AUDIT, "found here: seed 743 with membership changes":

@@ -19,6 +19,9 @@ use crate::world::disk::Death;
 pub async fn sit(mut bench: Bench) -> Verdict {
     bench.found().await?;
     let ranked = bench.by_rank().await?;
+    if bench.world.dice("void token").percent(50) {
+        Box::pin(use_a_void_token(&bench, ranked[0], ranked[2])).await?;
+    }
     if bench.world.dice("out of touch").percent(40) {
         Box::pin(fall_out_of_touch(&mut bench, ranked[0], ranked[2])).await?;
         bench.serves(ranked[2]).await?;
@@ -28,6 +31,29 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     let last = ranked[1 + bench.dice.below(2) as usize];
     let other = ranked[1] + ranked[2] - last;
     Box::pin(lose_the_quorum(&mut bench, last, other)).await
+}
+
+/// Root's password changes while a follower is cut off for a moment. The old token must not change roles through it.
+async fn use_a_void_token(bench: &Bench, leader: usize, follower: usize) -> Verdict {
+    let (mut informed, mut lagging) = (bench.examiner(leader), bench.examiner(follower));
+    let (root, role) = (json!({"name": "root", "password": "secret"}), json!({"name": "late"}));
+    informed.ask(Method::UserAdd, &root).await?;
+    informed.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
+    informed.ask(Method::AuthEnable, &json!({})).await?;
+    informed.token = Some(informed.call::<pb::AuthenticateResponse>(Method::Authenticate, &root).await?.token);
+    lagging.token.clone_from(&informed.token);
+    lagging.ask(Method::RoleList, &json!({})).await?;
+    bench.cut(follower, bench.founders());
+    informed.ask(Method::UserChangePassword, &root).await?;
+    let mut late = lagging.begin(Method::RoleAdd, &role).await?;
+    wait(10).await;
+    bench.world.net.mend_all();
+    same("the answer to a void token", late.next().await, Err(Error::InvalidAuthToken.into()))?;
+    informed.token = None;
+    informed.token = Some(informed.call::<pb::AuthenticateResponse>(Method::Authenticate, &root).await?.token);
+    informed.ask(Method::AuthDisable, &json!({})).await?;
+    wait(1000).await;
+    Ok(())
 }
 
 /// A follower that is not heard gets only heartbeats. It must not keep its clients waiting, nor after a restart in a partition.

@@ -13,6 +13,8 @@ const CLUSTERS: &str =
     "keys rights accounts v2_keys members times limits outage corruption growth peers failover mending full_disk";
 /// The exams in which a member may stop while others run.
 const STOPS: &str = "members limits outage corruption growth peers failover mending full_disk";
+/// The exams in which a member may lose power.
+const POWER_FAILURES: &str = "keys rights accounts times failover v2_keys full_disk";
 
 /// Words from a warning or an error, the exams that always cause it, and further exams that may cause it.
 const CAUSED: &[(&str, &str, &[&str])] = &[
@@ -39,8 +41,8 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("error processing raft message", "peers", &["members"]),
     ("ignored streaming request; ID mismatch", "peers", &["mending"]),
     // Power failures.
-    ("repaired WAL", "", &[V3, "times failover v2_keys"]),
-    ("the log ended in a write that was never acknowledged", "", &[V3, "times failover v2_keys"]),
+    ("repaired WAL", "", &[POWER_FAILURES]),
+    ("the log ended in a write that was never acknowledged", "", &[POWER_FAILURES]),
     // Slow members.
     ("leader failed to send out heartbeat on time", "", &["failover"]),
     ("slow fdatasync", "", &["failover"]),
@@ -81,13 +83,13 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("disk is nearly full: leadership", "", &["full_disk"]),
     ("no room on the disk", "", &["full_disk"]),
     // Users.
-    ("invalid auth token", "", &[V3]),
+    ("invalid auth token", "", &[V3, "outage"]),
     ("invalid authentication was requested", "logs", &[V3, "v2_users"]),
     ("cannot delete 'root'", "", &[V3]),
     ("'root' user cannot revoke 'root' role", "", &[V3]),
     ("ignored grant role request to a user", "", &[V3]),
     ("cancelled a watch whose user has lost a right", "", &[V3]),
-    ("authentication is on, but the v2 API is open", "", &[V3]),
+    ("authentication is on, but the v2 API is open", "", &[V3, "outage"]),
     ("malformed basic auth encoding", "", &["v2_users"]),
     ("a user does not have root role for resource", "", &["v2_users"]),
     ("invalid access for user on key", "", &["v2_users"]),
