@@ -225,7 +225,16 @@ fn recognise(
         _ => false,
     };
     let fitting = logs.iter().filter(|(other, (_, places))| fits(other, places));
-    if let Some((other, _)) = fitting.min_by_key(|(_, (member, _))| distance(member)) {
+    // After a replacement, a start under the old name is the new member's.
+    let is_replaced = |other: &Writer| {
+        logs.values().any(|(member, _)| {
+            let earlier = member.events.iter().filter(|event| event.at < begin);
+            let mut since =
+                earlier.skip_while(|it| it.fact.kind != Kind::Removed || *other != Writer::Id(it.fact.peer));
+            since.any(|event| event.fact.kind == Kind::Added)
+        })
+    };
+    if let Some((other, _)) = fitting.min_by_key(|(other, (member, _))| (is_replaced(other), distance(member))) {
         return Some(other.clone());
     }
     let is_left = |id: &&Id| match writer {

@@ -117,6 +117,13 @@ pub fn certificate(text: &str) -> Option<Detail> {
             "A certificate and its private key do not match.".to_owned(),
             "Install the key that belongs to the certificate.",
         )
+    } else if has(&["failed to parse private key"]) {
+        let advice = "Install the key in the PEM format, and without a passphrase.".to_owned();
+        return Some(Detail {
+            cause: Cause::BadConfiguration,
+            what: "A private key cannot be parsed.".to_owned(),
+            advice,
+        });
     } else if has(&["unsupported versions", "protocol version not supported"]) {
         let advice = "Compare --tls-min-version and --tls-max-version with the versions that the other side has.";
         ("The two sides have no version of TLS in common.".to_owned(), advice)

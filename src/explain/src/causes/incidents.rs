@@ -101,6 +101,17 @@ fn close_in_time(troubles: &[Trouble]) -> Vec<Vec<usize>> {
     groups.into_iter().map(|(.., group)| group).collect()
 }
 
+/// How many more exits the member of `group` had around that time. They have become a part of a lost majority.
+fn exits_beside(troubles: &[Trouble], group: &[usize]) -> usize {
+    let (first, last) = (&troubles[group[0]], &troubles[group[group.len() - 1]]);
+    if first.cause != Cause::MemberCrashed {
+        return 0;
+    }
+    let later = &troubles[troubles.partition_point(|it| it.from < first.from - PAUSE)..];
+    let near = later.iter().take_while(|it| it.from <= last.from + PAUSE);
+    near.filter(|it| it.gravity == Gravity::Normal && (it.cause, &it.members) == (first.cause, &first.members)).count()
+}
+
 /// The troubles with these indexes by their kinds and members, with the weight of each finding. The heaviest is first.
 fn findings(troubles: &[Trouble], indexes: &[usize]) -> Vec<(Micros, Finding)> {
     let mut groups = BTreeMap::<_, Vec<usize>>::new();
@@ -128,7 +139,7 @@ fn findings(troubles: &[Trouble], indexes: &[usize]) -> Vec<(Micros, Finding)> {
         let harm = group.iter().fold(0, |sum: Micros, &at| sum.saturating_add(troubles[at].harm));
         let elections = group.iter().map(|&at| troubles[at].elections).sum();
         let heaviest = group.iter().map(|&at| weight(&troubles[at], harm)).max().unwrap_or(0);
-        findings.push((heaviest, Finding { worst, times: group.len(), elections }));
+        findings.push((heaviest, Finding { worst, times: group.len() + exits_beside(troubles, &group), elections }));
     }
     findings.sort_by_key(|(weight, finding)| (-weight, troubles[finding.worst].cause, troubles[finding.worst].from));
     findings

@@ -95,13 +95,14 @@ impl Trouble {
         };
         let (name, id) = (&member.name, member.id);
         let anew = "with an empty data directory and --initial-cluster-state=existing";
+        let disarm = if self.is_alarm { " Then run `alarm disarm`." } else { "" };
         let is_alike = |other: &Trouble| other.cause == self.cause && other.members != self.members;
         match self.cause {
             _ if self.reason == Some(Reason::OtherDirectory) => advice.to_owned(),
             // Several members with this trouble may have the only copies that are left.
             _ if self.gravity < Gravity::Grave || night.troubles.iter().any(is_alike) => advice.to_owned(),
             Cause::WipedMember | Cause::CorruptData | Cause::LostWrites | Cause::DiskError => format!(
-                "{advice} If the others serve without {name}: `member remove {id:x}`, `member add`, and start {name} {anew}."
+                "{advice} If the others serve without {name}: `member remove {id:x}`, `member add`, and start {name} {anew}.{disarm}"
             ),
             _ => advice.to_owned(),
         }
@@ -236,7 +237,14 @@ fn explains(night: &Night, trouble: &Trouble, election: &Election) -> bool {
     let lacked_followers = trouble.members.iter().any(|&member| night.members[member].votes_at(election.missed))
         && election.previous.is_some_and(|previous| night.members[previous].logged(Kind::QuorumLost, since, end));
     let is_needed = is_of_leader || is_of_all || lacked_followers;
+    let has_seen_it = |&at: &usize| {
+        let mut lines = night.lines_between(at, election.at - SECOND, trouble.from);
+        night.members[at].downs.iter().any(|down| down.from == trouble.from)
+            && lines.any(|(_, event)| event.fact.kind == Kind::Leader && event.fact.term == election.term)
+    };
     match trouble.cause {
+        // An exit has not caused an election whose result the member has still logged.
+        _ if election.at <= trouble.from + SECOND && trouble.members.iter().any(has_seen_it) => false,
         // The first election after a start is the last that the start or the end before it can cause.
         WipedMember | MemberCrashed if before.is_some_and(|before| before.at >= trouble.until - SECOND) => false,
         Partition | OneWayLink | SlowNetwork | LostMajority | ForcedNewCluster => true,

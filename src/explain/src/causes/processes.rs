@@ -189,6 +189,8 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                 .flat_map(|event| &event.fact.notes)
                 .any(|note| matches!(note, Note::Frame(frame) if is_of_database(frame)))
     };
+    let was_full =
+        || member.logged(Kind::DiskFull, start.map_or(down.from - 30 * SECOND, |(_, start)| start.at), down.from);
     let is_vague = matches!(down.exit, Exit::Failed(Ending::Other | Ending::Configuration));
     let mut detail = details::stated(text).filter(|_| is_vague);
     // A start that fails may have logged its reason just before.
@@ -251,6 +253,12 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             Gravity::Fault,
             format!("{name} exited with an error status.{how_long}"),
             "Why: no line of its own has a reason that is known here.",
+        ),
+        Exit::Failed(Ending::Other) if has_panicked && detail.is_none() && was_full() => (
+            Cause::DiskFull,
+            Gravity::Grave,
+            format!("{name} panicked after its disk had run out of space.{how_long}"),
+            "Whether the panic had another reason: its text names none.",
         ),
         Exit::Failed(Ending::Other) if has_panicked && detail.is_none() && opens_database() => (
             Cause::CorruptData,

@@ -68,7 +68,7 @@ pub fn maintenance(night: &Night) -> Vec<Trouble> {
                     continue;
                 }
                 kind => {
-                    begun = begun.filter(|_| !kind.is_start() && kind != Kind::Hole);
+                    begun = begun.filter(|_| !kind.is_start() && !matches!(kind, Kind::Hole | Kind::DiskFull));
                     continue;
                 }
             };

@@ -148,7 +148,10 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["trace[", "server is likely overloaded", "avoid queries with large range"], |_| just(Kind::Alive)),
     // An operator's acts.
     (&["starting to defragment the storage backend", "starting defragment", "defragmenting"], |_| just(Kind::Act(Act::Defragmenting))),
-    (&["finished defragment", "failed to defragment"], |m| m.lasting(Kind::Act(Act::Defragmented), "took")),
+    (&["finished defragment", "failed to defragment"], |m| match m.fields.get("error").unwrap_or(m.after).contains("space left on") {
+        true => just(Kind::DiskFull),
+        false => m.lasting(Kind::Act(Act::Defragmented), "took"),
+    }),
     (&["finished scheduled compaction"], |m| m.lasting(Kind::Act(Act::Compacted), "took").filter(|fact| fact.value >= SECOND).or(just(Kind::Alive))),
     (&["sending database snapshot to client"], |_| just(Kind::Act(Act::Backup))),
     (&["updated member"], |m| m.with_peer(Kind::Act(Act::PeerUrl))),

@@ -95,10 +95,14 @@ impl Night {
             in_order.push((event, Row { at, is_act: text.ends_with(" is stopped"), text }));
         };
         let mut add = |at: Micros, text: String| rows.push(Row { at, text, is_act: false });
+        let mut previous = Micros::MIN;
         for election in &self.elections {
             let outage = self.outages[..self.outages.partition_point(|(from, _)| *from < election.at)].last();
+            // Outages that touch are joined, although a leader was elected between them.
+            let outage = outage.map(|&(from, until)| (from.max(previous), until));
+            previous = election.at;
             let outage = outage.filter(|(from, until)| *until >= election.at && election.at - from >= SECOND / 10);
-            let after = outage.map_or(String::new(), |&(from, _)| {
+            let after = outage.map_or(String::new(), |(from, _)| {
                 let least = if from <= self.begin || self.earliest(from).is_some() { "at least " } else { "" };
                 format!(", after {least}{} without a leader", span(election.at - from))
             });

@@ -351,3 +351,15 @@ fn refused_connections_are_no_partition() {
     assert_says(&with("i/o timeout"), &["a network partition"], &[]);
     assert_says(&with("connection refused"), &["--listen-peer-urls"], &["a network partition"]);
 }
+
+#[test]
+fn a_panic_after_a_defragmentation_without_room_is_a_full_disk() {
+    let with = |error: &str| {
+        let failed = vec![(2, 55.0, format!("failed to defragment the storage backend (write db.tmp.1: {error})"))];
+        let mut logs = files(&[founding(), alive(50.0), failed].concat(), &text);
+        logs[2] += "panic: runtime error: invalid memory address or nil pointer dereference\n";
+        explain(&logs)
+    };
+    assert_says(&with("no space left on device"), &["a full disk", "cedar panicked after"], &["is defragmented"]);
+    assert_says(&with("timeout"), &["a panic"], &["a full disk"]);
+}
