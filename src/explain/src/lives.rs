@@ -121,6 +121,8 @@ fn downs(members: &[Member], own: usize) -> Vec<Down> {
                 let (index, ending) = last_error(&events[..=index]).unwrap_or((index, ending));
                 let is_vague = matches!(ending, Ending::Other | Ending::Killed);
                 let says_more = |down: &Down| match down.exit {
+                    // etcd also closes its server when a start fails, and logs the reason afterwards.
+                    Exit::Stopped if event.fact.is_fatal && !events[down.proof.event].text.contains("signal") => true,
                     Exit::Stopped => !is_vague || !has_run,
                     exit => !is_vague && matches!(exit, Exit::Failed(Ending::Other | Ending::Killed)),
                 };

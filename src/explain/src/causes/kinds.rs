@@ -50,6 +50,7 @@ pub(crate) enum Reason {
     Unusable,
     OtherDirectory,
     UnreadableWal,
+    MissingFile,
     RefusedConnections,
     OtherCluster,
     SnapshotTransfer,
@@ -69,6 +70,9 @@ impl Reason {
             Self::Unusable => (Cause::BadConfiguration.name(), "an address or a file that cannot be used", Cause::BadConfiguration.advice()),
             Self::OtherDirectory => (Cause::WipedMember.name(), "a start with another data directory",
                 "Stop it, and start it with the directory that it had before, or move its files to the new one. With --config-file, etcd ignores all flags and variables."),
+            Self::MissingFile => (Cause::CorruptData.name(), "a missing snapshot file or WAL segment",
+                "Keep a copy of its data directory. Look for a job that deletes files in member/snap or member/wal, and put them back. \
+                 Do not change the files of healthy members. Without such members, restore a backup."),
             Self::UnreadableWal => (Cause::CorruptData.name(), "a WAL that fails its checks",
                 "Keep a copy of its data directory. List member/wal: the numbers of the segments must have no gap, and no file may come from elsewhere. \
                  If they are in order, one is probably damaged. Do not change the files of healthy members. Without such members, restore a backup."),

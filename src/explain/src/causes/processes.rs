@@ -315,7 +315,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             Cause::CorruptData,
             Gravity::Grave,
             format!("{name} cannot read its WAL."),
-            "Whether a file of the WAL is damaged, is missing, or does not belong there.",
+            "Whether a file is damaged, is missing, or does not belong there.",
         ),
         Exit::Failed(Ending::Damaged) => (
             Cause::CorruptData,
@@ -378,6 +378,10 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::OutOfMemory) if text.contains("cannot allocate memory") => {
             let what = format!("{name} exited because the system refused it memory.{how_long}");
             Trouble { reason: Some(Reason::RefusedMemory), what, ..trouble }
+        }
+        Exit::Failed(Ending::Damaged) if text.contains("wal: file not found") => {
+            let what = format!("{name} found no WAL segment that follows its newest snapshot file.");
+            Trouble { reason: Some(Reason::MissingFile), what, ..trouble }
         }
         Exit::Failed(Ending::Damaged) if is_of_wal && cause == Cause::CorruptData => {
             Trouble { reason: Some(Reason::UnreadableWal), ..trouble }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{Kind, Micros, SECOND};
+use crate::event::{Event, Kind, Micros, SECOND};
 use crate::member::{Down, Exit, Proof};
 use crate::night::Night;
 use crate::words::{list, shape};
@@ -85,7 +85,8 @@ impl Night {
         };
         let own = (end.saturating_sub(64)..end).rev().take_while(|&at| events[at].fact.kind != Kind::Hole);
         let mut lines: Vec<usize> = own.filter(|&at| !events[at].text.is_empty()).collect();
-        lines.sort_by_key(|&at| (at + 1 == end && down.exit != Exit::Vanished, events[at].until, events[at].line));
+        let is_proof = |at: usize| at + 1 == end && down.exit != Exit::Vanished;
+        lines.sort_by_key(|&at| (is_proof(at), time_shown(&events[at]), events[at].line));
         lines[lines.len().saturating_sub(LAST_LINES)..].iter().map(|&event| Proof { member, event }).collect()
     }
 
@@ -97,7 +98,11 @@ impl Night {
     /// A line with its place and its time.
     pub(super) fn quoted(&self, proof: Proof) -> String {
         let event = self.event(proof);
-        let at = if event.fact.kind == Kind::Alive { event.until } else { event.at };
-        format!("{} {} {}", self.place(proof), self.time(at), event.text)
+        format!("{} {} {}", self.place(proof), self.time(time_shown(event)), event.text)
     }
+}
+
+/// Of lines without a meaning the last is kept, and of any other series the first.
+fn time_shown(event: &Event) -> Micros {
+    if event.fact.kind == Kind::Alive { event.until } else { event.at }
 }

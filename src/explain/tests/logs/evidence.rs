@@ -363,3 +363,12 @@ fn a_panic_after_a_defragmentation_without_room_is_a_full_disk() {
     assert_says(&with("no space left on device"), &["a full disk", "cedar panicked after"], &["is defragmented"]);
     assert_says(&with("timeout"), &["a panic"], &["a full disk"]);
 }
+
+#[test]
+fn a_server_that_closes_before_a_fatal_line_has_got_no_signal() {
+    let start =
+        restarted(&[(2, 62.2, "restarting member $c in cluster 77aa77aa77aa77aa"), (2, 62.3, "closing etcd server")]);
+    let lines = [founding(), start, vec![(2, 62.4, "no key for the metrics".to_owned())], alive(61.0)].concat();
+    let form = |line: &Line| text(line).replace(" I | etcdserver: no key", " C | etcdserver: no key");
+    assert_says(&explain(&files(&lines, &form)), &["cedar exited with an error", "no key for the metrics"], &[]);
+}
