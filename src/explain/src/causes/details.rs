@@ -98,7 +98,14 @@ pub fn certificate(text: &str) -> Option<Detail> {
         (format!("A certificate is valid only from {date} on."), "Correct the clock of this machine, or of the issuer.")
     } else if has(&["certificate has expired", "expired certificate", "certificate expired", "CertificateExpired"]) {
         ("A certificate has expired, or is not valid yet.".to_owned(), RENEW)
-    } else if has(&["unknown authority", "unknown certificate authority", "UnknownIssuer"]) {
+    } else if has(&["insecure algorithm"]) {
+        ("A certificate is signed with an algorithm that is refused.".to_owned(), "Issue it again with SHA-256.")
+    } else if has(&["unknown certificate authority"]) {
+        // This alert stands for any chain that cannot be built.
+        let advice = "The other side's log has the reason. Usually it does not trust the CA: compare the issuer with \
+                      --trusted-ca-file and --peer-trusted-ca-file on both sides.";
+        ("The other side could not verify a certificate's chain.".to_owned(), advice)
+    } else if has(&["unknown authority", "UnknownIssuer"]) {
         let advice = "Compare its issuer with --trusted-ca-file and --peer-trusted-ca-file on both sides.";
         ("A certificate is from a CA that the other side does not trust.".to_owned(), advice)
     } else if let Some(name) = word_after(text, ", not ").filter(|_| has(&["certificate is valid for"])) {

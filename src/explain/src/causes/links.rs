@@ -399,8 +399,10 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
                 names(night, &Vec::from_iter(involved.iter().copied()))
             ),
         };
+        let has_ended = |&at: &usize| night.members[at].downs.iter().any(|down| (from..until).contains(&down.from));
+        let running = if involved.iter().any(has_ended) { "" } else { " The processes kept running." };
         let members = if centre.is_empty() { Vec::from_iter(involved) } else { centre };
-        (Cause::Partition, members, format!("{sides} for about {time}. The processes kept running."))
+        (Cause::Partition, members, format!("{sides} for about {time}.{running}"))
     } else {
         let side = |pick: fn(&(usize, usize)) -> usize| Vec::from_iter(links.keys().map(pick).collect::<BTreeSet<_>>());
         let (senders, receivers) = (names(night, &side(|link| link.0)), names(night, &side(|link| link.1)));

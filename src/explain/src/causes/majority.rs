@@ -133,8 +133,12 @@ fn judge(night: &Night, run: &[Lack]) -> Option<Trouble> {
 fn advice(night: &Night, missing: &[usize], survivor: usize, is_over: bool) -> String {
     let (gone, own) = (names(night, missing), &night.members[survivor]);
     let has_ended = |member: &usize| night.members[*member].downs.last().is_some_and(|down| down.until.is_none());
+    let has_failed = |at: &usize| night.members[*at].downs.iter().any(|down| matches!(down.exit, Exit::Failed(_)));
     let is_last = missing.len() + 1 == night.voters_and_quorum(night.end).0 && missing.iter().all(has_ended);
     match (is_over, is_last && own.id != 0 && !has_ended(&survivor)) {
+        (true, _) if missing.len() == 1 || missing.iter().all(has_failed) => {
+            format!("Find out why {gone} took no part: begin with the last lines before each exit.")
+        }
         (true, _) => {
             format!("Find out what {gone} have in common: a host, a rack, a zone, or a job that restarts them.")
         }
