@@ -136,7 +136,7 @@ fn told_by_winner(night: &Night, winner: usize, at: Micros) -> Option<Micros> {
 fn missed_since(night: &Night, loss: Proof) -> Micros {
     let at = night.event(loss).at;
     let has_timed_out = night.members[loss.member].logged(Kind::Campaign, at - SECOND / 10, at);
-    at - if has_timed_out { night.election_timeout } else { 0 }
+    at - if has_timed_out { night.timeout_of(loss.member, at) } else { 0 }
 }
 
 /// True if the leader `previous`, elected at `since`, was replaced at `at` on purpose. `is_new` is true if the member

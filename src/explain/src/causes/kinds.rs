@@ -141,7 +141,7 @@ impl Cause {
             Self::LostWrites => ("lost-writes", "a loss of synced data",
                 "Look for deleted WAL files, a restored or rolled-back volume, --unsafe-no-fsync, or a write cache that ignores flushes."),
             Self::DiskFull => ("disk-full", "a full disk",
-                "Free space or inodes (`df -h`, `df -i`) on the volume of the data directory, and start the member if it has exited. Then check `alarm list`."),
+                "Free space or inodes (`df -h`, `df -i`, `quota`) on the volume of the data directory, and start the member if it has exited. Then check `alarm list`."),
             Self::WipedMember => ("wiped-member", "a missing WAL or data directory",
                 "Check that --data-dir and --wal-dir are the old directories, and that their volumes are mounted and persist across restarts."),
             Self::CorruptData => ("corrupt-data", "data corruption",

@@ -374,9 +374,10 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             let trouble = Trouble::new(Cause::TlsFailure, members, (from, until), gravity, what);
             Some(trouble.detailed(details::certificate(&event.text)).shown_by([*proof]))
         } else {
-            let what = format!(
-                "For about {time}, messages between {all} had no effect, but no line shows a fault of the network."
-            );
+            let has_looked_up = |&at: &usize| night.members[at].logged(Kind::Unresolved, from, until);
+            let more =
+                if involved.iter().any(has_looked_up) { "" } else { ", but no line shows a fault of the network" };
+            let what = format!("For about {time}, messages between {all} had no effect{more}.");
             let trouble = Trouble::new(Cause::Unknown, members, (from, until), Gravity::Fault, what);
             (strongest == Strength::Certain)
                 .then(|| trouble.doubting("Whether the network lost them, or a member did not handle them."))

@@ -295,6 +295,12 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             format!("{name} ran out of memory.{how_long}{}", warnings::reads_before(night, at, down.from)),
             "",
         ),
+        Exit::Failed(Ending::DiskFull) if text.contains("disk quota exceeded") => (
+            Cause::DiskFull,
+            Gravity::Grave,
+            format!("{name} exited because it had used up its file system quota."),
+            "",
+        ),
         Exit::Failed(Ending::DiskFull) => (
             Cause::DiskFull,
             Gravity::Grave,
