@@ -49,8 +49,6 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
     }
     wait(2000).await;
     let starts: Vec<_> = machines.iter().map(|machine| machine.starts()).collect();
-    let applied = |machine| scene.cluster.machine(machine).member().map(|member| member.raft_status().applied);
-    let due = scene.cluster.leader().and_then(applied);
     // Twice, because a member that lacks room shortens its log.
     for _ in 0..2 {
         for machine in machines {
@@ -60,6 +58,9 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
         wait(6000).await;
     }
     // A member that was aside may have no room for the snapshot that it needs. The manual then says to use another one.
+    let applied = |machine| scene.cluster.machine(machine).member().map(|member| member.raft_status().applied);
+    let due = scene.cluster.leader().and_then(applied);
+    wait(2000).await;
     let mut kv = scene.kv(scene.cluster.leader().filter(|_| applied(1) < due).unwrap_or(1)).await;
     let slow_snapshot = machines[0].member().filter(|_| dice.percent(50)).map(|member| member.view());
     let snapshot_ends = async {
