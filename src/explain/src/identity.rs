@@ -226,16 +226,17 @@ fn recognise(
     };
     let fitting = logs.iter().filter(|(other, (_, places))| fits(other, places));
     // After a replacement, a start under the old name is the new member's.
-    let is_replaced = |other: &Writer| {
-        logs.values().any(|(member, _)| {
+    let successor = |other: &Writer| {
+        logs.values().find_map(|(member, _)| {
             let earlier = member.events.iter().filter(|event| event.at < begin);
             let mut since =
                 earlier.skip_while(|it| it.fact.kind != Kind::Removed || *other != Writer::Id(it.fact.peer));
-            since.any(|event| event.fact.kind == Kind::Added)
+            since.find(|event| event.fact.kind == Kind::Added).map(|event| Writer::Id(event.fact.peer))
         })
     };
-    if let Some((other, _)) = fitting.min_by_key(|(other, (member, _))| (is_replaced(other), distance(member))) {
-        return Some(other.clone());
+    if let Some((other, _)) = fitting.min_by_key(|(other, (member, _))| (successor(other).is_some(), distance(member)))
+    {
+        return Some(successor(other).filter(|new| !logs.contains_key(new)).unwrap_or_else(|| other.clone()));
     }
     let is_left = |id: &&Id| match writer {
         Writer::Named(name) if names.contains_key(id) => names[id] == *name,

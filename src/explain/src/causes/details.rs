@@ -167,6 +167,10 @@ fn lock(text: &str) -> Option<Detail> {
 pub fn machine(text: &str) -> Option<Detail> {
     let (error, advice) = [
         (
+            ": bind: permission denied",
+            "A port below 1024 needs the capability CAP_NET_BIND_SERVICE. Check SELinux too.",
+        ),
+        (
             ": bind: address already in use",
             "Find the process that listens there (`ss -ltnp`), often another etcd, and stop it.",
         ),

@@ -164,7 +164,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         _ if let Some((last, _)) = blind => {
             format!(" Its log has no line for {} before the next start.", span(until - last))
         }
-        Some(until) if until > down.from => format!(" It was back after {}.", span(until - down.from)),
+        Some(until) if until > down.from => format!(" It started again after {}.", span(until - down.from)),
         _ => String::new(),
     };
     let start =

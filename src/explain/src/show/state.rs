@@ -129,8 +129,8 @@ impl Night {
         let runs = |at: &usize| self.members[*at].has_log() && !ended.contains(at);
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {
             _ if times_out => (State::Unknown, ends + "Requests time out."),
-            _ if refuses => (State::Unknown, ends + "It refuses the credentials of clients."),
-            _ if stalls => (State::Unknown, ends + "Requests wait in the last lines."),
+            _ if refuses => (State::Unknown, ends + "It has lately refused the credentials of clients."),
+            _ if stalls => (State::Unknown, ends + "Requests have lately waited."),
             _ if !has_majority || !voters().any(|at| runs(&at)) => (State::Unknown, ends.trim_end().to_owned()),
             Some(leader) => {
                 let but = if fails_handshakes { " But TLS handshakes fail in the last lines." } else { "" };

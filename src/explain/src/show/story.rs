@@ -125,6 +125,7 @@ impl Night {
                         "has exited by now"
                     }
                     Exit::Vanished => "is gone",
+                    Exit::Failed(Ending::Removed) if member.left.is_none() => "exits as if it had been removed",
                     Exit::Failed(Ending::Removed) => "exits: it was removed",
                     Exit::Failed(Ending::Killed) if self.event(down.proof).text.contains("code=exited") => {
                         "exits with an error"

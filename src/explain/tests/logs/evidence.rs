@@ -218,9 +218,9 @@ fn the_largest_term_after_a_start_breaks_no_rule() {
 fn refusals_end_when_authentication_is_disabled() {
     let refused = every(61.0, 0.1, 120, |at| (0, at, "invalid auth token".to_owned()));
     let log = [lines(&[(0, 60.0, "enabled authentication")]), refused].concat();
-    assert_says(&night_with(log.clone()), &["refuses the"], &[]);
+    assert_says(&night_with(log.clone()), &["lately refused the"], &[]);
     let disabled = lines(&[(0, 73.0, "disabled authentication")]);
-    assert_says(&night_with([log, disabled].concat()), &["failed authentication"], &["refuses the"]);
+    assert_says(&night_with([log, disabled].concat()), &["failed authentication"], &["lately refused"]);
 }
 
 #[test]
