@@ -238,6 +238,7 @@ pub struct RecordedHistory {
     answered: u64,
     newest_revision: i64,
     taps: BTreeMap<i64, RevisionDiff>,
+    untapped_until: i64,
 }
 
 impl RecordedHistory {
@@ -455,6 +456,16 @@ impl Recorder {
     /// Records what `revision` has changed, as `workloads::tap` has read it from the store.
     pub fn tap(&self, revision: i64, diff: RevisionDiff) {
         lock(&self.state).taps.insert(revision, diff);
+    }
+
+    /// Records that the tap has had no time for the revisions up to `revision`.
+    pub(crate) fn leave_untapped(&self, revision: i64) {
+        let mut state = lock(&self.state);
+        state.untapped_until = state.untapped_until.max(revision);
+    }
+
+    pub(crate) fn untapped_until(&self) -> i64 {
+        lock(&self.state).untapped_until
     }
 
     /// The revisions in `from..=to` that no answered write claims and whose changes were not read yet.

@@ -329,6 +329,7 @@ async fn play(
         stops_as_removed: if is_random { cluster.stops_as_removed() } else { Vec::new() },
         learners_promote_themselves: !is_random || plan.limits.settings.auto_promote,
         is_untapped: stage.is_preset(),
+        untapped_until: recorder.untapped_until(),
         rollbacks: cluster.rollbacks(),
         decisions: log.decisions(),
         removals: cluster.machines.iter().map(|of| (of.machine, log.removals(&of.peer_url))).collect(),

@@ -7,6 +7,7 @@
 //! The stores of presets are too large for that, so their checkers take such revisions from the committed entries.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
@@ -16,10 +17,15 @@ use quorate_types::Error;
 
 use super::SimClient;
 use crate::history::{KvAnswer, KvRequest, Outcome, RevisionDiff};
+use crate::world::clock;
+
+/// On busy machines, hundreds of reads would use up the time in which the cluster must recover.
+const READING_LIMIT: Duration = Duration::from_secs(15);
 
 /// Explains every revision from 2 to `to`. False if a revision could not be read now.
 ///
-/// Revisions that a member has compacted by itself are left out. The checkers know them from the committed entries.
+/// Revisions that a member has compacted by itself are left out, and so are those for which there was no time. The
+/// checkers know them from the committed entries.
 pub async fn explain(client: &mut SimClient, to: i64) -> bool {
     if !client.taps() {
         return true;
@@ -39,7 +45,12 @@ async fn explain_since(client: &mut SimClient, to: i64, losses: usize) -> Result
     // The state that was read last, and its revision. If two revisions follow each other, the state before the later
     // one is the state after the earlier one.
     let mut last: Option<(i64, StoreContents)> = None;
-    for revision in client.recorder.unexplained(2, to).into_iter().rev() {
+    let deadline = clock::now().plus(READING_LIMIT);
+    for revision in client.recorder.unexplained((client.recorder.untapped_until() + 1).max(2), to).into_iter().rev() {
+        if clock::now() > deadline {
+            client.recorder.leave_untapped(revision);
+            break;
+        }
         let after = match last.take() {
             Some((at, state)) if at == revision => state,
             _ => read_at(client, revision).await?,

@@ -17,8 +17,9 @@ pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<
     let unread = || format!("no answer claims revision {revision}, and it was not read before it was compacted");
     // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision
     // itself hides them, too.
-    let may_be_hidden =
-        evidence.is_untapped || evidence.auto_compactions.iter().any(|compaction| compaction.revision >= revision);
+    let may_be_hidden = evidence.is_untapped
+        || revision <= evidence.untapped_until
+        || evidence.auto_compactions.iter().any(|compaction| compaction.revision >= revision);
     let encoded = evidence.committed.get(&revision).filter(|_| may_be_hidden).ok_or_else(unread)?;
     let committed = InternalRaftRequest::decode(&encoded[..])
         .map_err(|error| format!("the request that made revision {revision} does not decode: {error}"))?;
