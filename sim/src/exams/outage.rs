@@ -42,6 +42,7 @@ async fn use_a_void_token(bench: &Bench, leader: usize, follower: usize) -> Verd
     informed.ask(Method::AuthEnable, &json!({})).await?;
     informed.token = Some(informed.call::<pb::AuthenticateResponse>(Method::Authenticate, &root).await?.token);
     lagging.token.clone_from(&informed.token);
+    wait(500).await;
     lagging.ask(Method::RoleList, &json!({})).await?;
     bench.cut(follower, bench.founders());
     informed.ask(Method::UserChangePassword, &root).await?;

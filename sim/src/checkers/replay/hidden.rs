@@ -8,7 +8,7 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::Evidence;
-use crate::history::{KvRequest, RevisionDiff};
+use crate::history::{KvRequest, Operation, RevisionDiff};
 use crate::model::Model;
 
 /// The changes of `revision`, as the model derives them from the committed request. `model` is at the previous
@@ -17,7 +17,12 @@ pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<
     let unread = || format!("no answer claims revision {revision}, and it was not read before it was compacted");
     // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision
     // itself hides them, too.
-    let may_be_hidden = evidence.is_untapped
+    // An answer from before the declaration of a loss stops counting, perhaps after a client has decided to compact.
+    let hides = |call: &Operation| matches!(&call.request, KvRequest::Compact(asked) if asked.revision >= revision);
+    let is_doubted =
+        evidence.losses.iter().any(|loss| revision > loss.revision) && evidence.operations.iter().any(hides);
+    let may_be_hidden = is_doubted
+        || evidence.is_untapped
         || revision <= evidence.untapped_until
         || evidence.auto_compactions.iter().any(|compaction| compaction.revision >= revision);
     let encoded = evidence.committed.get(&revision).filter(|_| may_be_hidden).ok_or_else(unread)?;
