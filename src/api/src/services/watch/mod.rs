@@ -193,7 +193,10 @@ impl WatchCall {
     }
 
     async fn encode(&mut self) -> Result<(), Status> {
-        self.rights.review(&self.api.member.auth(), &mut self.taken, |watch_id| self.watches.cancel(watch_id));
+        let cancel = |watch_id| self.watches.cancel(watch_id);
+        for _ in 0..self.rights.review(&self.api.member.auth(), &mut self.taken, cancel) {
+            self.watches.request_progress().map_err(|failure| self.api.read_failed(failure))?;
+        }
         if self.taken.is_empty() {
             return Ok(());
         }

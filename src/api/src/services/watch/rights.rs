@@ -45,29 +45,70 @@ impl WatchRights {
     }
 
     /// Removes answers with keys that the user may not read any more, and calls `cancel` for their watches.
-    pub fn review(&mut self, auth: &Auth, answers: &mut Vec<WatchAnswer>, cancel: impl Fn(i64)) {
-        if !auth.is_enabled() || bug!("watch-outlives-its-right") || self.allowed_at == Some((true, auth.revision())) {
-            return;
+    ///
+    /// Until such a watch is cancelled, no progress may be told: its client would resume behind the removed events.
+    /// Returns how many requests for progress must be made again.
+    pub fn review(&mut self, auth: &Auth, answers: &mut Vec<WatchAnswer>, cancel: impl Fn(i64)) -> usize {
+        let has_changed =
+            auth.is_enabled() && !bug!("watch-outlives-its-right") && self.allowed_at != Some((true, auth.revision()));
+        if !has_changed && self.forbidden.is_empty() {
+            return 0;
         }
         let user = AuthInfo { username: self.username.clone(), revision: auth.revision() };
-        answers.retain(|answer| {
-            let WatchAnswer::Events { watch_id, events, .. } = answer else { return true };
-            if self.forbidden.contains(watch_id) {
-                return false;
+        let (mut ending, mut unanswered) = (self.forbidden.clone(), 0);
+        answers.retain(|answer| match answer {
+            WatchAnswer::Events { watch_id, .. } | WatchAnswer::Progress { watch_id: Some(watch_id), .. }
+                if ending.contains(watch_id) =>
+            {
+                false
             }
-            let is_allowed = events.iter().all(|event| auth.check_range(&user, event.key(), &[]).is_ok());
-            if !is_allowed {
+            WatchAnswer::Events { watch_id, events, .. }
+                if has_changed && events.iter().any(|event| auth.check_range(&user, event.key(), &[]).is_err()) =>
+            {
                 tracing::warn!(user_name = user.username, watch_id, "cancelled a watch whose user has lost a right");
                 self.forbidden.insert(*watch_id);
+                ending.insert(*watch_id);
                 cancel(*watch_id);
+                false
             }
-            is_allowed
+            WatchAnswer::Progress { watch_id: None, .. } if !ending.is_empty() => {
+                unanswered += 1;
+                false
+            }
+            WatchAnswer::Canceled { watch_id, .. } => {
+                ending.remove(watch_id);
+                true
+            }
+            _ => true,
         });
+        unanswered
     }
 
     /// Forgets a cancelled watch, so that its id can be used again. Returns true if it was cancelled because the user
     /// had lost a right.
     pub fn forget(&mut self, watch_id: i64) -> bool {
         self.forbidden.remove(&watch_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_progress_passes_a_forbidden_watch_before_it_is_cancelled() {
+        let mut rights = WatchRights { forbidden: BTreeSet::from([1]), ..Default::default() };
+        let progress = |watch_id| WatchAnswer::Progress { watch_id, revision: 9 };
+        let cancelled = WatchAnswer::Canceled { watch_id: 1, revision: 9 };
+        let mut answers = vec![progress(Some(1)), progress(Some(2)), progress(None), cancelled, progress(None)];
+        assert_eq!(rights.review(&Auth::default(), &mut answers, |_| unreachable!("there are no events")), 1);
+        assert!(matches!(
+            answers[..],
+            [
+                WatchAnswer::Progress { watch_id: Some(2), .. },
+                WatchAnswer::Canceled { .. },
+                WatchAnswer::Progress { watch_id: None, .. }
+            ]
+        ));
     }
 }
