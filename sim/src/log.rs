@@ -155,6 +155,12 @@ impl Subscriber for LogCollector {
         if let Some(to) = line.to.filter(|_| DECISIONS.contains(&line.message.as_str())) {
             state.decisions.push(Decision { at: clock::now(), from: line.from, to });
         }
+        // A decision on an old state can lower the version, although its leader did not know that it would.
+        if let Some(to) = line.to.filter(|to| line.message == "updated cluster version" && Some(*to) < line.from)
+            && !state.decisions.iter().any(|known| (known.from, known.to) == (line.from, to))
+        {
+            state.decisions.push(Decision { at: clock::now(), from: line.from, to });
+        }
         if line.message == REMOVAL {
             state.removals.entry(line.peer_id).or_insert_with(|| (clock::now(), line.peer_urls));
         } else if ["added member", "recovered/added member from store"].contains(&line.message.as_str()) {

@@ -23,7 +23,7 @@ use http::{HeaderMap, Method, StatusCode};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_runtime::{Rt, bug, clock, select};
-use quorate_store::{Member as StoredMember, StoreReader};
+use quorate_store::{Member as StoredMember, StoreReader, View};
 use quorate_types::{Error, MemberId};
 
 use crate::calls::proposer::Proposer;
@@ -106,6 +106,9 @@ impl VersionMonitor {
             return;
         }
         let Some(version) = decide(current, lowest, down_to) else { return };
+        if !self.is_unchanged(&view).await && !bug!("version-decided-on-an-old-state") {
+            return;
+        }
         match current {
             None => tracing::info!(cluster_version = %version, "setting up initial cluster version using v3 API"),
             Some(from) => tracing::info!(%from, to = %version, "updating cluster version using v3 API"),
@@ -120,6 +123,17 @@ impl VersionMonitor {
             // The next round comes to the same result.
             Err(error) => tracing::warn!(%error, "failed to update cluster version"),
         }
+    }
+
+    /// True if what was decided on `old` still holds. Asking can take seconds, in which another leader may have decided.
+    async fn is_unchanged(&self, old: &View) -> bool {
+        if self.downgrades.linearizer.linearize().await.is_err() || !self.status.is_leader() {
+            return false;
+        }
+        let new = self.reader.view();
+        let ids = |view: &View| Vec::from_iter(view.members().iter().map(|member| member.id));
+        (new.cluster_version(), new.downgrade_target(), ids(&new))
+            == (old.cluster_version(), old.downgrade_target(), ids(old))
     }
 
     /// The versions of all members' servers; `None` if a member does not answer.
