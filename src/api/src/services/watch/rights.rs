@@ -25,6 +25,8 @@ pub struct WatchRights {
     allowed_at: Option<(bool, u64)>,
     /// Watches that are being cancelled because the user has lost a right.
     forbidden: BTreeSet<i64>,
+    /// Those whose cancellation is among the answers that were reviewed last.
+    ended: BTreeSet<i64>,
 }
 
 impl WatchRights {
@@ -55,10 +57,10 @@ impl WatchRights {
             return 0;
         }
         let user = AuthInfo { username: self.username.clone(), revision: auth.revision() };
-        let (mut ending, mut unanswered) = (self.forbidden.clone(), 0);
+        let mut unanswered = 0;
         answers.retain(|answer| match answer {
             WatchAnswer::Events { watch_id, .. } | WatchAnswer::Progress { watch_id: Some(watch_id), .. }
-                if ending.contains(watch_id) =>
+                if self.forbidden.contains(watch_id) =>
             {
                 false
             }
@@ -67,16 +69,15 @@ impl WatchRights {
             {
                 tracing::warn!(user_name = user.username, watch_id, "cancelled a watch whose user has lost a right");
                 self.forbidden.insert(*watch_id);
-                ending.insert(*watch_id);
                 cancel(*watch_id);
                 false
             }
-            WatchAnswer::Progress { watch_id: None, .. } if !ending.is_empty() => {
+            WatchAnswer::Progress { watch_id: None, .. } if !self.forbidden.is_empty() => {
                 unanswered += 1;
                 false
             }
             WatchAnswer::Canceled { watch_id, .. } => {
-                ending.remove(watch_id);
+                self.ended.extend(self.forbidden.take(watch_id));
                 true
             }
             _ => true,
@@ -87,7 +88,7 @@ impl WatchRights {
     /// Forgets a cancelled watch, so that its id can be used again. Returns true if it was cancelled because the user
     /// had lost a right.
     pub fn forget(&mut self, watch_id: i64) -> bool {
-        self.forbidden.remove(&watch_id)
+        self.ended.remove(&watch_id)
     }
 }
 
