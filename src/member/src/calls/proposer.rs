@@ -198,6 +198,20 @@ impl Proposer {
         }
     }
 
+    /// Proposes a leader's own decision. It enters the log only while this member leads in `term`.
+    ///
+    /// # Errors
+    /// `NotLeader` if it does not.
+    pub async fn propose_in(&self, term: Term, mut request: InternalRaftRequest) -> Result<Response, Error> {
+        let (request_id, begun_at) = (self.request_ids.next(), self.rt.mono_now());
+        request.header = Some(RequestHeader { id: request_id, ..RequestHeader::default() });
+        let conditions = Conditions { only_in: Some(term), ..Conditions::default() };
+        let body = ProposalBody::Request(Bytes::from(request.encode_to_vec()));
+        let result = self.submit(request_id, conditions, begun_at, body).await.and_then(|outcome| outcome.result);
+        self.times.answered(Operation::of(&request), result.is_ok(), self.rt.mono_now() - begun_at);
+        result
+    }
+
     /// Proposes a membership change and waits until it is applied or refused here. The change gets an id.
     pub async fn propose_conf_change(&self, change: ConfChange) -> Result<Response, Error> {
         let request_id = self.request_ids.next();

@@ -106,7 +106,8 @@ impl VersionMonitor {
             return;
         }
         let Some(version) = decide(current, lowest, down_to) else { return };
-        if !self.is_unchanged(&view).await && !bug!("version-decided-on-an-old-state") {
+        let (term, is_careless) = (self.status.raft().term, bug!("version-decided-on-an-old-state"));
+        if !is_careless && !self.is_unchanged(&view).await {
             return;
         }
         match current {
@@ -117,7 +118,12 @@ impl VersionMonitor {
             cluster_version_set: Some(ClusterVersionSetRequest { ver: version.in_the_log() }),
             ..InternalRaftRequest::default()
         };
-        match self.proposer.propose(request).await {
+        let proposed = match is_careless {
+            false => self.proposer.propose_in(term, request).await,
+            true => self.proposer.propose(request).await,
+        };
+        match proposed {
+            Err(Error::NotLeader) => {}
             Ok(_) => tracing::info!(cluster_version = %version, "cluster version is updated"),
             Err(Error::Stopped) => tracing::warn!("aborting cluster version update; server is stopped"),
             // The next round comes to the same result.
