@@ -41,6 +41,8 @@ pub struct Token {
     pub text: String,
     pub who: Identity,
     pub ends: SimTime,
+    /// When it ends at a member that does not see it in use.
+    pub ends_unused: SimTime,
     pub is_withdrawn: bool,
 }
 

@@ -1,5 +1,7 @@
 //! What operators call and read: maintenance, members, alarms, health, the pages that need root, and the metrics.
 
+use std::time::Duration;
+
 use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::AlarmType;
@@ -10,6 +12,7 @@ use super::Session;
 use crate::exams::verdict::{Verdict, demand, same, wait};
 use crate::exams::wire::{Ask, Door, decoded, encoded};
 use crate::history::access::{Need, ROOT};
+use crate::world::clock;
 
 const NOSPACE: i32 = AlarmType::Nospace as i32;
 const CORRUPT: i32 = AlarmType::Corrupt as i32;
@@ -82,6 +85,15 @@ impl Session {
         ];
         let (method, request, error) = self.dice.pick(&calls[..calls.len() - usize::from(!is_alone)]).clone();
         let allowed = self.allows(if method == Method::MemberList { Need::User } else { Need::Root });
+        let shown = self.accounts.tokens.iter().find(|token| Some(&token.text) == self.examiner.token.as_ref());
+        let is_old = shown.is_some_and(|token| token.ends_unused < clock::now().plus(Duration::from_secs(1)));
+        if method == Method::MemberPromote && allowed.is_ok() && is_old && !is_alone {
+            // The leader checks the token again. If it has expired there, the client must be told to log in.
+            let refusal = self.examiner.call::<pb::MemberPromoteResponse>(method, &request).await.err();
+            let is_right =
+                [Error::MemberNotFound, Error::InvalidAuthToken].map(|it| Some(it.into())).contains(&refusal);
+            return demand(is_right, &format!("a promotion with an old token ends with {refusal:?}"));
+        }
         if let Some(error) = allowed.err().or(error) {
             return self.examiner.refuses(method, &request, error).await;
         }

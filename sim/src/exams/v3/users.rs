@@ -79,7 +79,7 @@ impl Session {
         let (who, ends) =
             (Identity { name: user.to_owned(), revision: self.accounts.revision }, clock::now().plus(TOKEN_TTL));
         self.accounts.tokens.retain(|token| token.text != answer.token);
-        self.accounts.tokens.push(Token { text: answer.token, who, ends, is_withdrawn: false });
+        self.accounts.tokens.push(Token { text: answer.token, who, ends, ends_unused: ends, is_withdrawn: false });
         same("the header", answer.header, self.header())
     }
 

@@ -5,8 +5,8 @@
 //! Source: etcd `server/etcdserver/api/etcdhttp/peer.go`.
 
 use bytes::Bytes;
-use http::{Response, StatusCode};
-use quorate_member::{Credentials, Member, refusal_text};
+use http::{HeaderValue, Response, StatusCode};
+use quorate_member::{Credentials, Member, UNKNOWN_TOKEN, refusal_text};
 use quorate_runtime::bug;
 use quorate_store::Member as StoredMember;
 use quorate_types::{Error, MemberId};
@@ -73,7 +73,11 @@ pub async fn promote(member: &Member, token: Option<String>, is_own: bool, id: &
         }
         _ => {
             let body = br#"{"message":"Internal Server Error"}"#;
-            respond(StatusCode::INTERNAL_SERVER_ERROR, JSON, Bytes::from_static(body))
+            let mut response = respond(StatusCode::INTERNAL_SERVER_ERROR, JSON, Bytes::from_static(body));
+            if matches!(failure, Error::InvalidAuthToken | Error::AuthOldRevision) {
+                response.headers_mut().insert(UNKNOWN_TOKEN, HeaderValue::from_static("1"));
+            }
+            response
         }
     }
 }

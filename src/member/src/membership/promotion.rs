@@ -10,12 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::{Error, MemberId};
 
 use crate::peers::peer_http;
+
+/// Marks the answer of a leader that does not know the client's token. A simple token expires at each member that
+/// does not see it in use. The client must then log in again; etcd's answer does not tell that.
+pub const UNKNOWN_TOKEN: HeaderName = HeaderName::from_static("x-quorate-unknown-token");
 
 /// The text of a refusal between members, which is also its label in the metric of failed promotions. For errors of the
 /// membership itself, clients see another text.
@@ -41,6 +45,7 @@ pub async fn ask_to_promote(
     let headers: HeaderMap = token.map(|token| (AUTHORIZATION, token)).into_iter().collect();
     let answer = peer_http::call(rt, url, Method::POST, &path, headers, Bytes::new(), limit).await;
     let (status, body) = match answer {
+        Ok((_, headers, _)) if headers.contains_key(UNKNOWN_TOKEN) => return Some(Err(Error::InvalidAuthToken)),
         Ok((status, _, body)) => (status, body),
         Err(error) => {
             tracing::warn!(error = %error, "the leader cannot be asked for a promotion; trying again");
