@@ -116,7 +116,7 @@ pub struct Evidence {
     pub learners_promote_themselves: bool,
     /// True if each revision that no answer claims is taken from [`Self::committed`].
     pub is_untapped: bool,
-    /// The same holds for the revisions up to this one, which the tap had no time to read.
+    /// The newest revision that the tap had no time to read. Unread revisions up to it come from the committed entries.
     pub untapped_until: i64,
     #[doc(hidden)]
     #[deprecated(note = "no checker reads it: see `log_losses`")]
