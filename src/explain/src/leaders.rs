@@ -147,6 +147,11 @@ fn is_planned(night: &Night, previous: usize, since: Micros, at: Micros, is_new:
     let first_down = old.downs.get(old.downs.partition_point(|down| down.from < since));
     let has_stopped = first_down.is_some_and(|down| down.exit == Exit::Stopped && down.from <= at + SECOND);
     let has_left = old.left.is_some_and(|left| left <= at + SECOND);
+    // Whoever wins after a crash of the leader, even that member itself.
+    let has_crashed = first_down.is_some_and(|down| down.exit != Exit::Stopped && down.from < at);
+    if has_crashed && !is_handed_over && !has_left {
+        return false;
+    }
     // Without pre-vote, a member that starts may call an election before it hears the leader.
     let has_disturbed = |member: &Member| {
         let startup = member.startups[..member.startups.partition_point(|(from, _)| *from <= at)].last();

@@ -199,10 +199,12 @@ fn first_missed(members: &[Member], own: usize, from: Micros, until: Micros) -> 
         Vec::from_iter(since.filter(misses).map(|(event, line)| (line.at, Proof { member, event }, line.fact.kind)))
     };
     let all = Vec::from_iter(members.iter().enumerate().filter(|(at, _)| *at != own).flat_map(of));
-    // The kernel closes the streams of a process at its end, so a probe that failed before that had another reason.
+    // The kernel closes the streams of a process at its end, so whoever missed it well before that had another reason.
     let broken = all.iter().filter(|(.., kind)| matches!(kind, Kind::Unreachable(_))).min();
-    let is_closed = broken.is_some_and(|(.., kind)| *kind == Kind::Unreachable(Failure::Closed));
-    let signs = all.iter().filter(|(.., kind)| !is_closed || *kind != Kind::ProbeFailed(Failure::Closed));
+    let closed_at = broken.filter(|(.., kind)| *kind == Kind::Unreachable(Failure::Closed)).map(|(at, ..)| *at);
+    let signs = all.iter().filter(|(at, _, kind)| {
+        closed_at.is_none_or(|closed| *at > closed - SECOND && !matches!(kind, Kind::ProbeFailed(_)))
+    });
     signs.map(|&(at, proof, _)| (at.max(from), proof)).min()
 }
 

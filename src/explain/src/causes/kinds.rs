@@ -156,8 +156,8 @@ impl Cause {
             Self::BadConfiguration => ("bad-configuration", "a configuration error",
                 "Correct what the line names. Compare the member's flags with `member list`."),
             Self::BlockedStart => ("blocked-start", "a locked or slow data directory",
-                "Look for a second process on its data directory (`fuser -v member/snap/*`), and stop that process. If there is none, the database is \
-                 large or the disk slow: raise the timeout of the startup probe or of the systemd unit."),
+                "Look for a second process on its data directory (`fuser -v member/snap/* member/wal/*`). If that is another member, give \
+                 each its own --data-dir and --wal-dir; otherwise stop it. If there is none, the database is large or the disk slow: raise the timeout of the startup probe or of the systemd unit."),
             Self::TlsFailure => ("tls-failure", "failed TLS handshakes",
                 "Begin with the error in that line. Check the expiry dates, the names (SANs) and the CA of the certificates on both sides, and that both sides use https."),
             Self::UnresolvedName => ("unresolved-name", "a DNS failure", "Look the name up where the member runs, and correct the DNS or the URL."),

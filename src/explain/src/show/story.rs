@@ -175,7 +175,8 @@ impl Night {
                 );
             }
         }
-        for trouble in self.troubles.iter().filter(|trouble| trouble.matters() || trouble.is_absence()) {
+        let told = self.troubles.iter().filter(|trouble| trouble.matters() || trouble.is_absence());
+        for trouble in told.clone() {
             let names = list(trouble.members.iter().map(|&member| self.name(member)));
             let (begin, end) = match trouble.cause {
                 _ if trouble.reason == Some(Reason::Authentication) => {
@@ -216,7 +217,12 @@ impl Night {
                 | Cause::SlowNetwork
                 | Cause::UnequalSettings
                 | Cause::TwoLeaders
-                | Cause::LostWrites => (format!("first sign of {}", trouble.cause.title()), String::new()),
+                | Cause::LostWrites => {
+                    if told.clone().any(|other| other.cause == trouble.cause && other.from < trouble.from) {
+                        continue;
+                    }
+                    (format!("first sign of {}", trouble.cause.title()), String::new())
+                }
                 _ => continue,
             };
             if trouble.cause == Cause::DiskFull

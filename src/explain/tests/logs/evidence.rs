@@ -372,3 +372,16 @@ fn a_server_that_closes_before_a_fatal_line_has_got_no_signal() {
     let form = |line: &Line| text(line).replace(" I | etcdserver: no key", " C | etcdserver: no key");
     assert_says(&explain(&files(&lines, &form)), &["cedar exited with an error", "no key for the metrics"], &[]);
 }
+
+#[test]
+fn a_crashed_leader_is_gone_when_its_streams_close_and_its_new_election_is_unplanned() {
+    let crash = lines(&[
+        (1, 55.0, "health check for peer $a could not connect: dial tcp: connection refused"),
+        (1, 60.0, "lost the TCP streaming connection with peer $a (stream Message reader)"),
+        (1, 60.0, "failed to read $a on stream Message (unexpected EOF)"),
+        (0, 60.5, "etcd Version: 3.4.1"),
+        (0, 60.6, "restarting member $a in cluster 77aa77aa77aa77aa"),
+    ]);
+    let night = night_with([crash, election(61.5, 3, 0, 1), alive(90.0)].concat());
+    assert_says(&night, &["1 unplanned", "12:01:00 ash is gone"], &["12:00:55 ash is gone"]);
+}
