@@ -8,8 +8,8 @@
 //!   work moves up too, and equal work is served in order.
 //! - **Work that would miss its deadline is passed over** while other work can still finish. Otherwise, under overload,
 //!   each call would get its place just before its client gives up, and no call would be answered.
-//! - **Some places go strictly in turn,** because the expected duration may be wrong. Otherwise a flood, which always has
-//!   fresh work, could pass a quiet caller for ever.
+//! - **A flood never passes a quiet caller,** although it always has fresh work.
+//! - **Some places go strictly in turn,** because the expected duration may be wrong.
 //! - **A deadline that is not stated is guessed,** from the time after which other such clients have given up.
 //! - **Work that is dropped leaves the queue** at once.
 
@@ -32,6 +32,9 @@ const FRESH_PART: f64 = 0.75;
 
 /// After callers were passed over for so many places, the first caller in the line gets one.
 const PASSES_MAX: u32 = 3;
+
+/// A caller does not pass another one if it has more than this many times as much work waiting.
+const FLOOD_FACTOR: usize = 8;
 
 /// A guessed deadline is the usual patience divided by this number, because a client of HTTP/1 is missed late. The guess
 /// ends once the client has waited this many times the usual patience.
@@ -229,7 +232,10 @@ impl QueueState {
         let first = *self.line.values().next()?;
         let is_strict = self.passes >= PASSES_MAX && !bug!("fresh-work-passes-a-quiet-caller");
         let callers = if is_strict { 1 } else { self.line.len() };
-        let in_line = || self.line.values().take(callers).flat_map(|caller| self.waiters_of(*caller));
+        let waiters_max = FLOOD_FACTOR * self.callers[&first].waiters;
+        let may_pass =
+            |caller: &&u64| self.callers[*caller].waiters <= waiters_max || bug!("fresh-work-passes-a-quiet-caller");
+        let in_line = || self.line.values().take(callers).filter(may_pass).flat_map(|caller| self.waiters_of(*caller));
         let in_time = in_line().find(|(_, waiter)| self.can_finish(waiter, now));
         let latest = || in_line().max_by_key(|((_, arrival), it)| (self.deadline_of(it, now), *arrival));
         let (id, places, size_bytes) =
@@ -336,6 +342,14 @@ mod tests {
         let mut work = vec![(1, 1, 0, Some(1100))];
         work.extend([(2, 1, 990, Some(2000)); 5]);
         assert_eq!(order(takes_100_ms, &work), [1, 2, 3, 0, 4, 5]);
+    }
+
+    #[test]
+    fn a_flood_does_not_pass_a_quiet_caller() {
+        let takes_100_ms = QueueState { secs_per_byte: Some(0.1), ..QueueState::default() };
+        let mut work = vec![(1, 1, 0, Some(1100))];
+        work.extend([(2, 1, 990, Some(2000)); FLOOD_FACTOR + 1]);
+        assert_eq!(order(takes_100_ms, &work)[0], 0);
     }
 
     #[test]
