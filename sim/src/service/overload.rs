@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::calls::RecordedClient;
 use super::plan::Load;
-use super::scene::{SMALL_KEYS, SYNC, Scene, small_key, steady, wait};
+use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
 use super::{HAND_OVERS, OVERLOAD, bystander, watchman};
 use crate::actions::Action;
 use crate::world::clock::{self, SimTime, by};
@@ -103,11 +103,11 @@ fn set_cost_of_writes(scene: &Scene, cost: impl Fn(MachineId) -> Duration) {
     }
 }
 
-/// One sync of each member takes long. No entry is committed meanwhile, so all members look idle.
+/// The syncs of all members hang together. No entry is committed meanwhile, so all members look idle.
 async fn stall_syncs(scene: &Scene, at: SimTime) {
-    for (at, sync) in [(at, STALL), (at.plus(Duration::from_millis(100)), SYNC)] {
-        clock::sleep_until(at).await;
-        scene.cluster.machines.iter().for_each(|machine| machine.disk.tune(|knobs| knobs.sync = steady(sync)));
+    clock::sleep_until(at).await;
+    for machine in &scene.cluster.machines {
+        machine.disk.tune(|knobs| knobs.syncs_hang_until = at.plus(STALL));
     }
 }
 

@@ -71,6 +71,8 @@ pub struct DiskKnobs {
     pub log_capacity_bytes: Option<u64>,
     /// No call ends before this time, except those for the log's files.
     pub database_hangs_until: SimTime,
+    /// No sync ends before this time.
+    pub syncs_hang_until: SimTime,
     /// Until this time the kernel's cache has nothing for a read that must not wait.
     pub misses_until: SimTime,
 }
@@ -92,6 +94,7 @@ impl Default for DiskKnobs {
             capacity_bytes: None,
             log_capacity_bytes: None,
             database_hangs_until: SimTime::default(),
+            syncs_hang_until: SimTime::default(),
             misses_until: SimTime::default(),
         }
     }
@@ -462,7 +465,9 @@ impl DiskState {
             // Earlier reads of the same poll may have waited for the end of a hang already.
             let begun = self.cursor.unwrap_or_else(|| start.plus(reactors::held_up()));
             let hangs = begun < self.knobs.database_hangs_until && !self.of_log.contains(&words[0]);
-            let done = if hangs { self.knobs.database_hangs_until } else { begun }.plus_nanos(cost_ns);
+            let freed = if hangs { self.knobs.database_hangs_until } else { begun };
+            let is_sync = matches!(call, DiskCall::Sync | DiskCall::SyncDirectory);
+            let done = if is_sync { freed.max(self.knobs.syncs_hang_until) } else { freed }.plus_nanos(cost_ns);
             match &mut self.cursor {
                 Some(cursor) => (end, *cursor) = (done, done),
                 None => reactors::hold_up(done.since(begun)),
