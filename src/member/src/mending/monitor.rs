@@ -56,6 +56,11 @@ pub async fn repair_damage(parts: &MemberParts) {
     let reason = core.stopping.until_damage().await;
     core.metrics.mending.is_damaged.set(1);
     tracing::error!(reason, "found damage in the database");
+    if core.config.force_new_cluster && core.config.auto_repair != AutoRepair::Off {
+        tracing::error!(
+            "this process has forced a new cluster, and repairs nothing; restart it, without --force-new-cluster"
+        );
+    }
     loop {
         if !can_be_repaired(parts) {
             match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
