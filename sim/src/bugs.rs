@@ -158,6 +158,8 @@ pub const ALL: &[Bug] = bugs! {
         "a member forgets that it asked for the NOSPACE alarm before that has taken effect";
     "alarm-of-a-removed-member-stays", EXPECT, "found here: seed 344", with membership:
         "the NOSPACE alarm of a member that was removed is never cleared";
+    "alarm-of-a-dead-member-stays", EXPECT, "found here: seed 17991002139":
+        "the NOSPACE alarm for the disk of a member that is down stands until that member is back";
     "defragmented-before-room-is-back", EXPECT, "found here: seed 1033":
         "a database is defragmented again before the previous defragmentation has freed its old file";
     "defragmented-file-not-synced", "member_health", "folklore":

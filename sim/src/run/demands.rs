@@ -12,6 +12,7 @@ use crate::world::cluster::Depth;
 
 /// The name of every [`mark!`](quorate_runtime::mark!) in the product. A test compares this list with the sources.
 pub const MARKS: &[&str] = &[
+    "alarm_of_a_dead_member_taken_back",
     "alarm_of_a_removed_member_taken_back",
     "answer_read_after_its_entry",
     "answer_read_as_it_is_sent",
@@ -144,7 +145,7 @@ pub const RUNS_FOR_ALL: u64 = 2000;
 const JUDGED_PERCENT_MIN: u64 = 50;
 
 /// The conditions that have an exception, by the names that they give to `judges!`.
-const CONDITIONS: [&str; 15] = [
+const CONDITIONS: [&str; 17] = [
     "archive: prunings",
     "archive_claims: runs",
     "auto_compaction: compactions",
@@ -156,6 +157,8 @@ const CONDITIONS: [&str; 15] = [
     "quorum_serves: runs",
     "quorum_serves: watches",
     "raft_safety: forced starts",
+    "replay: unclaimed revisions",
+    "rights: calls without a revision",
     "rights: writes",
     "v2: expiries",
     "whole_txns: revisions",

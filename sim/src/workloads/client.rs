@@ -12,6 +12,7 @@ use quorate_runtime::net::Address;
 use quorate_types::Error;
 use tonic::Code;
 
+use crate::checkers::judges;
 use crate::faults::Stage;
 use crate::history::access::{self, Access, Caller, KeyRange, Need, Verdict};
 use crate::history::auth::{AuthAnswer, AuthRequest};
@@ -415,7 +416,7 @@ impl SimClient {
     /// Raises alarms, takes them back or lists them, and records the request and its outcome.
     pub async fn alarm(&mut self, request: pb::AlarmRequest) -> Outcome<pb::AlarmResponse> {
         let mut link = self.connect().await;
-        let access = self.begin_access(access::needs_of_alarm(&request), true);
+        let access = self.begin_access_without_revision(access::needs_of_alarm(&request));
         let ticket = self.recorder.begin(self.number, request);
         let result = within(self.options.timeout, link.alarm(request)).await;
         let outcome = self.end_call(ticket, result);
@@ -443,7 +444,7 @@ impl SimClient {
         let mut link = self.connect().await;
         let machine = Arc::clone(self.stage.cluster.machine(self.linked_to));
         let asked = AddressedRequest { machine: machine.machine, request: request.clone() };
-        let access = self.begin_access(access::needs_of_operator(&request), true);
+        let access = self.begin_access_without_revision(access::needs_of_operator(&request));
         let ticket = self.recorder.begin(self.number, asked);
         let result = within(self.options.timeout, link.operate(&machine, request)).await;
         let outcome = self.end_call(ticket, result);
@@ -461,6 +462,13 @@ impl SimClient {
     fn begin_access(&self, needs: Vec<Need>, is_local: bool) -> Access {
         let (caller, now) = (self.caller(), clock::now());
         Access { client: self.number, caller, needs, is_local, start: now, end: now, verdict: Verdict::Unknown }
+    }
+
+    /// For a local call that is judged by its token. A member that has not yet applied the enabling ignores tokens.
+    fn begin_access_without_revision(&self, needs: Vec<Need>) -> Access {
+        let reads_tokens = self.stage.cluster.machine(self.linked_to).member().is_some_and(|it| it.auth().is_enabled());
+        let is_judged = self.login.caller().is_none() || judges!("rights: calls without a revision", reads_tokens);
+        self.begin_access(if is_judged { needs } else { Vec::new() }, true)
     }
 
     /// Records the call with its user. `revision` reads the store's revision in an answer, or returns 0.

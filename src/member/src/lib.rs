@@ -80,7 +80,9 @@ pub use health::survey::LAG_HEADER;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
 pub use maintenance::disk_room::others::{NO_ROOM, ROOM_HEADER};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
-pub use membership::promotion::{UNKNOWN_TOKEN, refusal_text};
+#[doc(hidden)]
+pub use membership::promotion::UNKNOWN_TOKEN;
+pub use membership::promotion::refusal_text;
 pub use mending::lobby::Lobby;
 pub use mending::record::ask_for_repair;
 pub use mending::wire::{JOIN_PATH, OWN_PROMOTION, REPAIR_PATH, STANDING_PATH};

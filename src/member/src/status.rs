@@ -4,6 +4,7 @@
 //! Each number is an atomic that one loop writes. So two numbers that are read one after the other may come from
 //! different moments.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -78,6 +79,8 @@ pub struct PublishedStatus {
     pub version_news: watch::Sender<u64>,
     /// Notified when a flush finds less than the reserve free. The monitor of the disk (`disk_room`) waits for it.
     pub disk_is_short: Notify,
+    /// The members that have told of an alarm for their disks since `disk_room::stand_in` last looked.
+    pub disk_alarms: watch::Sender<BTreeSet<MemberId>>,
     /// What peers have promised, as of the last tick.
     pub promises: watch::Sender<Promises>,
     /// Counts appends from and to other members.
@@ -112,6 +115,7 @@ impl PublishedStatus {
             joins_by_snapshot: AtomicBool::default(),
             version_news: watch::Sender::default(),
             disk_is_short: Notify::new(),
+            disk_alarms: watch::Sender::default(),
             promises: watch::Sender::default(),
             appends: AppendTraffic::default(),
             read_age: ReadAge::default(),

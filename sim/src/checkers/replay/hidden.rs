@@ -18,9 +18,14 @@ pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<
     // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision
     // itself hides them, too.
     // An answer from before the declaration of a loss stops counting, perhaps after a client has decided to compact.
+    // That can only be the client's first compaction since the declaration.
+    let compactions = || evidence.operations.iter().filter(|call| matches!(call.request, KvRequest::Compact(_)));
     let hides = |call: &Operation| matches!(&call.request, KvRequest::Compact(asked) if asked.revision >= revision);
-    let is_doubted =
-        evidence.losses.iter().any(|loss| revision > loss.revision) && evidence.operations.iter().any(hides);
+    let is_doubted = evidence.losses.iter().filter(|loss| revision > loss.revision).any(|loss| {
+        compactions().filter(|call| hides(call)).any(|call| {
+            !compactions().any(|other| other.client == call.client && (loss.at..call.start).contains(&other.start))
+        })
+    });
     let may_be_hidden = is_doubted
         || evidence.is_untapped
         || revision <= evidence.untapped_until

@@ -26,7 +26,7 @@ use quorate_proto::mvccpb::KeyValue;
 pub(super) use self::existence::RevisionTimes;
 pub(super) use self::hidden::write_of;
 use self::order::ChangeOrder;
-use super::Evidence;
+use super::{Evidence, judges};
 use crate::history::election::ElectionCall;
 use crate::history::lease;
 use crate::history::lock::LockCall;
@@ -141,6 +141,9 @@ impl<'a> Replay<'a> {
         let mut gaps = UnclaimedRevisions::new(evidence, last);
         for revision in FIRST_WRITE..=last {
             let claimed_by = claimed.get(&revision).copied();
+            if claimed_by.is_none() && !evidence.is_untapped {
+                judges!("replay: unclaimed revisions", evidence.taps.contains_key(&revision));
+            }
             let claim = match (claimed_by, evidence.taps.get(&revision)) {
                 (Some(write), diff) => {
                     let changes = replay_claimed(&mut model, revision, write)?;

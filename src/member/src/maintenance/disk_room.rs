@@ -28,11 +28,13 @@
 //! 2. Less than the reserve is free, and the other voters with room are no majority (`others`). If they are one, the
 //!    member steps aside instead. Either ends when twice the reserve is free (`monitor`).
 //!
-//! A learner never raises the alarm: it may be a trial in the cluster of somebody else. The leader takes back the alarm of a member that was removed (`monitor`).
+//! A learner never raises the alarm: it may be a trial in the cluster of somebody else. The others take back the alarm of a
+//! member that was removed or is down (`stand_in`).
 
 pub mod monitor;
 pub mod others;
 pub mod refusal;
+mod stand_in;
 pub mod volume;
 
 use std::io;

@@ -23,13 +23,13 @@ use std::sync::atomic::Ordering;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::disk::OpenMode;
+use quorate_runtime::disk::{OpenMode, remove_all};
 use quorate_runtime::{Rt, bug, mark, select};
 use quorate_store::StoreReader;
 use quorate_types::MemberId;
 
 use super::others::{self, Others};
-use super::{CLOSE_LOOK_INTERVAL, DiskRoom, LOOK_INTERVAL, is_raised_by, reserve_bytes};
+use super::{CLOSE_LOOK_INTERVAL, DiskRoom, LOOK_INTERVAL, is_raised_by, reserve_bytes, stand_in};
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
@@ -83,6 +83,7 @@ impl DiskRoomMonitor {
             biased;
             () = self.stopping.asked() => {}
             () = self.watch(&room) => {}
+            () = stand_in::for_members_that_are_down(&self, &room) => {}
         }
     }
 
@@ -122,7 +123,7 @@ impl DiskRoomMonitor {
 
     /// Steps aside or returns, and raises the alarm or takes it back, if that is due. Returns the free bytes.
     async fn look(&self, room: &DiskRoom, state: &mut MonitorState) -> io::Result<u64> {
-        self.take_back_for_removed_members().await;
+        stand_in::for_removed_members(self).await;
         let reserve_bytes = reserve_bytes(&self.config);
         let free_bytes = room.free_bytes().await?;
         if state.note == Note::Unknown {
@@ -162,7 +163,7 @@ impl DiskRoomMonitor {
             self.step_aside(state, free_bytes).await;
         } else if state.note == Note::There && self.no_alarm_can_follow(state.calm_since).await {
             state.note = Note::Unknown;
-            room.on_worker(remove_note).await?;
+            room.on_worker(|rt, config| remove_note(rt, config, NOTE)).await?;
         }
         Ok(free_bytes)
     }
@@ -194,10 +195,13 @@ impl DiskRoomMonitor {
     }
 
     async fn raise(&self, room: &DiskRoom, state: &mut MonitorState, free_bytes: u64) -> io::Result<()> {
+        if self.is_raised() {
+            // For those that were down when it was raised.
+            self.tell_of_alarm(state);
+            return Ok(());
+        }
         // A member that does not know the members yet may be a learner.
-        if self.is_raised()
-            || self.reader.view().members().iter().all(|member| member.id != self.own || member.is_learner)
-        {
+        if self.reader.view().members().iter().all(|member| member.id != self.own || member.is_learner) {
             return Ok(());
         }
         tracing::warn!(
@@ -206,12 +210,22 @@ impl DiskRoomMonitor {
             "the disk is nearly full: raising the NOSPACE alarm; it is taken back when twice the reserve is free"
         );
         state.note = Note::Unknown;
-        room.on_worker(write_note).await?;
+        room.on_worker(|rt, config| write_note(rt, config, NOTE)).await?;
         state.note = Note::There;
+        self.tell_of_alarm(state);
         mark!("disk_alarm_raised");
         self.propose_alarm(AlarmAction::Activate, self.own).await;
         state.calm_since = self.rt.mono_now();
         Ok(())
+    }
+
+    /// Does not wait, because the disk is filling up.
+    fn tell_of_alarm(&self, state: &MonitorState) {
+        if state.note == Note::There && !bug!("alarm-of-a-dead-member-stays") {
+            let (rt, own, members) = (self.rt.clone(), self.own, self.reader.view().members().to_vec());
+            let limit = self.config.peer_dial_timeout();
+            self.rt.spawn(Box::pin(async move { others::tell_of_alarm(&rt, own, &members, limit).await }));
+        }
     }
 
     async fn step_aside(&self, state: &MonitorState, free_bytes: u64) {
@@ -255,31 +269,15 @@ impl DiskRoomMonitor {
         is_raised_by(&self.reader, self.own)
     }
 
-    /// The leader takes back the alarms of removed members: a removed member cannot take its alarm back, and no
-    /// operator can make room for it. If a remaining member lacks room too, it has raised an alarm of its own.
-    async fn take_back_for_removed_members(&self) {
-        if !self.status.is_leader() || bug!("alarm-of-a-removed-member-stays") {
-            return;
-        }
-        let view = self.reader.view();
-        let is_removed = |accused: &MemberId| view.removed().binary_search(accused).is_ok();
-        let raised = view.alarms().iter().filter(|raised| raised.alarm() == AlarmType::Nospace);
-        for accused in raised.map(|raised| MemberId(raised.member_id)).filter(is_removed) {
-            tracing::info!(removed_member_id = %accused, "taking back the NOSPACE alarm of a member that was removed");
-            mark!("alarm_of_a_removed_member_taken_back");
-            self.propose_alarm(AlarmAction::Deactivate, accused).await;
-        }
-    }
-
-    async fn propose_alarm(&self, action: AlarmAction, accused: MemberId) {
+    pub(super) async fn propose_alarm(&self, action: AlarmAction, accused: MemberId) {
         if let Err(error) = self.proposer.propose_alarm(action, AlarmType::Nospace, accused).await {
             tracing::warn!(%error, "could not change the NOSPACE alarm; trying again");
         }
     }
 }
 
-fn write_note(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
-    rt.open(&config.member_dir().join(NOTE), OpenMode::OpenOrCreate)?;
+pub(super) fn write_note(rt: &Rt, config: &MemberConfig, name: &str) -> io::Result<()> {
+    rt.open(&config.member_dir().join(name), OpenMode::OpenOrCreate)?;
     rt.sync_dir(&config.member_dir())
 }
 
@@ -291,7 +289,7 @@ fn has_note(rt: &Rt, config: &MemberConfig) -> io::Result<bool> {
     }
 }
 
-fn remove_note(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
-    rt.remove_file(&config.member_dir().join(NOTE))?;
+pub(super) fn remove_note(rt: &Rt, config: &MemberConfig, name: &str) -> io::Result<()> {
+    remove_all(&**rt, &config.member_dir().join(name))?;
     rt.sync_dir(&config.member_dir())
 }

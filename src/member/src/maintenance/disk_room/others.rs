@@ -31,6 +31,8 @@ pub const NO_ROOM: &str = "short";
 const ENOUGH_WITHOUT_LEADER: &str = "enough, no leader";
 /// The answer to a member that has named itself in its question, if the others can go on without it.
 const MAJORITY_WITHOUT_YOU: &str = "majority without you";
+/// Instead of a question: the member whose ID follows has an alarm for its disk.
+const ALARM_OF: &str = "alarm of ";
 
 /// What the other voters are without this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,13 @@ pub async fn ask_through(rt: &Rt, own: MemberId, members: &[StoredMember], confi
     answers.any(|headers| headers.get(ROOM_HEADER).is_some_and(|answer| answer == MAJORITY_WITHOUT_YOU))
 }
 
+/// Tells the other members that the NOSPACE alarm of `own` is for its disk (`stand_in`).
+pub async fn tell_of_alarm(rt: &Rt, own: MemberId, members: &[StoredMember], limit: Duration) {
+    let news = HeaderValue::try_from(format!("{ALARM_OF}{}", own.0)).expect("it has only letters, spaces and digits");
+    let others = members.iter().filter(|member| member.id != own);
+    join_all(others.map(|member| put_question(rt, member, news.clone(), limit))).await;
+}
+
 /// The answer to `question`. It is `own_answer`, unless [`ask_through`] has asked and the asking member is not needed.
 pub async fn answer_for(
     rt: &Rt,
@@ -90,6 +99,10 @@ pub async fn answer_for(
     config: &MemberConfig,
     status: &PublishedStatus,
 ) -> &'static str {
+    let alarmed = question.to_str().ok().and_then(|text| text.strip_prefix(ALARM_OF)?.parse().ok()).map(MemberId);
+    if let Some(alarmed) = alarmed.filter(|id| members.iter().any(|member| member.id == *id)) {
+        status.disk_alarms.send_modify(|alarms| _ = alarms.insert(alarmed));
+    }
     // A member without room or without a leader may have missed a change of the voters.
     let is_voter = |id: &u64| own_answer == ENOUGH && members.iter().any(|it| it.id.0 == *id && !it.is_learner);
     let Some(asking) = question.to_str().ok().and_then(|id| id.parse().ok()).filter(is_voter) else {
