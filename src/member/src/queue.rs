@@ -8,7 +8,7 @@
 //!   work moves up too, and equal work is served in order.
 //! - **Work that would miss its deadline is passed over** while other work can still finish. Otherwise, under overload,
 //!   each call would get its place just before its client gives up, and no call would be answered.
-//! - **A flood never passes a quiet caller,** although it always has fresh work.
+//! - **A flood does not pass a quiet caller that is first in line,** although it always has fresh work.
 //! - **Some places go strictly in turn,** because the expected duration may be wrong.
 //! - **A deadline that is not stated is guessed,** from the time after which other such clients have given up.
 //! - **Work that is dropped leaves the queue** at once.
@@ -33,7 +33,7 @@ const FRESH_PART: f64 = 0.75;
 /// After callers were passed over for so many places, the first caller in the line gets one.
 const PASSES_MAX: u32 = 3;
 
-/// A caller does not pass another one if it has more than this many times as much work waiting.
+/// A caller does not pass the first one in the line if it has more than this many times as much work waiting.
 const FLOOD_FACTOR: usize = 8;
 
 /// A guessed deadline is the usual patience divided by this number, because a client of HTTP/1 is missed late. The guess
