@@ -22,6 +22,7 @@ fn word_after<'a>(text: &'a str, words: &str) -> Option<&'a str> {
 /// The cause that the text of an error states, whichever message has it.
 pub fn stated(text: &str) -> Option<Detail> {
     flag(text)
+        .or_else(|| value(text))
         .or_else(|| past(text))
         .or_else(|| certificate(text))
         .or_else(|| name(text))
@@ -39,6 +40,17 @@ fn flag(text: &str) -> Option<Detail> {
             "Take --{flag} out of its command line, or give it the name that --help has now, and start the member. \
              Or go back to the release before. Leave the data as they are."
         ),
+    })
+}
+
+/// The other errors of Go's parser of flags.
+fn value(text: &str) -> Option<Detail> {
+    let boolean = || word_after(text.strip_prefix("invalid boolean value ")?, " for -");
+    let flag = word_after(text, " for flag -").or_else(boolean).or_else(|| word_after(text, "needs an argument: -"))?;
+    Some(Detail {
+        cause: Cause::BadConfiguration,
+        what: format!("--{flag} has no valid value."),
+        advice: format!("Correct the value of --{flag}, and start the member. Leave the data as they are."),
     })
 }
 

@@ -33,7 +33,11 @@ pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
         let (weight, cause) = findings[0];
         // Large reads may have slowed the member down or filled its memory, whatever else went wrong.
         let counts = |finding: &Finding| {
-            troubles[finding.worst].gravity >= Gravity::Fault || troubles[finding.worst].cause == Cause::LargeReads
+            let (trouble, blamed) = (&troubles[finding.worst], &troubles[cause.worst]);
+            // The same warning at other members is no less a cause.
+            let is_alike =
+                (trouble.cause, trouble.reason, trouble.gravity) == (blamed.cause, blamed.reason, blamed.gravity);
+            trouble.gravity >= Gravity::Fault || trouble.cause == Cause::LargeReads || is_alike
         };
         let also: Vec<Finding> = findings[1..].iter().map(|(_, finding)| *finding).filter(counts).collect();
         let is_named = |at: usize| {

@@ -375,8 +375,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             Some(trouble.detailed(details::certificate(&event.text)).shown_by([*proof]))
         } else {
             let has_looked_up = |&at: &usize| night.members[at].logged(Kind::Unresolved, from, until);
-            let more =
-                if involved.iter().any(has_looked_up) { "" } else { ", but no line shows a fault of the network" };
+            let more = if involved.iter().any(has_looked_up) { "" } else { ", for an unknown reason" };
             let what = format!("For about {time}, messages between {all} had no effect{more}.");
             let trouble = Trouble::new(Cause::Unknown, members, (from, until), Gravity::Fault, what);
             (strongest == Strength::Certain)

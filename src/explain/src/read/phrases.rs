@@ -208,7 +208,7 @@ const SURE: &[(&[&str], Meaning)] = &[
        "--initial-cluster must include", "--initial-cluster has ", "cluster cannot be downgraded",
        "invalid downgrade;", "incompatible with current running cluster", "has previously registered with discovery", "error setting up initial cluster",
        "conflicting environment variable", "cannot access data directory", "flag provided but not defined",
-       "not a member of the etcd cluster"], |_| ended(Ending::Configuration)),
+       "\" for flag -", "invalid boolean value \"", "flag needs an argument: -", "not a member of the etcd cluster"], |_| ended(Ending::Configuration)),
     (&["cannot fetch cluster info from peer urls"], |_| ended(Ending::Other)),
     // The system about a member.
     (&[".service: Main process exited, code=", ".service: main process exited, code="], |m| {

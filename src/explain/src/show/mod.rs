@@ -69,16 +69,26 @@ impl Night {
         if trouble.waited > 0 && !matches!(trouble.cause, Cause::Overload | Cause::Unknown) {
             text += &format!(" Requests waited for up to {}.", span(trouble.waited));
         }
+        let is_it = |other: &Finding| other.worst == finding.worst;
+        let incident = self.incidents.iter().find(|it| is_it(&it.cause) || it.also.iter().any(is_it));
         if finding.times > 1 {
-            text += &format!(" This happened {} times.", finding.times);
+            let is_alike = |other: &&Trouble| {
+                (other.cause, other.reason, &other.members) == (trouble.cause, trouble.reason, &trouble.members)
+                    && other.matters()
+                    && incident.is_some_and(|incident| other.from >= incident.from)
+            };
+            let first = self.troubles.iter().find(is_alike).map(|first| self.time(first.from));
+            let first = first.filter(|first| *first != self.time(trouble.from));
+            let first = first.map_or(String::new(), |first| format!(", first at {first}"));
+            text += &format!(" This happened {} times{first}.", finding.times);
         }
         if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
             let elections = count(finding.elections, "election");
-            text += &match trouble.cause {
-                // Slowness may be an effect of whatever has caused them.
-                Cause::Overload => format!(" That time saw {elections}."),
-                _ => format!(" That cost {elections}."),
-            };
+            // Slowness may be an effect of whatever has caused them. And several findings may explain one election.
+            let may_be_shared =
+                incident.is_some_and(|incident| !is_it(&incident.cause) && incident.cause.elections > 0);
+            let verb = if trouble.cause == Cause::Overload || may_be_shared { "That time saw" } else { "That cost" };
+            text += &format!(" {verb} {elections}.");
         }
         let is_open = self.verdict.not_judged.iter().any(|open| open.worst == finding.worst);
         if is_open { text + " " + doubt(self, trouble) } else { text }
@@ -149,9 +159,9 @@ impl Night {
     /// When an incident was, and what.
     fn incident_heading(&self, incident: &Incident) -> String {
         let trouble = &self.troubles[incident.cause.worst];
-        let is_outage = trouble.cause == Cause::LostMajority && !trouble.is_over;
+        let is_outage = trouble.cause == Cause::LostMajority && (!trouble.is_over || incident.cause.times == 1);
         let from = self.time(if is_outage { trouble.from } else { incident.from }.max(self.begin));
-        let time = match self.time(incident.until) {
+        let time = match self.time(if is_outage { trouble.until } else { incident.until }) {
             _ if from.is_empty() => from,
             _ if !trouble.is_over => format!(" (since {from})"),
             until if until == from => format!(" ({from})"),

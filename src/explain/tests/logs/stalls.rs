@@ -89,7 +89,7 @@ fn a_rare_slow_sync_of_a_starved_leader_is_no_slow_disk() {
 #[test]
 fn campaigns_in_vain_blame_the_network_only_if_a_connection_times_out() {
     let with = |more: Vec<Line>| night_with([alone(2, 60.0), alive(75.0), alive(62.0), alive(66.0), more].concat());
-    assert_says(&with(Vec::new()), &["Cause unknown", "no line shows a fault of the network"], &["firewall"]);
+    assert_says(&with(Vec::new()), &["Cause unknown", "had no effect, for an unknown reason"], &["firewall"]);
     let silent = lines(&[(2, 64.0, "failed to read $a on stream Message (i/o timeout)")]);
     assert_eq!(blamed(&with(silent.clone())), "partition cedar");
     let updated = lines(&[(0, 55.0, "updated member $c [http://192.0.2.9:1] in cluster 77aa77aa77aa77aa")]);

@@ -127,6 +127,20 @@ fn starts_that_die_of_a_flag_get_no_forced_cluster() {
 }
 
 #[test]
+fn a_start_that_dies_of_a_value_names_the_flag() {
+    for error in [
+        r#"invalid value "8GB" for flag -size: parse error"#,
+        r#"invalid boolean value "yes" for -size: parse error"#,
+        "flag needs an argument: -size",
+    ] {
+        let stop = lines(&[(0, 60.0, "received terminated signal, shutting down...")]);
+        let mut logs = files(&[founding(), stop].concat(), &text);
+        logs[0] += &format!("{error}\nUsage:\n");
+        assert_says(&explain(&logs), &["--size has no valid value", error], &[]);
+    }
+}
+
+#[test]
 fn an_exit_shows_its_last_lines_and_no_guess() {
     let mut logs = files(&[founding(), start(2, 60.0, 2), lines(&[(2, 61.0, "polishing the widget")])].concat(), &text);
     let before = logs[2].clone();
