@@ -10,7 +10,7 @@ use quorate_bolt::{PAGE_BYTES, Planner, Reader, Writer};
 use quorate_member::MemberConfig;
 use quorate_member::offline::{FoundingPlan, plan_restored};
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest,
+    CompactionRequest, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, Request,
 };
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfState, Entry, HardState};
@@ -41,11 +41,21 @@ pub struct MemberHistory {
     pub cluster_version: &'static str,
     /// A voter in Raft's stored configuration that is no member.
     pub stray_voter: Option<u64>,
+    /// True if the log ends with two more entries, which write a key of the v2 API and delete it.
+    pub ends_with_v2: bool,
 }
 
 impl Default for MemberHistory {
     fn default() -> Self {
-        Self { token: "etcd-cluster", term: 2, entries: 300, behind: 10, cluster_version: "3.7.0", stray_voter: None }
+        Self {
+            token: "etcd-cluster",
+            term: 2,
+            entries: 300,
+            behind: 10,
+            cluster_version: "3.7.0",
+            stray_voter: None,
+            ends_with_v2: false,
+        }
     }
 }
 
@@ -67,6 +77,11 @@ pub async fn write_member(rt: &Rt, data_dir: &Path, history: MemberHistory) {
         let index = entries.len() as u64 + 1;
         let data = Some(request(number, history).encode_to_vec().into());
         entries.push(Entry { r#type: Some(0), term: Some(history.term), index: Some(index), data });
+    }
+    for method in ["PUT", "DELETE"].into_iter().filter(|_| history.ends_with_v2) {
+        let request = Request { id: 1, method: method.to_owned(), path: "/1/key".to_owned(), ..Request::default() };
+        let (index, data) = (Some(entries.len() as u64 + 1), Some(request.encode_to_vec().into()));
+        entries.push(Entry { r#type: Some(0), term: Some(history.term), index, data });
     }
     write_log(rt, &config, &founding, &entries, history);
     let mut store = Store::create(rt, &config.database_path(), StoreOptions::default()).unwrap();

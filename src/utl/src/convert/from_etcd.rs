@@ -147,6 +147,8 @@ impl EtcdMember {
             }
         }
         entries.drain(..after);
+        // Wrapped entries come from Quorate. They count on its v2 store, not on the index that etcd's would have.
+        let is_written_later = entries.iter().any(v2_keys::is_write);
         unwrap_entries(&mut entries);
         // The copy that etcdctl makes has new ids, and no members.
         let goes_by_v2_store = replay_has_members && (has_members || !has_database);
@@ -162,7 +164,6 @@ impl EtcdMember {
             true => Some(ToV3::take(data_dir, replay.as_mut(), member, hard_state.commit(), &mut entries)?),
             false => None,
         };
-        let is_written_later = entries.iter().any(v2_keys::is_write);
         let v2 = replay.filter(|_| may_have_v2 && !is_to_v3).and_then(|replay| replay.finish(is_written_later));
         let database = found.map(|(path, _)| path);
         let database_bytes = match &database {

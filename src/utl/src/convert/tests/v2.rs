@@ -13,11 +13,11 @@ use quorate_store::Store;
 use quorate_store::v2::Node;
 
 use super::super::to_v3;
-use super::{convert, options};
+use super::{convert, convert_to, options};
 use crate::failure::Outcome;
 use crate::overlay;
 use crate::stopped::Owner;
-use crate::testing::{copy_dir, files_in, run};
+use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
 
 const FILES: [(&str, &str); 6] = [
     ("/app/0", "value 8"),
@@ -131,6 +131,24 @@ fn a_conversion_keeps_the_keys_of_the_v2_api() {
             let view = store.reader().view();
             assert_eq!((view.v2_index(), view.members().len()), (INDEX, 1));
         }
+    });
+}
+
+#[test]
+fn a_v2_store_that_only_the_log_uses_keeps_its_index_both_ways() {
+    let work = tempfile::tempdir().unwrap();
+    let dir = work.path().join("data");
+    run(|rt| async move {
+        let history = MemberHistory { cluster_version: "3.5.0", ends_with_v2: true, ..MemberHistory::default() };
+        write_member(&rt, &dir, history).await;
+        let before = last_state(&rt, &dir).v2_index();
+        for to in [Owner::Etcd, Owner::Quorate] {
+            convert_to(&rt, &dir, to).await.unwrap();
+        }
+        let stopped = StoppedMember::open(&overlay::read_only(&rt), &MemberConfig::single("", &dir, "", "")).unwrap();
+        assert_eq!(stopped.store.reader().view().v2_key_count(), None);
+        drop(stopped);
+        assert_eq!(last_state(&rt, &dir).v2_index(), before);
     });
 }
 
