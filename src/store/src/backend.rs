@@ -72,10 +72,14 @@ impl OpenDatabase {
         Arc::clone(&self.readers)
     }
 
-    /// Verifies the checksums of all pages, and repairs the file if it can. Returns false if the file needed a repair.
+    /// Verifies the checksums of all pages, and repairs the file if it can. Returns false if the file was damaged.
     pub(crate) fn check_pages(&mut self) -> Result<bool, StoreError> {
         let database = self.database.as_mut().expect("a database in use is not closed");
-        database.check_integrity().map_err(|error| StoreError::database(&self.name, "checking the pages", error))
+        match database.check_integrity() {
+            // After a commit in two phases, redb has no older state to fall back on.
+            Err(redb::DatabaseError::Storage(redb::StorageError::Corrupted(_))) => Ok(false),
+            checked => checked.map_err(|error| StoreError::database(&self.name, "checking the pages", error)),
+        }
     }
 
     /// Records that the file was renamed.

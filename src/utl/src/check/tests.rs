@@ -126,6 +126,13 @@ fn damage_to_the_database() -> Vec<DamageCase> {
         }),
         case("a flipped bit in the header", "quorate.redb: damaged", |dir| change(&database(dir), |file| file[2] ^= 1)),
         case("a flipped bit in a stored value", "checksum mismatch", |dir| flip_all(&database(dir), b"value 150 ")),
+        case("a flipped bit that no read meets", "the checksums of its pages are wrong", |dir| {
+            edit(dir, |transaction| {
+                let mut unused = transaction.open_table(Rows::new("unused")).unwrap();
+                unused.insert(&[0; 12], &b"never read"[..]).unwrap();
+            });
+            flip_all(&database(dir), b"never read");
+        }),
         case("a flipped bit in a lease", "lease 7: checksum mismatch", |dir| {
             edit(dir, |transaction| {
                 let mut leases = transaction.open_table(LEASE).unwrap();
