@@ -145,7 +145,7 @@ pub const RUNS_FOR_ALL: u64 = 2000;
 const JUDGED_PERCENT_MIN: u64 = 50;
 
 /// The conditions that have an exception, by the names that they give to `judges!`.
-const CONDITIONS: [&str; 17] = [
+const CONDITIONS: [&str; 18] = [
     "archive: prunings",
     "archive_claims: runs",
     "auto_compaction: compactions",
@@ -159,6 +159,7 @@ const CONDITIONS: [&str; 17] = [
     "raft_safety: forced starts",
     "replay: unclaimed revisions",
     "rights: calls without a revision",
+    "rights: keys of leases",
     "rights: writes",
     "v2: expiries",
     "whole_txns: revisions",

@@ -184,6 +184,11 @@ impl RightsJudge<'_> {
                     _ => false,
                 };
                 let window = truth.existence.window(from, to);
+                // Nobody knows which keys the lease had in revisions that a forced start has given up.
+                let meets = |loss: &DeclaredLoss| from < loss.at && *window.end() >= loss.revision;
+                if !judges!("rights: keys of leases", !self.evidence.losses.iter().any(meets)) {
+                    return true;
+                }
                 let last = window.clone().find(ends).map_or(*window.end(), |end| end - 1);
                 covers(true, &everything())
                     || (*window.start()..=last).any(|revision| {

@@ -182,7 +182,7 @@ fn a_token_from_before_a_change_of_its_user_is_withdrawn() {
 
 #[test]
 fn a_lease_is_revoked_only_by_users_who_may_write_its_keys() {
-    let revoke = |user: &str, key: &'static str| {
+    let revoke = |user: &str, key: &'static str, is_lost: bool| {
         let mut history = history();
         history.grant(LEASES[0], 60).put_with_lease(key, LEASES[0]).revoke(LEASES[0]);
         let call = history.leases.last().unwrap().clone();
@@ -190,10 +190,14 @@ fn a_lease_is_revoked_only_by_users_who_may_write_its_keys() {
         let (needs, verdict) = (call.request.needs(), Verdict::Admitted(0));
         let (start, end) = (call.start, call.end);
         history.accesses.push(Access { client: CLIENT, caller, needs, is_local: false, start, end, verdict });
-        super::RightsChecker.check(&Case::of(&history.evidence()))
+        let mut evidence = history.evidence();
+        // A loss before the call excuses nothing.
+        evidence.losses.push(super::DeclaredLoss { at: if is_lost { end } else { start }, revision: 1 });
+        super::RightsChecker.check(&Case::of(&evidence))
     };
-    assert_eq!((revoke("ann", "b"), revoke(ROOT, "a")), (Ok(()), Ok(())));
-    assert!(revoke("ann", "a").unwrap_err().contains("WriteLeased"));
+    assert_eq!((revoke("ann", "b", false), revoke(ROOT, "a", false)), (Ok(()), Ok(())));
+    assert!(revoke("ann", "a", false).unwrap_err().contains("WriteLeased"));
+    assert_eq!(revoke("ann", "a", true), Ok(()));
 }
 
 #[test]

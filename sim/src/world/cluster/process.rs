@@ -83,7 +83,8 @@ pub(super) async fn live(
         Err(failure) => return refused(&cluster, &machine, number, failure).await,
     };
     net.set_starting(machine.machine, false);
-    if joins_by_itself {
+    // A repair has a lobby, too.
+    if joins_by_itself || !machine.mishaps().is_empty() {
         net.lobby_closed(machine.machine);
     }
     let (member, api) = (server.member().clone(), Arc::clone(server.handlers()));
