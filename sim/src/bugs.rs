@@ -160,6 +160,8 @@ pub const ALL: &[Bug] = bugs! {
         "the NOSPACE alarm of a member that was removed is never cleared";
     "alarm-of-a-dead-member-stays", EXPECT, "found here: seed 17991002139":
         "the NOSPACE alarm for the disk of a member that is down stands until that member is back";
+    "old-note-clears-a-quota-alarm", EXPECT, "found here: a review":
+        "a member that remembers an alarm for a disk clears a later one for the quota";
     "defragmented-before-room-is-back", EXPECT, "found here: seed 1033":
         "a database is defragmented again before the previous defragmentation has freed its old file";
     "defragmented-file-not-synced", "member_health", "folklore":
@@ -346,6 +348,8 @@ pub const ALL: &[Bug] = bugs! {
         "MoveLeader is answered before the new leader leads";
     "last-leader-told-while-there-is-none", "operators", "folklore":
         "a member that knows no leader of its term tells of the last one that it knew";
+    "term-told-before-it-is-durable", "operators", "found here: seed 17993002615":
+        "a member tells clients of a term that a power failure can take back";
     "members-listed-from-an-old-state", "members", "folklore", with membership:
         "a linearizable list of the members is what the member holds, however far behind it is";
     "update-keeps-the-first-url", "members", "folklore", with membership:

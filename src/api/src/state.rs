@@ -345,7 +345,7 @@ impl Api {
     pub(crate) fn fill_without_revision(&self, header: &mut ResponseHeader) {
         header.cluster_id = self.member.cluster_id().0;
         header.member_id = self.member.id().0;
-        header.raft_term = self.member.raft_status().term.0;
+        header.raft_term = self.member.durable_raft_status().term.0;
     }
 }
 

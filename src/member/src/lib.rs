@@ -750,6 +750,12 @@ impl Member {
         self.parts.core.status.raft()
     }
 
+    /// Raft's state for clients: no crash takes its term back.
+    #[doc(hidden)]
+    pub fn durable_raft_status(&self) -> RaftStatus {
+        self.parts.core.status.durable_raft()
+    }
+
     /// How stale [`Member::view`] can be: roughly the time since the view was last known to have all committed entries.
     /// `None` if this member has not heard from a leader yet.
     pub fn read_age(&self) -> Option<Duration> {

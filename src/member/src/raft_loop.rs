@@ -321,6 +321,7 @@ impl RaftLoop {
             self.context.stopping.ask(StopReason::Failed(error.to_string()));
             return false;
         }
+        self.context.status.durable_term.store(self.log.term.0, Ordering::Release);
         self.node.on_persisted(number);
         self.send(messages);
         let now = self.context.rt.mono_now();
@@ -764,6 +765,7 @@ impl RaftLoop {
     fn publish(&self) {
         let status = self.raft_status;
         self.context.status.is_learner.store(status.is_learner, Ordering::Release);
+        self.context.status.durable_term.store(self.log.term.0, Ordering::Release);
         self.context.status.term.store(status.term.0, Ordering::Release);
         if status.leader.is_some() || !bug!("last-leader-told-while-there-is-none") {
             self.context.status.leader.store(status.leader.map_or(0, |id| id.0), Ordering::Release);

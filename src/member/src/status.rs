@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use quorate_runtime::bug;
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
@@ -39,6 +40,8 @@ pub struct PublishedStatus {
     /// This member.
     own: MemberId,
     pub term: AtomicU64,
+    /// The last term that has reached the disk.
+    pub durable_term: AtomicU64,
     /// The leader's id; 0 if none is known.
     pub leader: AtomicU64,
     /// When this member was last elected, by its monotonic clock.
@@ -95,6 +98,7 @@ impl PublishedStatus {
         Self {
             own,
             term: AtomicU64::default(),
+            durable_term: AtomicU64::default(),
             leader: AtomicU64::default(),
             elected_at_ns: AtomicU64::default(),
             leader_since_ns: AtomicU64::default(),
@@ -152,6 +156,16 @@ impl PublishedStatus {
     /// True once this member has applied its own removal.
     pub fn is_removed(&self) -> bool {
         self.removed.load(Ordering::Acquire)
+    }
+
+    /// The status for clients. A term, and its leader, count only once the term is on the disk.
+    pub fn durable_raft(&self) -> RaftStatus {
+        let raft = self.raft();
+        if bug!("term-told-before-it-is-durable") {
+            return raft;
+        }
+        let term = Term(self.durable_term.load(Ordering::Acquire));
+        RaftStatus { term, leader: raft.leader.filter(|_| raft.term == term), ..raft }
     }
 
     /// Reads the current [`RaftStatus`].

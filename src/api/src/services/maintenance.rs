@@ -27,6 +27,9 @@ use crate::state::Api;
 /// How often a status that waits looks at the member again.
 const CATCH_UP_POLL: Duration = Duration::from_millis(20);
 
+/// A status waits this many times for the term of a new leader to reach the disk. After that it names no leader.
+const TERM_POLLS_MAX: usize = 50;
+
 impl Api {
     /// True if the member has found a leader since its start, and nothing keeps it from becoming ready. After a power
     /// failure it may lack entries that it had applied before, so its status would look well and yet go back.
@@ -39,14 +42,16 @@ impl Api {
     /// Maintenance.Status. Every member answers for itself, even a learner and even without a leader.
     pub async fn status(self: Arc<Self>, _: StatusRequest) -> Result<StatusResponse, Status> {
         self.require_login().await?;
-        while self.is_catching_up() {
+        let mut polls = 0..TERM_POLLS_MAX;
+        let is_writing_a_term = || self.member.durable_raft_status().leader != self.member.raft_status().leader;
+        while self.is_catching_up() || is_writing_a_term() && polls.next().is_some() {
             select! {
                 biased;
                 () = self.stopped() => return Err(status(Error::Stopped)),
                 () = self.rt.sleep(CATCH_UP_POLL) => {}
             }
         }
-        let raft = self.member.raft_status();
+        let raft = self.member.durable_raft_status();
         let view = self.member.view();
         let mut header = Some(ResponseHeader { revision: view.revision().0, ..Default::default() });
         self.fill(&mut header);

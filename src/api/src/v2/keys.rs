@@ -206,7 +206,7 @@ fn show(api: &Api, event: &Event, no_value_on_success: bool) -> Response<ApiBody
 
 /// Adds the indexes of the store and of the log.
 fn describe(api: &Api, index: u64, response: &mut Response<ApiBody>) {
-    let raft = api.member.raft_status();
+    let raft = api.member.durable_raft_status();
     let headers = response.headers_mut();
     // `HeaderValue::from` would allocate twice.
     let digits = |number: u64| HeaderValue::from_str(itoa::Buffer::new().format(number)).expect("digits are valid");

@@ -59,7 +59,9 @@ impl Look {
 
     /// True if it knows a leader.
     pub fn has_leader(&self) -> bool {
-        self.number(|status| status.leader, "etcd_server_has_leader") != 0 && !self.has_stale_leader
+        // The status names no leader whose term is not on the disk yet, and that disk may hang.
+        let is_named = self.status.as_ref().is_some_and(|status| status.leader != 0);
+        (is_named || self.metrics.value("etcd_server_has_leader") > Some(0.0)) && !self.has_stale_leader
     }
 
     /// True if it takes no entries, because its volume is nearly full.

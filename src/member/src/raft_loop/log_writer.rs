@@ -38,6 +38,8 @@ pub struct LogWriter {
     pub next: NextWrite,
     /// The number of the segment that the last write ended in.
     pub segment_seq: u64,
+    /// The term on the disk after the last write.
+    pub term: Term,
     /// How many segments there were after the last write.
     segment_count: usize,
     last: LastWrite,
@@ -81,6 +83,7 @@ impl LogWriter {
             worker,
             to_apply,
             segment_seq: wal.end().segment_seq,
+            term: Term(wal.hard_state().term()),
             segment_count: wal.segment_count(),
             state: Some(LogWriteState::Idle(wal)),
             next: NextWrite::default(),
@@ -117,6 +120,9 @@ impl LogWriter {
         let (wal, finished) = write.await?;
         assert!(wal.end().segment_seq >= self.segment_seq, "the numbers of segments rise");
         (self.segment_seq, self.segment_count) = (wal.end().segment_seq, wal.segment_count());
+        if finished.result.is_ok() {
+            self.term = Term(wal.hard_state().term());
+        }
         self.state = Some(LogWriteState::Idle(wal));
         self.writing_since = None;
         if finished.syncs {

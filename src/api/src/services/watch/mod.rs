@@ -208,7 +208,7 @@ impl WatchCall {
         let identity = HeaderIds {
             cluster_id: self.api.member.cluster_id().0,
             member_id: self.api.member.id().0,
-            raft_term: self.api.member.raft_status().term.0,
+            raft_term: self.api.member.durable_raft_status().term.0,
         };
         for answer in &self.taken {
             match answer {

@@ -9,7 +9,7 @@ use std::io;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{Rt, bug, mark};
+use quorate_runtime::{Rt, bug, mark, select};
 use quorate_types::MemberId;
 
 use super::monitor::{DiskRoomMonitor, NOTE, remove_note, write_note};
@@ -30,8 +30,14 @@ pub async fn for_members_that_are_down(monitor: &DiskRoomMonitor, room: &DiskRoo
     };
     // When each alarm was last known to be for the disk.
     let mut known_at = BTreeMap::from_iter(noted.iter().map(|accused| (*accused, monitor.rt.mono_now())));
+    let mut news = monitor.status.disk_alarms.subscribe();
     loop {
-        monitor.rt.sleep(LOOK_INTERVAL).await;
+        select! {
+            biased;
+            () = monitor.rt.sleep(LOOK_INTERVAL) => {}
+            // This member may be the only witness, and die soon.
+            () = async { drop(news.wait_for(|told| !told.is_empty()).await) } => {}
+        }
         let told = monitor.status.disk_alarms.send_replace(BTreeSet::new());
         known_at.extend(told.into_iter().map(|accused| (accused, monitor.rt.mono_now())));
         // The notes matter only after a restart, and the next look tries again.
@@ -60,12 +66,20 @@ async fn look_at(monitor: &DiskRoomMonitor, accused: MemberId, known_at: MonoTim
     }
     if others::ask(rt, accused, members, limit).await == Others::Majority
         && is_confirmed(monitor, accused, stands).await
+        && !may_be_for_the_quota(monitor)
     {
         tracing::info!(member_id = %accused, "taking back the NOSPACE alarm of a member that is down: the others have room");
         mark!("alarm_of_a_dead_member_taken_back");
         monitor.propose_alarm(AlarmAction::Deactivate, accused).await;
     }
     Some(rt.mono_now())
+}
+
+/// True if the quota would refuse a large request. A member that was down may have the note of an earlier alarm.
+fn may_be_for_the_quota(monitor: &DiskRoomMonitor) -> bool {
+    let needed_bytes = monitor.reader.view().db_size_bytes() + monitor.config.max_request_bytes as u64;
+    monitor.config.quota_bytes.is_some_and(|quota_bytes| needed_bytes >= quota_bytes)
+        && !bug!("old-note-clears-a-quota-alarm")
 }
 
 /// True if the newest state, too, says of the alarm that it `stands`, or that it does not.
