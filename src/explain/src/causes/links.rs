@@ -335,23 +335,6 @@ fn hears(night: &Night, member: usize, peer: usize, (from, until): (Micros, Micr
     follows || campaigns.any(|(_, campaign)| arrives(campaign.at))
 }
 
-/// The line of a leader that lost its quorum although `links` leave it one. Then other links have failed, too.
-fn quorum_lost_beside(
-    night: &Night,
-    links: &BTreeMap<(usize, usize), &Sign>,
-    (from, until): (Micros, Micros),
-) -> Option<Proof> {
-    (0..night.members.len()).find_map(|leader| {
-        let (proof, loss) =
-            night.lines_between(leader, from, until).find(|(_, it)| it.fact.kind == Kind::QuorumLost)?;
-        let is_left = |&peer: &usize| {
-            let is_blamed = links.contains_key(&(leader, peer)) || links.contains_key(&(peer, leader));
-            !is_blamed && night.members[peer].votes_at(loss.at) && night.members[peer].runs_at(loss.at)
-        };
-        ((0..night.members.len()).filter(is_left).count() >= night.voters_and_quorum(loss.at).1).then_some(proof)
-    })
-}
-
 /// The trouble that some signs show together, if they are more than a connection that was made anew.
 fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let (from, until) = (signs[0].from, signs.iter().map(|sign| sign.until).max()?);
@@ -403,14 +386,19 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
         }
     }
     let is_cut = links.keys().any(is_mutual) || (strongest == Strength::Certain && !links.keys().any(is_one_way));
-    if !is_cut
-        && strongest == Strength::Certain
-        && let Some(proof) = quorum_lost_beside(night, &links, (from, until))
-    {
-        let what = format!("For about {time}, messages between {all} were lost or late, in more than one direction.");
-        let trouble = Trouble::new(Cause::Unknown, Vec::from_iter(involved), (from, until), Gravity::Fault, what);
-        let trouble = trouble.doubting("Whether the links failed in turns, or were saturated.");
-        return Some(Trouble { is_over, ..trouble.shown_by(proofs().chain([proof])) });
+    // The sender gives up a connection that takes its data too slowly. If that news arrives, the link is not cut.
+    let is_only_slow = |&(sender, receiver): &(usize, usize)| {
+        let lines = night.lines_between(receiver, from, until + SECOND);
+        let of_sender = lines.filter(|(_, event)| event.fact.peer == night.members[sender].id);
+        let failures = BTreeSet::from_iter(of_sender.filter_map(|(_, event)| event.fact.kind.failure()));
+        failures.into_iter().eq([Failure::Closed])
+    };
+    if !is_cut && strongest == Strength::Certain && links.keys().all(is_only_slow) {
+        let what = format!("For about {time}, messages between {all} were late or lost, but some packets arrived.");
+        let trouble = Trouble::new(Cause::Unknown, Vec::from_iter(involved), (from, until), Gravity::Fault, what)
+            .advising("Compare the size of the requests of that time with the throughput of the links.")
+            .doubting("Whether the links were saturated, or a proxy held the messages back.");
+        return Some(Trouble { is_over, ..trouble.shown_by(proofs()) });
     }
     let (cause, members, what) = if is_of_network && is_cut {
         let sides = match centre[..] {
