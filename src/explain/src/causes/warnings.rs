@@ -231,6 +231,12 @@ fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
         return false;
     }
     let mut took = Vec::from_iter(syncs.iter().map(|(_, sync)| sync.fact.value));
+    // A pause that is far longer than all these syncs together has another reason.
+    let explained = 2 * took.iter().zip(syncs).map(|(took, (_, sync))| took * Micros::from(sync.count)).sum::<Micros>();
+    let is_longer = |(_, late): (usize, &Event)| late.fact.kind == Kind::LateHeartbeat && late.fact.value > explained;
+    if own.between(from, until + SECOND).any(is_longer) {
+        return true;
+    }
     took.sort_unstable();
     let usual = took[took.len() / 2];
     let is_apart = |(_, late): &(usize, &Event)| {

@@ -54,6 +54,15 @@ fn slowness_outweighs_the_warnings_that_cannot_have_caused_it() {
 }
 
 #[test]
+fn syncs_do_not_explain_a_far_longer_pause() {
+    let with = |pause: f64| {
+        let lines = vec![synced(0, 100.0, 2.1), synced(0, 103.0, 2.8), late(103.0, pause), waited(0, 103.0, 5.0)];
+        blamed(&night_with(lines))
+    };
+    assert_eq!((with(2.8).as_str(), with(16.0).as_str()), ("slow-disk ash", "overload ash"));
+}
+
+#[test]
 fn a_slow_follower_explains_only_the_election_that_it_overlaps() {
     let with = |more: Vec<Line>| blamed(&night_with([more, deposed(100.0)].concat()));
     assert_eq!(with(vec![synced(1, 95.0, 1.1)]), "unknown ash");
