@@ -59,6 +59,11 @@ mod plain {
     #[inline(always)]
     pub fn recovers(_member: u64, _term: u64, _vote: u64, _last_index: u64) {}
 
+    /// Reports that `member` begins to repair its database. Does nothing outside the simulator.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn repairs(_member: u64) {}
+
     /// Ignores all reports of this process. Does nothing outside the simulator.
     #[inline(always)]
     pub fn ignore_all() {}
@@ -88,6 +93,7 @@ mod simulated {
         /// Reports of the state, by the entry or revision and the part.
         held: BTreeMap<(u64, &'static str), StateReports>,
         apart: BTreeSet<u64>,
+        repairing: BTreeSet<u64>,
         contradictions: Vec<String>,
     }
 
@@ -316,6 +322,18 @@ mod simulated {
         });
     }
 
+    /// Reports that `member` begins to repair its database.
+    #[doc(hidden)]
+    pub fn repairs(member: u64) {
+        record(|state| _ = state.repairing.insert(member));
+    }
+
+    /// True if `member` has begun a repair since the last call.
+    #[doc(hidden)]
+    pub fn take_repair(member: u64) -> bool {
+        STATE.with_borrow_mut(|state| state.repairing.remove(&member))
+    }
+
     /// Reports what a starting member has read from its disk: the term, its vote in that term (0 for none), and the
     /// last entry. Within a term, entries that the member has confirmed must still be there. In a later term another
     /// leader may have replaced them.
@@ -515,10 +533,10 @@ mod simulated {
 pub type Held = StateReport;
 
 #[cfg(not(feature = "simulation"))]
-pub use plain::{applies, applies_v2, asks, confirms, holds, ignore_all, leads, makes, note, recovers, votes};
+pub use plain::{applies, applies_v2, asks, confirms, holds, ignore_all, leads, makes, note, recovers, repairs, votes};
 #[cfg(feature = "simulation")]
 pub use simulated::{
     StateReport, V2Applied, applies, applies_v2, asks, confirms, contradiction_count, forget, forget_after, held,
     holds, ignore_all, is_noting, leaders_since, leads, makes, newest_entry, note, promised, recovers, release,
-    requests, set_apart, take, v2_requests, votes,
+    repairs, requests, set_apart, take, take_repair, v2_requests, votes,
 };

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use quorate_archive::Location;
 use quorate_member::{ClusterState, StartError, StopReason};
 use quorate_raft::transport::Carrier;
-use quorate_runtime::Rt;
 use quorate_runtime::sync::{oneshot, watch};
+use quorate_runtime::{Rt, witness};
 use quorate_server::discovery::Discovery;
 use quorate_server::{Listening, ServerConfig, StartFailure};
 use quorate_types::Url;
@@ -71,6 +71,8 @@ pub(super) async fn live(
         let release = Some(config.member.server_version);
         lock(&cluster.installed).push(Installed { at: clock::now(), machine: machine.machine, release });
     }
+    // The repair of an earlier process is not this one's.
+    machine.last_member().iter().for_each(|id| _ = witness::take_repair(id.0));
     net.set_starting(machine.machine, true);
     let started = async {
         let listening = Listening::open(&rt, config).await?;
@@ -83,9 +85,13 @@ pub(super) async fn live(
         Err(failure) => return refused(&cluster, &machine, number, failure).await,
     };
     net.set_starting(machine.machine, false);
-    // A repair has a lobby, too.
-    if joins_by_itself || !machine.mishaps().is_empty() {
+    let has_repaired = witness::take_repair(server.member().id().0);
+    if joins_by_itself || has_repaired {
         net.lobby_closed(machine.machine);
+    }
+    // A repair would otherwise hide that the product has damaged its own files.
+    if has_repaired && machine.mishaps().is_empty() && !machine.may_refuse() {
+        cluster.complain(format!("{} has repaired its database, although nothing has harmed its files", machine.name));
     }
     let (member, api) = (server.member().clone(), Arc::clone(server.handlers()));
     let ((signal, signalled), (tell_end, end)) = (oneshot::channel(), watch::channel(None));

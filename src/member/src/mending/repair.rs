@@ -14,7 +14,7 @@ use quorate_proto::raftpb::{self, ConfChangeType, EntryType};
 use quorate_proto::walpb;
 use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalError};
 use quorate_runtime::disk::{File, OpenMode, remove_all};
-use quorate_runtime::{Rt, clock, mark};
+use quorate_runtime::{Rt, clock, mark, witness};
 use quorate_store::{ImportOutcome, StoreError, import_snapshot};
 use quorate_types::history::History;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
@@ -154,6 +154,7 @@ async fn in_time<T, E: ToString>(
 pub async fn repair(mender: &Mender<'_>, log: WholeLog, known: &[String]) -> Result<(), Refusal> {
     let (rt, began_at) = (mender.rt, mender.rt.mono_now());
     mender.lobby.show(Some(Standing::Repairing { id: log.id }));
+    witness::repairs(log.id);
     let held = mender.on_disk(holdings::read).await?;
     let mut rounds = Rounds::new(rt, Some(PATIENCE));
     loop {
