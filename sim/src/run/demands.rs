@@ -145,7 +145,7 @@ pub const RUNS_FOR_ALL: u64 = 2000;
 const JUDGED_PERCENT_MIN: u64 = 50;
 
 /// The conditions that have an exception, by the names that they give to `judges!`.
-const CONDITIONS: [&str; 18] = [
+const CONDITIONS: [&str; 17] = [
     "archive: prunings",
     "archive_claims: runs",
     "auto_compaction: compactions",
@@ -153,7 +153,6 @@ const CONDITIONS: [&str; 18] = [
     "leases: expiries",
     "operators: statuses",
     "prefix_limits: refusals",
-    "quorum_serves: plans",
     "quorum_serves: runs",
     "quorum_serves: watches",
     "raft_safety: forced starts",

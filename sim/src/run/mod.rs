@@ -191,16 +191,15 @@ async fn play(
         (None, None) => play_long_enough(options, &stage, &recorder).await,
     }
     let acked = recorder.answered();
-    // A full quota stops all puts until each member has made room.
-    let judges_a_quorum = is_random
-        && cluster.complaints().is_empty()
-        && checkers::judges!("quorum_serves: plans", !workloads.contains(&Some(quota::NAME)));
+    let judges_a_quorum = is_random && cluster.complaints().is_empty();
+    let has_quota = workloads.contains(&Some(quota::NAME));
     stage.end_without(if judges_a_quorum { quorum::draw_minority(&stage) } else { Vec::new() });
     for strike in striking {
         strike.await.expect("a fault runs to its end");
     }
     if judges_a_quorum {
-        found_at_once.extend(Box::pin(quorum::judge(&stage, |machine| new_client(QUORUM_CLIENTS + machine))).await);
+        found_at_once
+            .extend(Box::pin(quorum::judge(&stage, has_quota, |machine| new_client(QUORUM_CLIENTS + machine))).await);
     }
     stage.minority().iter().for_each(|machine| cluster.machine(*machine).clock.set_rate(0));
     heal(&world, &cluster);
@@ -243,7 +242,7 @@ async fn play(
         }
         by(deadline, audit(&mut auditor)).await.unwrap_or(healed_at)
     });
-    let mut keeper = workloads.contains(&Some(quota::NAME)).then(|| new_client(client_count + 3));
+    let mut keeper = has_quota.then(|| new_client(client_count + 3));
     let keeping = async {
         match &mut keeper {
             Some(keeper) => quota::keep_room(keeper).await,

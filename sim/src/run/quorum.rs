@@ -11,6 +11,7 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 
 use quorate_runtime::net::Address;
+use quorate_types::Error;
 
 use super::ending;
 use crate::actions::{Action, DiskErrorRates};
@@ -41,8 +42,12 @@ pub(super) fn draw_minority(stage: &Stage) -> Vec<MachineId> {
     if core.len() > minority.len() { minority } else { Vec::new() }
 }
 
-/// Call it when the faults have ended. `new_client` makes the client for a machine.
-pub(super) async fn judge(stage: &Arc<Stage>, new_client: impl Fn(MachineId) -> SimClient) -> Option<Violation> {
+/// Call it when the faults have ended. `new_client` makes the client for a machine. With `has_quota`, puts may lack room.
+pub(super) async fn judge(
+    stage: &Arc<Stage>,
+    has_quota: bool,
+    new_client: impl Fn(MachineId) -> SimClient,
+) -> Option<Violation> {
     let (cluster, minority) = (&stage.cluster, stage.minority());
     let mut core = cluster.members();
     core.retain(|machine| !minority.contains(&machine.machine) && stage.budget.is_sound(cluster, machine));
@@ -59,7 +64,8 @@ pub(super) async fn judge(stage: &Arc<Stage>, new_client: impl Fn(MachineId) -> 
     let (members, deadline) = (cluster.members(), clock::now().plus(WATCHES_OPEN + LIMIT));
     let served = join_all(members.iter().map(async |machine| {
         let (mut client, mut lacks) = (new_client(machine.machine), "");
-        let is_served = by(deadline, Box::pin(serves(stage, &mut client, machine, &core, &mut lacks))).await.is_some();
+        let serving = Box::pin(serves(stage, &mut client, machine, &core, has_quota, &mut lacks));
+        let is_served = by(deadline, serving).await.is_some();
         (!is_served).then(|| format!("a client of {} lacks {lacks} ({})", machine.name, client.last_error))
     }));
     let striking = async {
@@ -111,6 +117,7 @@ async fn serves(
     client: &mut SimClient,
     watched: &MemberMachine,
     core: &[Arc<MemberMachine>],
+    has_quota: bool,
     lacks: &mut &str,
 ) {
     let process = watched.starts();
@@ -118,24 +125,36 @@ async fn serves(
     let opened_by = clock::now().plus(WATCHES_OPEN);
     let stream = by(opened_by, Box::pin(open_a_watch(client))).await;
     clock::sleep_until(opened_by.plus(AGAIN)).await;
-    let mut revision = 0;
-    for (is_put, what) in [(true, "an answer to a put"), (false, "an answer to a linearizable read")] {
-        *lacks = what;
-        loop {
-            client.pin(server_for(stage, watched, core));
-            match if is_put { client.put(KEY).await } else { client.read(KEY, Bytes::new()).await } {
-                Outcome::Answered(answer) if is_put => break revision = answer.revision(),
-                Outcome::Answered(_) => break,
-                _ => clock::sleep(AGAIN).await,
+    *lacks = "an answer to a write";
+    let written = loop {
+        client.pin(server_for(stage, watched, core));
+        match client.put(KEY).await {
+            Outcome::Answered(answer) => break Some(answer.revision()),
+            // A full quota stops puts until each member has made room, but no deletion.
+            Outcome::Refused { message, .. } if has_quota && message == Error::NoSpace.message() => {
+                let delete = KvRequest::Delete(pb::DeleteRangeRequest { key: KEY, ..Default::default() });
+                if matches!(client.call(delete).await, Outcome::Answered(_)) {
+                    break None;
+                }
             }
+            _ => {}
         }
+        clock::sleep(AGAIN).await;
+    };
+    *lacks = "an answer to a linearizable read";
+    loop {
+        client.pin(server_for(stage, watched, core));
+        if matches!(client.read(KEY, Bytes::new()).await, Outcome::Answered(_)) {
+            break;
+        }
+        clock::sleep(AGAIN).await;
     }
     *lacks = "an event on its open watch, or the end of that";
     // With `--fast-failover=false` a member that is cut off or behind keeps its clients, as in etcd.
     let must_tell = stage.cluster.settings(watched, &[]).fast_failover
         || server_for(stage, watched, core) == Some(watched.client_address());
-    let is_judged = judges!("quorum_serves: watches", must_tell && stream.is_some());
-    let Some(mut stream) = stream.filter(|_| is_judged) else { return };
+    let is_judged = judges!("quorum_serves: watches", must_tell && stream.is_some() && written.is_some());
+    let Some((mut stream, revision)) = stream.zip(written).filter(|_| is_judged) else { return };
     // A frozen process or a machine without power can end nothing.
     while watched.is_running() && !watched.is_paused() && watched.starts() == process {
         match by(clock::now().plus(AGAIN), stream.next()).await {
