@@ -5,8 +5,8 @@
 //! after an alarm was raised must see it, unless another call may have taken it back since. A call that begins after an
 //! alarm was taken back must not see it, unless another call may have raised it again.
 //!
-//! Members also raise alarms by themselves at any time. Such an alarm is judged only if clients alone take alarms back
-//! in this run. Once a client has seen it, it must then stay active until a client takes it back.
+//! Members also raise alarms by themselves at any time. Such an alarm is judged only if clients alone take back the
+//! alarms of that member. Once a client has seen it, it must then stay active until a client takes it back.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 
-use super::{Case, Checker};
+use super::{Case, Checker, Evidence};
 use crate::history::alarm::AlarmCall;
 use crate::history::{KvRequest, Operation, Outcome};
 use crate::world::clock::SimTime;
@@ -43,9 +43,7 @@ impl Checker for AlarmsChecker {
             }
         }
         changes.retain(|_, changes| !changes.raised.is_empty());
-        if case.evidence.leaves_alarms_to_clients {
-            add_members_own(&case.evidence.alarms, &mut changes);
-        }
+        add_members_own(case.evidence, &mut changes);
         for call in &case.evidence.alarms {
             let (Some(answer), AlarmAction::Get) = (call.answer(), call.request.action()) else { continue };
             let is_asked_for = |name: &AlarmKey| [AlarmType::None as i32, name.1].contains(&call.request.alarm);
@@ -67,12 +65,14 @@ impl Checker for AlarmsChecker {
 }
 
 /// Adds the alarms that no client has raised. Such an alarm counts as raised by the first client that saw it.
-fn add_members_own<'a>(calls: &'a [AlarmCall], changes: &mut BTreeMap<AlarmKey, AlarmCalls<'a>>) {
+fn add_members_own<'a>(evidence: &'a Evidence, changes: &mut BTreeMap<AlarmKey, AlarmCalls<'a>>) {
+    let calls = &evidence.alarms;
     let mut own: BTreeMap<AlarmKey, AlarmCalls> = BTreeMap::new();
     for call in calls.iter().filter(|call| call.request.action() == AlarmAction::Get) {
         for alarm in call.answer().into_iter().flat_map(|answer| &answer.alarms) {
             let name = (alarm.member_id, alarm.alarm);
-            if !changes.contains_key(&name) {
+            let stays = evidence.leaves_alarms_to_clients || evidence.keep_their_alarms.contains(&name.0);
+            if stays && !changes.contains_key(&name) {
                 own.entry(name).or_default().raised.push(call);
             }
         }
@@ -118,7 +118,6 @@ impl AlarmCalls<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Evidence;
     use super::super::doctored::*;
     use super::*;
     use crate::checkers;
@@ -175,6 +174,10 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.list_alarms(&[]).list_alarms(&[ONE]).put("k", "1");
         assert_eq!(judged(&history), Ok(()), "the member may have taken it back");
+        for (keeper, is_good) in [(OTHER, true), (ONE, false)] {
+            let evidence = Evidence { keep_their_alarms: [keeper].into(), ..history.evidence() };
+            assert_eq!(AlarmsChecker.check(&Case::of(&evidence)).is_ok(), is_good);
+        }
         let judged = |history: &DoctoredHistory| {
             let evidence = Evidence { leaves_alarms_to_clients: true, ..history.evidence() };
             AlarmsChecker.check(&Case::of(&evidence))

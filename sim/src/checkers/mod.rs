@@ -170,6 +170,9 @@ pub struct Evidence {
     pub version_unsettled: Option<String>,
     /// True if no member takes an alarm back by itself in this run.
     pub leaves_alarms_to_clients: bool,
+    /// The members whose alarms only clients take back, even if others are taken back by members.
+    #[doc(hidden)]
+    pub keep_their_alarms: BTreeSet<u64>,
     /// The election timeout of the members, in milliseconds.
     pub election_timeout_ms: u64,
     /// The largest clock errors of all members.
@@ -186,6 +189,9 @@ pub struct Evidence {
     pub compacted_before: i64,
     /// The declared losses, in order.
     pub losses: Vec<DeclaredLoss>,
+    /// Calls that ended before this time rest only on entries that no loss has taken back. `None` if it is not known.
+    #[doc(hidden)]
+    pub kept_until: Option<SimTime>,
     /// How members treated their clients' connections.
     pub conduct: Conduct,
     /// When members were killed, in order.
@@ -228,6 +234,11 @@ impl Evidence {
     fn compactions(&self) -> impl Iterator<Item = PossibleCompaction<'_>> {
         let before = PossibleCompaction { revision: self.compacted_before, start: SimTime::default(), asked: None };
         compaction::all(&self.operations, &self.auto_compactions).chain((before.revision > 0).then_some(before))
+    }
+
+    /// True if `call` may have seen an entry that a declared loss has taken back.
+    fn meets_a_loss<Q, A>(&self, call: &Operation<Q, A>) -> bool {
+        self.kept_until.is_none_or(|until| until <= call.end) && self.losses.iter().any(|loss| call.start < loss.at)
     }
 
     /// The longest time that members can have counted between `from` and `to`.

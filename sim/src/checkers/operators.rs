@@ -60,8 +60,11 @@ impl Checker for OperatorsChecker {
             let wrong = |what: String| Err(format!("{what}: {}", call.describe()));
             match call.answer() {
                 Some(OperatorAnswer::Status(status)) => {
+                    // The witness forgets the leaders of lost terms. At a scenario's loss it forgets all.
+                    let is_known = evidence.losses.is_empty()
+                        || (evidence.kept_until.is_some() && evidence.losses.iter().all(|loss| loss.at < call.start));
                     if let Err(what) = plausible(status)
-                        .and_then(|()| leads(status, &evidence.leaders, evidence.losses.is_empty()))
+                        .and_then(|()| leads(status, &evidence.leaders, is_known))
                         .and_then(|()| is_release(status, &evidence.installed, call))
                     {
                         return wrong(what);

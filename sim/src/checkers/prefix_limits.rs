@@ -161,7 +161,7 @@ fn check_rate(evidence: &Evidence) -> Result<(), String> {
 fn may_be_full(evidence: &Evidence, truth: &Truth, call: &Operation, tenant: &str, rows: &[Row]) -> bool {
     let cost = cost(call, tenant);
     // The member may have counted rows that were lost with the majority.
-    if cost == 0 || !judges!("prefix_limits: refusals", evidence.losses.iter().all(|loss| call.start >= loss.at)) {
+    if cost == 0 || !judges!("prefix_limits: refusals", !evidence.meets_a_loss(call)) {
         return cost > 0;
     }
     let is_known =

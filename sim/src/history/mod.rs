@@ -436,6 +436,10 @@ impl Recorder {
         state.kept_until = beyond.chain(state.kept_until).chain([clock::now()]).min();
     }
 
+    pub(crate) fn kept_until(&self) -> Option<SimTime> {
+        lock(&self.state).kept_until
+    }
+
     /// Notes that a client was told of this revision.
     pub fn saw_revision(&self, revision: i64) {
         let mut state = lock(&self.state);

@@ -269,9 +269,14 @@ impl ArchiveAuditor {
         }
         // Names do not show that a snapshot lacks a part. Then `verify` must tell.
         for series in catalog.series.iter().filter(|series| self.bucket.has_harmed(&series.id.to_string())) {
-            let verify = ["archive", "verify", ARCHIVE, "--series", &series.id.to_string()];
+            let id = series.id.to_string();
+            let verify = ["archive", "verify", ARCHIVE, "--series", &id];
             if quorate_utl::output_on(rt, &verify).await.is_err_and(|output| output.contains("/parts/")) {
-                claims.named.extend(series.span().map(|(start, end)| start.revision..=end.revision));
+                // Only the states up to the next snapshot need this one.
+                let ends = series.snapshots.iter().skip(1).map(|next| next.revision);
+                let spans = series.snapshots.iter().zip(ends.chain(series.span().map(|(_, end)| end.revision)));
+                let lost = spans.filter(|(snapshot, _)| self.bucket.has_lost_snapshot(&id, snapshot));
+                claims.named.extend(lost.map(|(snapshot, end)| snapshot.revision..=end));
             }
         }
         if let Some(revision) = self.archived.get() {

@@ -18,7 +18,6 @@ use crate::checkers::Violation;
 use crate::history::access::ROOT;
 use crate::world::cluster::{Cluster, MemberMachine};
 use crate::world::disk::Death;
-use crate::world::mishap::Mishap;
 use crate::world::runtime::SimRuntime;
 use crate::world::{World, clock};
 
@@ -111,7 +110,7 @@ pub fn files(world: &World, cluster: &Cluster) -> Option<Violation> {
     let faults = stopped.into_iter().zip(0..).flat_map(|(machine, number)| {
         let mut faults = faults_of(world, &machine, number == inspected).unwrap_or_else(|error| vec![error]);
         // A running member verifies records, and not the bytes of redb's pages that no read uses.
-        let has_rotted = machine.mishaps().contains(&Mishap::DatabaseRots);
+        let has_rotted = machine.disk.has_rotted(&machine.database_path());
         faults.retain(|fault| !(has_rotted && fault.contains("the checksums of its pages are wrong")));
         faults.into_iter().map(move |fault| format!("the files of {}: {fault}", machine.name))
     });

@@ -273,6 +273,10 @@ async fn play(
     let numbered = workloads.iter().zip(0..).filter(|(workload, _)| workload.is_some());
     let client_numbers = numbered.map(|(_, number)| number).chain([auditor_number]).collect();
 
+    // An alarm is taken back after a full disk, and after the removal of its member.
+    let keepers = cluster.members().into_iter().filter(|of| is_random && !of.disk.was_limited());
+    let keep_their_alarms = keepers.filter_map(|of| Some(of.member()?.id().0)).collect();
+
     world.tell("the run ends, and stops all members");
     for machine in &cluster.machines {
         cluster.stop(machine).await;
@@ -334,11 +338,7 @@ async fn play(
         removals: cluster.machines.iter().map(|of| (of.machine, log.removals(&of.peer_url))).collect(),
         additions: cluster.machines.iter().map(|of| (of.machine, log.additions(&of.peer_url))).collect(),
         version_unsettled: version_unsettled.filter(|_| cluster.complaints().is_empty()),
-        // A member takes back its alarm after a full disk. A leader takes back those of removed members.
-        leaves_alarms_to_clients: is_random
-            && !stage.has_struck(full_disk::NAME)
-            && recorder.losses().is_empty()
-            && cluster.machines.iter().all(|of| log.removals(&of.peer_url).is_empty()),
+        keep_their_alarms,
         election_timeout_ms: plan.limits.settings.election_ms,
         committed: witness::requests(),
         states: witness::held(),
@@ -347,6 +347,7 @@ async fn play(
         auto_compactions: log.auto_compactions().into_iter().filter(|by| by.at <= audited_at).collect(),
         compacted_before: if plan.is_restored { restored::COMPACTED } else { 0 },
         losses: recorder.losses(),
+        kept_until: recorder.kept_until(),
         clocks: cluster.machines.iter().fold(ClockErrors::default(), |worst, machine| worst.or(machine.clock.errors())),
         taps: recorder.taps(),
         crashes: cluster.crashes(),

@@ -19,14 +19,15 @@ pub(super) struct Retention {
     promised: Duration,
     /// At each look: the highest revision so far. A higher one is younger, also in the history after a forced start.
     reached: Vec<(SimTime, i64)>,
-    /// The largest error of a member's date so far. One member may stamp too early, and another one prune too early.
-    skew: Duration,
+    /// The largest error of a member's date, at the looks that still count. One member may stamp too early, and another one
+    /// prune too early.
+    skews: Vec<(SimTime, Duration)>,
     restorable: Vec<(String, RangeInclusive<Stamp>)>,
 }
 
 impl Retention {
     pub fn new(promised: Duration) -> Self {
-        Self { promised, reached: Vec::new(), skew: Duration::ZERO, restorable: Vec::new() }
+        Self { promised, reached: Vec::new(), skews: Vec::new(), restorable: Vec::new() }
     }
 
     /// Compares `restorable` with that of the last look. Returns what has gone, unless the store itself has lost it.
@@ -43,7 +44,10 @@ impl Retention {
         let at = clock::now();
         self.reached.push((at, applied.chain(known).max().unwrap_or(0)));
         let errors_ms = cluster.machines.iter().map(|of| of.clock.wall_now().unix_millis().abs_diff(tools::now_ms()));
-        self.skew = errors_ms.map(Duration::from_millis).fold(self.skew, Duration::max);
+        self.skews.push((at, Duration::from_millis(errors_ms.max().unwrap_or(0))));
+        // A wrong stamp misleads until its time has come, and then until it is older than the promise.
+        self.skews.retain(|(seen, skew)| at.since(*seen) <= *skew + self.promised + SLACK);
+        let skew = self.skews.iter().map(|(_, skew)| *skew).max().unwrap_or_default();
 
         let remains = |(series, old): &(String, RangeInclusive<Stamp>)| {
             self.restorable.iter().any(|(other, new)| other == series && new.start().revision == old.start().revision)
@@ -54,7 +58,7 @@ impl Retention {
         if gone.is_empty() || !judges!("archive: prunings", !is_harmed()) {
             return None;
         }
-        let age = self.promised.saturating_sub(self.skew * 2 + SLACK);
+        let age = self.promised.saturating_sub(skew * 2 + SLACK);
         let then = self.reached.iter().find(|(time, _)| at.since(*time) <= age)?;
         let [gone, left] = [&gone, &self.restorable]
             .map(|of| of.iter().map(|(_, range)| range.start().revision..=range.end().revision).collect());

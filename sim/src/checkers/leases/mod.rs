@@ -148,7 +148,7 @@ impl LeaseJudge<'_> {
                     return wrong("another TTL than was granted");
                 }
                 // The history lacks the puts that a declared loss has taken back.
-                let may_be_lost = self.evidence.losses.iter().any(|loss| call.start < loss.at);
+                let may_be_lost = self.evidence.meets_a_loss(call);
                 match answer.keys.iter().find(|key| !life.attached.contains(&key[..]) && !may_be_lost) {
                     Some(key) => wrong(&format!("{key:?} was never attached to it")),
                     None => Ok(()),

@@ -197,6 +197,25 @@ fn keys_that_expire_early_or_late_are_reported() {
 }
 
 #[test]
+fn a_crash_excuses_only_the_late_keys_of_its_time() {
+    let judged = |crash_ms, gap_ms| {
+        let mut history = V2History::default();
+        history.now_ms += 20_000;
+        history.evidence.crashes.push(at_ms(crash_ms));
+        history.write(Request { method: "PUT".into(), path: "/1/s".into(), ..Request::default() }, Some(1));
+        for _ in 0..10 {
+            history.now_ms += gap_ms;
+            history.set("/1/t", "");
+        }
+        history.set("/1/s", "");
+        history.judged()
+    };
+    assert!(judged(1, 500).unwrap_err().contains("/1/s still exists after"));
+    assert_eq!(judged(19_000, 500), Ok(()));
+    assert_eq!(judged(1, 2000), Ok(()), "there may have been no leader");
+}
+
+#[test]
 fn a_directory_lives_by_its_newest_time_to_live() {
     let mut history = V2History::default();
     let put = |path: &str, dir, prev_exist| Request {

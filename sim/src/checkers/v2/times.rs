@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorate_store::v2::Event;
+use quorate_store::v2::{Action, Event};
 
 use super::{Changes, Evidence, Sightings, is_expiry, told};
 use crate::checkers::judges;
@@ -21,7 +21,10 @@ const ELECTS_WITHIN: Duration = Duration::from_secs(2);
 /// For this long after the start of a process, its time may deviate more.
 const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
-/// Checks that keys do not expire too early, and in quiet runs also not too late.
+/// A cluster serves steadily while it answers writes at least this often.
+const STEADY_GAP: Duration = Duration::from_secs(1);
+
+/// Checks that keys do not expire too early, and in quiet runs or steady times also not too late.
 pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sightings) -> Result<(), String> {
     let error = |time: Duration| time.mul_f64(2.0 * evidence.clocks.rate_ppm_max as f64 / 1e6) + TOLERANCE;
     let writes: std::collections::BTreeMap<u64, (&V2Call, Duration)> = evidence.v2.iter().filter_map(written).collect();
@@ -37,9 +40,7 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             return Err(format!("{} has expired after {lived:?}: {}", change.key, call.describe()));
         }
     }
-    if !is_quiet(evidence) {
-        return Ok(());
-    }
+    let is_quiet = is_quiet(evidence);
     let without_leader = if evidence.links_were_cut { ELECTS_WITHIN } else { Duration::ZERO };
     for (call, answer, index) in told(evidence).filter(|(call, _, _)| call.request.is_linearizable()) {
         let V2Told::Event(event) = &answer.told else { continue };
@@ -55,7 +56,8 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             let Some((write, ttl)) = change.and_then(|(index, _)| writes.get(index)) else { continue };
             let age = call.start.since(write.end);
             let leapt: Duration = evidence.clock_gains.iter().map(|gain| gain.leap).sum();
-            if age > *ttl + error(*ttl) + without_leader + leapt {
+            let is_late = age > *ttl + error(*ttl) + without_leader + leapt;
+            if is_late && (is_quiet || is_steady(evidence, write, call)) {
                 return Err(format!("{} still exists after {age:?}: {}", node.key, write.describe()));
             }
         }
@@ -77,6 +79,19 @@ fn has_just_started(evidence: &Evidence, call: &V2Call) -> bool {
     let mut starts =
         evidence.installed.iter().filter(|start| called.is_none_or(|(called, _)| *called == start.machine));
     starts.any(|start| start.at <= call.end && call.start <= start.at.plus(settles))
+}
+
+/// True if, from `write` to `call`, the cluster has kept answering writes, and no process was new or has ended.
+fn is_steady(evidence: &Evidence, write: &V2Call, call: &V2Call) -> bool {
+    let mut changes = evidence.installed.iter().map(|start| start.at).chain(evidence.crashes.iter().copied());
+    let writes = told(evidence)
+        .filter(|(_, answer, _)| matches!(&answer.told, V2Told::Event(event) if event.action != Action::Get));
+    let mut times =
+        Vec::from_iter(writes.map(|(other, ..)| other.end).filter(|end| (write.end..call.end).contains(end)));
+    times.extend([write.start, call.end]);
+    times.sort_unstable();
+    !changes.any(|at| at <= call.end && write.start <= at.plus(SETTLES_WITHIN))
+        && times.windows(2).all(|pair| pair[1].since(pair[0]) <= STEADY_GAP)
 }
 
 /// True if each member was started once, and no member came later.

@@ -48,6 +48,8 @@ pub struct CachedFile {
     pending: Vec<PendingChange<FileChange>>,
     /// A sync has failed, so the cache may show changes that are neither durable nor pending.
     cache_lies: bool,
+    /// A bit of this file was flipped.
+    pub(super) has_rotted: bool,
 }
 
 impl CachedFile {
@@ -81,6 +83,7 @@ impl CachedFile {
 
     /// Flips a bit on the medium and in the cache.
     pub fn rot(&mut self, offset: u64, bit: u8) {
+        self.has_rotted = true;
         for image in [&mut self.cache, &mut self.durable] {
             if offset < image.len_bytes() {
                 let mut byte = [0];

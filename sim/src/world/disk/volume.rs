@@ -41,6 +41,12 @@ impl SimDisk {
         Ok(state.directory(node)?.names().keys().cloned().collect())
     }
 
+    /// True if a bit was flipped in the file that has this name now.
+    pub(crate) fn has_rotted(&self, path: &Path) -> bool {
+        let mut state = self.state();
+        state.resolve(path).and_then(|node| state.file(node)).is_ok_and(|file| file.has_rotted)
+    }
+
     /// The content of a file, as a process would read it; empty if there is none.
     pub(crate) fn content_of(&self, path: &Path) -> Vec<u8> {
         let mut state = self.state();
