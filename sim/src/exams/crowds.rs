@@ -2,7 +2,6 @@
 //! again, or want many previous values. Their answers must be right, and other clients must not wait for them.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,14 +14,13 @@ use super::bench::Bench;
 use super::verdict::{Verdict, demand, same, took, wait};
 use super::wire::{Ask, Call, Door, Examiner, base64, decoded, encoded};
 use crate::thresholds::{self, ThresholdOverride};
+use crate::world::clock;
 use crate::world::clock::by;
 use crate::world::dice::Latency;
-use crate::world::{World, clock};
 
-pub async fn sit(world: &Arc<World>) -> Verdict {
+pub async fn sit(mut bench: Bench) -> Verdict {
     // An answer of 256 KiB takes turns as one of 32 MiB does in production.
     thresholds::switch_to(&[ThresholdOverride { name: "turn-bytes", values: vec![Some(16 << 10)] }]);
-    let mut bench = Bench::new(world, 1);
     bench.configure(|settings| (settings.member.inflight_bytes_max, settings.member.cache_bytes) = (4 << 20, 64 << 10));
     bench.found().await?;
     match bench.part(7) {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use quorate_api::Method;
+use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 use serde_json::json;
 
@@ -11,7 +12,6 @@ use super::Log;
 use super::bench::Bench;
 use super::verdict::{Verdict, demand, same};
 use super::wire::{Door, base64};
-use crate::world::World;
 
 /// Longer than the 300 ms from which a call counts as slow.
 const SLOW_SYNC_NS: u64 = 400_000_000;
@@ -30,8 +30,7 @@ pub fn has_some(log: Log<'_>, words: &[&str]) -> Verdict {
     demand(lines_with(log, words) > 0, &format!("no line of the log has {words:?}"))
 }
 
-pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
-    let mut bench = Bench::new(world, 1);
+pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     bench.found().await?;
     let examiner = bench.examiner(0).through(Door::draw(&mut bench.dice));
     let (key, put) = (json!({"key": base64("k")}), json!({"key": base64("k"), "value": base64("secret")}));
@@ -95,5 +94,9 @@ pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
     examiner.refuses(Method::Authenticate, &login, Error::AuthFailed).await?;
     has(log, 1, &["invalid authentication was requested", "root"])?;
     has(log, 0, &["the v2 API is open"])?;
+    // The clients that follow an exam do not log in.
+    let root = json!({"name": "root", "password": "secret"});
+    let pb::AuthenticateResponse { token, .. } = examiner.call(Method::Authenticate, &root).await?;
+    bench.examiner(0).through(Door::Grpc).with("token", &token).ask(Method::AuthDisable, &json!({})).await?;
     has(log, 0, &["secret"])
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -20,8 +19,8 @@ use super::logs::has_some;
 use super::times::{queued, to_wait};
 use super::verdict::{Verdict, demand, same, took, wait, within};
 use super::wire::{Ask, Examiner, base64};
+use crate::world::clock;
 use crate::world::cluster::{CLIENT_PORT, REMOVED, member_ip};
-use crate::world::{World, clock};
 
 /// The host of the member that joins.
 const NEW: usize = 3;
@@ -51,8 +50,7 @@ fn in_v2(member: &pb::Member) -> Value {
     json!({"id": format!("{id:x}"), "name": name, "peerURLs": peer_ur_ls, "clientURLs": client_ur_ls})
 }
 
-pub async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
-    let bench = Bench::new(world, 3);
+pub async fn sit(bench: Bench, log: Log<'_>) -> Verdict {
     bench.found().await?;
     let (ranked, mut ids) = (bench.by_rank().await?, Vec::new());
     for host in bench.founders() {
@@ -411,6 +409,7 @@ impl Session {
         }
         took("the removal and the next puts", began, 0..=900)?;
         same("the reason of the stop", self.bench.ends(host).await?, REMOVED)?;
+        self.bench.cluster.retire(&self.bench.hosts[host].machine);
         took("the end of the removed leader", began, 0..=3000)?;
         // A leader that stops passes the times of leases on.
         let (ranked, lease) = (self.bench.status(self.ranked[1]).await?.leader, json!({"ID": 7, "TTL": 60}));

@@ -54,7 +54,7 @@ pub static ALL: &[(&str, Exam)] = &[
     ("keys", |world, _| Box::pin(v3::sit(world, v3::Topic::Keys))),
     ("v2_users", |world, _| Box::pin(v2::users::sit(world))),
     ("pages", |world, _| Box::pin(pages::sit(world))),
-    ("members", |world, log| Box::pin(members::sit(world, log))),
+    ("members", |world, log| Box::pin(alone(world, log, "members"))),
     ("times", |world, _| Box::pin(times::sit(world))),
     ("accounts", |world, _| Box::pin(v3::sit(world, v3::Topic::Accounts))),
     ("protocols", |world, _| Box::pin(protocols::sit(world))),
@@ -62,13 +62,13 @@ pub static ALL: &[(&str, Exam)] = &[
     ("outage", |world, log| Box::pin(alone(world, log, "outage"))),
     ("failover", |world, log| Box::pin(failover::sit(world, log))),
     ("corruption", |world, log| Box::pin(alone(world, log, "corruption"))),
-    ("logs", |world, log| Box::pin(logs::sit(world, log))),
+    ("logs", |world, log| Box::pin(alone(world, log, "logs"))),
     ("top", |world, _| Box::pin(top::sit(world))),
     ("growth", |world, log| Box::pin(alone(world, log, "growth"))),
     ("damage", |world, log| Box::pin(alone(world, log, "damage"))),
     ("peers", |world, log| Box::pin(alone(world, log, "peers"))),
     ("mending", |world, log| Box::pin(alone(world, log, "mending"))),
-    ("crowds", |world, _| Box::pin(crowds::sit(world))),
+    ("crowds", |world, log| Box::pin(alone(world, log, "crowds"))),
     ("full_disk", |world, log| Box::pin(alone(world, log, "full_disk"))),
 ];
 
@@ -83,6 +83,9 @@ static WITH_FAULTS: &[(&str, usize, OnBench)] = &[
     ("peers", 3, |bench, log| Box::pin(peers::sit(bench, log))),
     ("mending", 3, |bench, log| Box::pin(mending::sit(bench, log))),
     ("full_disk", 3, |bench, _| Box::pin(full_disk::sit(bench))),
+    ("members", 3, |bench, log| Box::pin(members::sit(bench, log))),
+    ("logs", 1, |bench, log| Box::pin(logs::sit(bench, log))),
+    ("crowds", 1, |bench, _| Box::pin(crowds::sit(bench))),
 ];
 
 async fn alone(world: &Arc<World>, log: Log<'_>, name: &str) -> Verdict {
