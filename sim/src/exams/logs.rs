@@ -97,6 +97,6 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     // The clients that follow an exam do not log in.
     let root = json!({"name": "root", "password": "secret"});
     let pb::AuthenticateResponse { token, .. } = examiner.call(Method::Authenticate, &root).await?;
-    bench.examiner(0).through(Door::Grpc).with("token", &token).ask(Method::AuthDisable, &json!({})).await?;
+    bench.examiner(0).with("token", &token).ask(Method::AuthDisable, &json!({})).await?;
     has(log, 0, &["secret"])
 }

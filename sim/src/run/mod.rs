@@ -40,7 +40,7 @@ use self::ending::{hashes, heal, watch_with_leader};
 use self::observer::Observer;
 use crate::checkers::{self, ArchiveEvidence, Evidence, Violation};
 use crate::faults::membership::Operator;
-use crate::faults::{Stage, full_disk, membership, versions};
+use crate::faults::{Stage, membership, versions};
 use crate::history::{Outcome, Recorder};
 use crate::preset::{Script, Setup};
 use crate::scenario::TimelineCaller;
