@@ -428,7 +428,7 @@ pub const ALL: &[Bug] = bugs! {
         "a member keeps its time of v2 keys although a new leader tells an earlier one";
     "v2-clock-misses-a-standstill", "v2", "found here: seed 45":
         "a member that catches up does not notice that the time of v2 keys has stood still";
-    "decisions-wait-for-a-batch", "v2", "found here: seed 48 of a scenario":
+    "v2-time-waits-for-a-batch", "v2", "found here: seed 48 of a scenario":
         "the time that a new leader tells waits for a batch, and a later write of a v2 key overtakes it";
     "v2-write-timed-by-an-old-entry", "v2", "found here: seed 35 of a scenario":
         "a member computes when a v2 key expires before the new leader has told the time";

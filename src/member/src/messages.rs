@@ -87,7 +87,7 @@ pub struct ReadWaiter {
     pub applied: oneshot::Sender<Result<(), Error>>,
 }
 
-/// A command from a handle to the raft loop, other than a proposal or a read.
+/// A command from a handle to the raft loop, other than a read or a proposal with a caller.
 #[derive(Debug)]
 pub enum RaftCommand {
     /// Tell how much of the log each peer has. The list is empty unless this member leads.
@@ -98,6 +98,9 @@ pub enum RaftCommand {
     Segments(oneshot::Sender<std::ops::RangeInclusive<u64>>),
     /// Take the next step to remove the segments up to this number. Each step needs a further entry.
     ShedSegments(u64),
+    /// Append this request now if this member leads in this term, and else drop it. It waits for no write and no batch, so no
+    /// later proposal overtakes it.
+    ProposeAtOnce(Term, Bytes),
 }
 
 /// A command from a handle to the apply loop.

@@ -397,6 +397,9 @@ impl RaftLoop {
             RaftCommand::Segments(reply) => drop(reply.send(self.log.segments())),
             RaftCommand::ShedSegments(last) if self.log.segment_seq <= last => self.log.next.begins_segment = true,
             RaftCommand::ShedSegments(_) => self.shorten_log(),
+            RaftCommand::ProposeAtOnce(term, data) => {
+                let _ = self.node.leads_in() == Some(term) && self.node.takes_proposals() && self.node.propose([data]);
+            }
         }
     }
 

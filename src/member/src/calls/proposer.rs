@@ -173,12 +173,11 @@ impl Proposer {
         Ok((!self.status.writes.is_open()).then(|| Box::new(place)))
     }
 
-    /// Proposes a request about v2 keys and waits until it is applied here and visible. It gets an id. If `only_in` is
-    /// a term, the request enters the log only while this member leads in that term.
+    /// Proposes a request about v2 keys and waits until it is applied here and visible. It gets an id.
     ///
     /// # Errors
-    /// `NotLeader` if it does not. `LeaderChanged` if a request with an expiration was lost: it needs a new time.
-    pub async fn propose_v2(&self, only_in: Option<Term>, mut request: Request) -> Result<V2Answer, Error> {
+    /// `LeaderChanged` if a request with an expiration was lost: it needs a new time.
+    pub async fn propose_v2(&self, mut request: Request) -> Result<V2Answer, Error> {
         request.id = self.request_ids.next();
         let data = Bytes::from(request.encode_to_vec());
         if data.len() > self.config.max_request_bytes.min(REQUEST_BYTES_MAX) {
@@ -189,8 +188,8 @@ impl Proposer {
         }
         // An expiration is computed before the wait, which would shorten the time to live.
         let repeats = request.expiration == 0;
-        let ticket = (repeats && only_in.is_none()).then_some(Ticket { size_bytes: data.len(), ..Ticket::default() });
-        let conditions = Conditions { only_in, decision: None, ticket, repeats };
+        let ticket = repeats.then_some(Ticket { size_bytes: data.len(), ..Ticket::default() });
+        let conditions = Conditions { ticket, repeats, ..Conditions::default() };
         let outcome = self.submit(request.id, conditions, self.rt.mono_now(), ProposalBody::Request(data)).await?;
         match outcome.result? {
             Response::V2(answer) => Ok(answer),

@@ -115,12 +115,10 @@ impl HeldProposals {
         self.requests.is_empty() && self.forwarded.is_empty() && self.changes.is_empty()
     }
 
-    /// True if the held proposals may wait for further ones. A leader's own decision must not: it is about the state of its
-    /// moment, and later proposals of other members would overtake it.
+    /// True if the held proposals may wait for further ones.
     pub fn is_small_batch(&self) -> bool {
         let forwarded = || self.forwarded.iter().map(|(_, message)| message.entries.len()).sum::<usize>();
         self.changes.is_empty()
-            && (!self.has_bound || bug!("decisions-wait-for-a-batch"))
             && self.has_room()
             && self.request_bytes + self.forwarded_bytes < GATHERED_BYTES_MAX
             && self.requests.len() + forwarded() < tunable!("gathered-entries", GATHERED_ENTRIES_MAX)
@@ -384,9 +382,7 @@ mod tests {
         held.refuse_other_terms(Some(Term(5)));
         assert_eq!(held.requests().map(|data| data.len()).collect::<Vec<_>>(), [1, 3]);
         assert_eq!(answers[1].try_recv().unwrap().result, Err(Error::NotLeader));
-        assert!(!held.is_small_batch(), "it does not wait for others");
         held.refuse_other_terms(None);
-        assert!(held.is_small_batch());
         assert_eq!(held.requests().map(|data| data.len()).collect::<Vec<_>>(), [1]);
         assert_eq!((held.request_bytes, held.has_bound), (1, false));
     }

@@ -130,6 +130,7 @@ pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<
         rt: rt.clone(),
         status: status(),
         proposer: proposer(),
+        raft_commands: parts.leadership.raft_commands.clone(),
         clock: Arc::clone(&parts.v2.clock),
         readers: Arc::clone(&parts.v2.readers),
         stopping: stopping(),

@@ -6,12 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
 use quorate_proto::etcdserverpb::Request;
-use quorate_runtime::{Rt, clock, select};
-use quorate_types::Error;
+use quorate_runtime::sync::mpsc;
+use quorate_runtime::{Rt, bug, clock, select};
 
 use super::{V2Clock, V2Readers};
 use crate::calls::proposer::Proposer;
+use crate::messages::RaftCommand;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
@@ -23,6 +25,7 @@ pub struct ExpiryProposer {
     pub rt: Rt,
     pub status: Arc<PublishedStatus>,
     pub proposer: Arc<Proposer>,
+    pub raft_commands: mpsc::UnboundedSender<RaftCommand>,
     pub clock: Arc<V2Clock>,
     pub readers: Arc<V2Readers>,
     pub stopping: Arc<StopSignal>,
@@ -54,22 +57,17 @@ impl ExpiryProposer {
             return;
         }
         let request = Request {
+            id: self.proposer.request_ids.next(),
             method: "SYNC".to_owned(),
             time: self.clock.now(&self.rt),
             since: self.rt.wall_now().unix_nanos(),
             ..Request::default()
         };
-        // Wait for one interval only, not until the proposal times out. The entry may get lost while this member is cut
-        // off, and this member may lead again before that timeout.
-        let proposed = select! {
-            biased;
-            proposed = self.proposer.propose_v2(Some(term), request) => proposed,
-            () = self.rt.sleep(INTERVAL) => return,
-        };
-        match proposed {
-            Ok(_) | Err(Error::NotLeader | Error::Stopped) => {}
-            // The next round tries again.
-            Err(error) => tracing::debug!(%error, "could not write the time of v2 keys to the log"),
+        if bug!("v2-time-waits-for-a-batch") {
+            self.rt.sleep(INTERVAL / 2).await;
         }
+        // After an outage this time is a leap ahead. If the last expiring key were deleted before it is in the log, the next one
+        // could be timed by a clock that stands still, overtake it, and expire at once. A lost entry is made up for by the next.
+        let _ = self.raft_commands.send(RaftCommand::ProposeAtOnce(term, request.encode_to_vec().into()));
     }
 }

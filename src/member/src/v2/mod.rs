@@ -83,7 +83,7 @@ impl V2Handler {
             if request.expiration != 0 && !bug!("v2-write-timed-by-an-old-entry") {
                 self.learn_time().await?;
             }
-            match self.proposer.propose_v2(None, self.timed(request.clone())).await {
+            match self.proposer.propose_v2(self.timed(request.clone())).await {
                 // The cluster's time may have begun to run while this member did not hear of it.
                 Err(Error::LeaderChanged) => self.linearize().await?,
                 answer => break answer?,

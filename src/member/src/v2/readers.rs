@@ -137,7 +137,7 @@ impl V2Readers {
         };
         let (readers, proposer) = (Arc::clone(self), Arc::clone(proposer));
         self.rt.spawn(Box::pin(async move {
-            if let Err(error) = proposer.propose_v2(None, request).await {
+            if let Err(error) = proposer.propose_v2(request).await {
                 // The next write tries again.
                 tracing::debug!(%error, "could not note which members can read v2 keys");
             }
