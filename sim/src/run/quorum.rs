@@ -128,10 +128,12 @@ async fn serves(
     *lacks = "an answer to a write";
     let written = loop {
         client.pin(server_for(stage, watched, core));
-        match client.put(KEY).await {
+        // A padded value could fill a small quota for good.
+        let put = pb::PutRequest { key: KEY, value: format!("{}/0/", client.mark()).into(), ..Default::default() };
+        match client.call(KvRequest::Put(put)).await {
             Outcome::Answered(answer) => break Some(answer.revision()),
             // A full quota stops puts until each member has made room, but no deletion.
-            Outcome::Refused { message, .. } if has_quota && message == Error::NoSpace.message() => {
+            _ if has_quota && client.last_error == Error::NoSpace.message() => {
                 let delete = KvRequest::Delete(pb::DeleteRangeRequest { key: KEY, ..Default::default() });
                 if matches!(client.call(delete).await, Outcome::Answered(_)) {
                     break None;

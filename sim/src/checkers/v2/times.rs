@@ -11,6 +11,7 @@ use quorate_store::v2::{Action, Event};
 use super::{Changes, Evidence, Sightings, is_expiry, told};
 use crate::checkers::judges;
 use crate::history::v2::{V2Call, V2Request, V2Told};
+use crate::world::clock::SimTime;
 
 /// The largest allowed deviation from a time to live, in addition to the error of the clocks.
 const TOLERANCE: Duration = Duration::from_secs(2);
@@ -56,7 +57,9 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             let Some((write, ttl)) = change.and_then(|(index, _)| writes.get(index)) else { continue };
             let age = call.start.since(write.end);
             let leapt: Duration = evidence.clock_gains.iter().map(|gain| gain.leap).sum();
-            let is_late = age > *ttl + error(*ttl) + without_leader + leapt;
+            // Clocks with wrong rates drift apart for as long as any key expires.
+            let counted = if is_quiet { *ttl } else { call.start.since(SimTime::default()) };
+            let is_late = age > *ttl + error(counted) + without_leader + leapt;
             if is_late && (is_quiet || is_steady(evidence, write, call)) {
                 return Err(format!("{} still exists after {age:?}: {}", node.key, write.describe()));
             }
