@@ -111,6 +111,17 @@ fn server_for(stage: &Stage, own: &MemberMachine, core: &[Arc<MemberMachine>]) -
     Some(linked.min_by_key(|of| of.machine != own.machine).unwrap_or(&core[0]).client_address())
 }
 
+/// Pins the client to the member that must serve it, and logs it in. That may be another member after each election.
+async fn turn_to_the_core(stage: &Stage, client: &mut SimClient, own: &MemberMachine, core: &[Arc<MemberMachine>]) {
+    loop {
+        client.pin(server_for(stage, own, core));
+        if client.has_logged_in().await {
+            return;
+        }
+        clock::sleep(AGAIN).await;
+    }
+}
+
 /// Watches at `watched`, and writes and reads in the core. `lacks` tells what it waits for.
 async fn serves(
     stage: &Stage,
@@ -127,7 +138,7 @@ async fn serves(
     clock::sleep_until(opened_by.plus(AGAIN)).await;
     *lacks = "an answer to a write";
     let written = loop {
-        client.pin(server_for(stage, watched, core));
+        turn_to_the_core(stage, client, watched, core).await;
         // A padded value could fill a small quota for good.
         let put = pb::PutRequest { key: KEY, value: format!("{}/0/", client.mark()).into(), ..Default::default() };
         match client.call(KvRequest::Put(put)).await {
@@ -145,7 +156,7 @@ async fn serves(
     };
     *lacks = "an answer to a linearizable read";
     loop {
-        client.pin(server_for(stage, watched, core));
+        turn_to_the_core(stage, client, watched, core).await;
         if matches!(client.read(KEY, Bytes::new()).await, Outcome::Answered(_)) {
             break;
         }
