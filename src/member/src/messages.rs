@@ -98,8 +98,8 @@ pub enum RaftCommand {
     Segments(oneshot::Sender<std::ops::RangeInclusive<u64>>),
     /// Take the next step to remove the segments up to this number. Each step needs a further entry.
     ShedSegments(u64),
-    /// Append this request now if this member leads in this term, and else drop it. It waits for no write and no batch, so no
-    /// later proposal overtakes it.
+    /// Append this request now if this member leads in this term, and else drop it. It follows the proposals that wait, and
+    /// waits for no write and no batch itself, during which later ones would overtake it.
     ProposeAtOnce(Term, Bytes),
 }
 

@@ -270,7 +270,7 @@ impl RaftLoop {
                         self.reads.push(read);
                     }
                 }
-                Some(command) = commands.recv() => self.on_command(command),
+                Some(command) = commands.recv() => self.on_command(command, &mut proposals),
                 read = entry_reader.done() => entry_reader.finish(read, &mut self.node),
                 () = async { quiet.as_mut().expect("checked by the guard").as_mut().await }, if quiet.is_some() => {
                     quiet = None;
@@ -388,7 +388,7 @@ impl RaftLoop {
         }
     }
 
-    fn on_command(&mut self, command: RaftCommand) {
+    fn on_command(&mut self, command: RaftCommand, proposals: &mut mpsc::Receiver<Proposal>) {
         match command {
             // The caller may have gone away.
             RaftCommand::Progress(reply) => drop(reply.send(self.node.progress())),
@@ -397,9 +397,7 @@ impl RaftLoop {
             RaftCommand::Segments(reply) => drop(reply.send(self.log.segments())),
             RaftCommand::ShedSegments(last) if self.log.segment_seq <= last => self.log.next.begins_segment = true,
             RaftCommand::ShedSegments(_) => self.shorten_log(),
-            RaftCommand::ProposeAtOnce(term, data) => {
-                let _ = self.node.leads_in() == Some(term) && self.node.takes_proposals() && self.node.propose([data]);
-            }
+            RaftCommand::ProposeAtOnce(term, data) => self.propose_at_once(term, data, proposals),
         }
     }
 

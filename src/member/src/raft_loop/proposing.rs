@@ -1,10 +1,12 @@
 //! Moves proposals into Raft: those of this member's callers, and on the leader those that other members have forwarded.
 //! These functions are a part of the raft loop, which calls them.
 
+use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{bug, mark};
+use quorate_types::Term;
 
 use super::RaftLoop;
 use super::held::{self, ProposedChange};
@@ -66,6 +68,22 @@ impl RaftLoop {
             mark!("proposals_gathered");
             return;
         }
+        self.propose_batch();
+    }
+
+    /// See [`RaftCommand::ProposeAtOnce`](crate::messages::RaftCommand::ProposeAtOnce).
+    pub(super) fn propose_at_once(&mut self, term: Term, data: Bytes, proposals: &mut mpsc::Receiver<Proposal>) {
+        if self.node.leads_in() != Some(term) || !self.node.takes_proposals() || self.leads_with_a_full_queue() {
+            return;
+        }
+        self.hold_proposals(proposals);
+        self.held.refuse_other_terms(Some(term));
+        self.propose_batch();
+        // A membership change in that batch may have begun a hand-over.
+        let _ = self.node.takes_proposals() && self.node.propose([data]);
+    }
+
+    fn propose_batch(&mut self) {
         while !self.leads_with_a_full_queue()
             && let Some(message) = self.held.take_forwarded()
         {

@@ -184,6 +184,18 @@ struct Script {
 }
 
 impl Script {
+    /// Three voters, of which the first leads in term 2.
+    fn elected() -> Self {
+        let network = Network::default();
+        let mut script = Self { voters: (1..=3).map(|id| (id, Voter::new(id, &network))).collect(), network };
+        script.settle();
+        let kind = Some(MessageType::MsgTimeoutNow as i32);
+        let stand = Message { r#type: kind, from: Some(2), to: Some(1), term: Some(1), ..Message::default() };
+        script.voters[&1].messages.try_send(stand).unwrap();
+        assert!(script.settle().contains("n3 applies entry 4"));
+        script
+    }
+
     /// Runs the loops until nothing happens any more, and tells what has happened.
     fn settle(&mut self) -> String {
         let mut output = String::new();
@@ -291,14 +303,27 @@ fn describe(message: &Message) -> String {
 fn scripts_show_what_they_expect() {
     let of_troubles = ["hanging_database", "full_volume"];
     for name in ["held_proposals", "delayed_commit", "far_reads", "next_read"].into_iter().chain(of_troubles) {
-        let network = Network::default();
-        let mut script = Script { voters: (1..=3).map(|id| (id, Voter::new(id, &network))).collect(), network };
-        script.settle();
-        let kind = Some(MessageType::MsgTimeoutNow as i32);
-        let stand = Message { r#type: kind, from: Some(2), to: Some(1), term: Some(1), ..Message::default() };
-        script.voters[&1].messages.try_send(stand).unwrap();
-        assert!(script.settle().contains("n3 applies entry 4"));
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(name);
-        goldenscript::run(&mut script, path).expect("a script that runs");
+        goldenscript::run(&mut Script::elected(), path).expect("a script that runs");
     }
+}
+
+#[test]
+fn a_request_that_goes_at_once_keeps_its_place_during_a_slow_write() {
+    let (mut script, mut output) = (Script::elected(), String::new());
+    script.voters[&1].disk.hold_reports(true);
+    // 1 is being written, 2 waits for that, 3 is of a former term, and 5 is forwarded.
+    for (id, number, term) in [(1, 1, None), (1, 2, None), (1, 3, Some(1)), (1, 4, Some(2)), (2, 5, None)] {
+        let (voter, data) = (script.voters.get_mut(&id).unwrap(), Bytes::from(vec![number]));
+        match term {
+            Some(term) => voter.commands.send(RaftCommand::ProposeAtOnce(Term(term), data)).unwrap(),
+            None => voter.propose(ProposalBody::Request(data)),
+        }
+        output += &script.settle();
+    }
+    script.voters[&1].disk.hold_reports(false);
+    script.voters[&1].disk.deliver_reports();
+    output += &script.settle();
+    let applied = output.lines().filter(|line| line.contains("n1 applies")).filter_map(|line| line.rsplit(' ').next());
+    assert_eq!(Vec::from_iter(applied), ["1", "2", "4", "5"], "{output}");
 }
