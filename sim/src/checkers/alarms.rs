@@ -5,8 +5,8 @@
 //! after an alarm was raised must see it, unless another call may have taken it back since. A call that begins after an
 //! alarm was taken back must not see it, unless another call may have raised it again.
 //!
-//! Members also raise alarms by themselves at any time. Such an alarm is judged only if clients alone take back the
-//! alarms of that member. Once a client has seen it, it must then stay active until a client takes it back.
+//! Members also raise alarms by themselves at any time. Once a client has seen such an alarm, it must stay active until a
+//! client takes it back, or the member's disk fills up: members clear the alarm of a full disk, and may mistake later ones for it.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 
-use super::{Case, Checker, Evidence};
+use super::{Case, Checker, Evidence, judges};
 use crate::history::alarm::AlarmCall;
 use crate::history::{KvRequest, Operation, Outcome};
 use crate::world::clock::SimTime;
@@ -71,9 +71,11 @@ fn add_members_own<'a>(evidence: &'a Evidence, changes: &mut BTreeMap<AlarmKey, 
     for call in calls.iter().filter(|call| call.request.action() == AlarmAction::Get) {
         for alarm in call.answer().into_iter().flat_map(|answer| &answer.alarms) {
             let name = (alarm.member_id, alarm.alarm);
-            let stays = evidence.leaves_alarms_to_clients || evidence.keep_their_alarms.contains(&name.0);
-            if stays && !changes.contains_key(&name) {
-                own.entry(name).or_default().raised.push(call);
+            let kept_until = evidence.keep_their_alarms.get(&name.0).copied().unwrap_or_default();
+            let may_clear_from = (!evidence.leaves_alarms_to_clients).then_some(kept_until);
+            if !changes.contains_key(&name) {
+                judges!("alarms: own alarms", may_clear_from.is_none_or(|from| call.end < from));
+                own.entry(name).or_insert(AlarmCalls { may_clear_from, ..AlarmCalls::default() }).raised.push(call);
             }
         }
     }
@@ -96,11 +98,16 @@ fn is_answered_put(operation: &Operation) -> bool {
 struct AlarmCalls<'a> {
     raised: Vec<&'a AlarmCall>,
     taken_back: Vec<&'a AlarmCall>,
+    /// From this time on members may take the alarm back by themselves.
+    may_clear_from: Option<SimTime>,
 }
 
 impl AlarmCalls<'_> {
     /// Checks that a call from `start` to `end` may have seen the alarm (if `stands`), or may have missed it (if not).
     fn judge(&self, stands: bool, start: SimTime, end: SimTime) -> Result<(), String> {
+        if !stands && self.may_clear_from.is_some_and(|from| from <= end) {
+            return Ok(());
+        }
         let (same, opposite) = if stands { (&self.raised, &self.taken_back) } else { (&self.taken_back, &self.raised) };
         // True if a call that explains the observation may have taken effect between `since` and `end`.
         let may_be = |since: SimTime| same.iter().any(|call| call.start <= end && call.effective_end() >= since);
@@ -174,8 +181,11 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.list_alarms(&[]).list_alarms(&[ONE]).put("k", "1");
         assert_eq!(judged(&history), Ok(()), "the member may have taken it back");
-        for (keeper, is_good) in [(OTHER, true), (ONE, false)] {
-            let evidence = Evidence { keep_their_alarms: [keeper].into(), ..history.evidence() };
+        let put = history.operations.last().unwrap().end;
+        for (keeper, until, is_good) in
+            [(OTHER, SimTime::NEVER, true), (ONE, put, true), (ONE, put.plus_nanos(1), false)]
+        {
+            let evidence = Evidence { keep_their_alarms: [(keeper, until)].into(), ..history.evidence() };
             assert_eq!(AlarmsChecker.check(&Case::of(&evidence)).is_ok(), is_good);
         }
         let judged = |history: &DoctoredHistory| {

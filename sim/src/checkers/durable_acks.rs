@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 
-use super::{Case, Checker, Evidence, decode_row};
+use super::{Case, Checker, Evidence, decode_row, judges};
 use crate::history::{KvAnswer, KvOp, KvRequest, Operation, contains};
 use crate::model::shows_all;
 use crate::world::clock::SimTime;
@@ -47,11 +47,9 @@ impl Checker for DurableAcksChecker {
             for (key, puts) in covered {
                 let before = puts.partition_point(|acked| acked.by < read.start);
                 let Some(AckedPut { newest: put, .. }) = puts[..before].last() else { continue };
-                let lost = match shown.get(*key) {
-                    Some(&mod_revision) => mod_revision < revision(put),
-                    None => !may_be_deleted(&enders, key, revision(put), read.end),
-                };
-                if lost {
+                let found = shown.get(*key);
+                let is_judged = found.is_some() || !may_be_deleted(&enders, key, revision(put), read.end);
+                if judges!("durable_acks: keys", is_judged) && found.is_none_or(|found| *found < revision(put)) {
                     let crashes: Vec<_> =
                         crashes_between(evidence, put.end, read.start).map(ToString::to_string).collect();
                     return Err(format!(

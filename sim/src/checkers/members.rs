@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::etcdserverpb as pb;
 
-use super::{Case, Checker};
+use super::{Case, Checker, judges};
 use crate::history::Outcome;
 use crate::history::operator::{OperatorAnswer, OperatorCall, OperatorRequest};
 use crate::world::clock::SimTime;
@@ -99,12 +99,13 @@ impl MemberCalls<'_> {
         let was_before = |change: &&OperatorCall| change.effective_end() < call.start;
         let Some(member) = member else {
             let may_be_gone = self.removed.iter().any(|removal| removal.start <= call.end)
-                || self.forgot_at.is_some_and(|at| at <= call.end);
+                || !judges!("members: entries", self.forgot_at.is_none_or(|at| at > call.end));
             return match self.seen.filter(was_before).filter(|_| !may_be_gone) {
                 Some(seen) => Err(format!("it was listed in {}, and no call has removed it", seen.describe())),
                 None => Ok(()),
             };
         };
+        judges!("members: entries", true);
         if let Some(removal) = self.removed.iter().copied().find(was_before) {
             return Err(format!("it was removed in {}", removal.describe()));
         }

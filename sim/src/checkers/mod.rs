@@ -110,6 +110,9 @@ pub struct Evidence {
     pub log_losses: Vec<LogLoss>,
     /// The times in which clocks of members have gained.
     pub clock_gains: Vec<ClockGain>,
+    /// The times in which they ran too slow.
+    #[doc(hidden)]
+    pub clock_losses: Vec<ClockGain>,
     /// The peer URL and id of each member that stopped as removed, with the time. Empty unless all removals are recorded.
     pub stops_as_removed: Vec<(String, u64, SimTime)>,
     /// True if learners become voters without a recorded call.
@@ -170,9 +173,9 @@ pub struct Evidence {
     pub version_unsettled: Option<String>,
     /// True if no member takes an alarm back by itself in this run.
     pub leaves_alarms_to_clients: bool,
-    /// The members whose alarms only clients take back, even if others are taken back by members.
+    /// For a member, the time until which only clients take its alarms back.
     #[doc(hidden)]
-    pub keep_their_alarms: BTreeSet<u64>,
+    pub keep_their_alarms: BTreeMap<u64, SimTime>,
     /// The election timeout of the members, in milliseconds.
     pub election_timeout_ms: u64,
     /// The largest clock errors of all members.
@@ -371,6 +374,14 @@ pub fn judge(evidence: &Evidence) -> Vec<Violation> {
     }
     count_calls!("linearizable: calls" operations, "leases: calls" leases, "locks: calls" locks, "v2: calls" v2);
     count_calls!("elections: calls" elections, "alarms: calls" alarms, "operators: calls" operators, "rights: calls" auth);
+    count_calls!("revisions: calls" operations);
+    // These checkers excuse no case.
+    macro_rules! count {
+        ($($what:literal $cases:expr),+) => { $((0..$cases).for_each(|_| _ = judges!($what, true));)+ };
+    }
+    count!("carried_over: chores" evidence.comparisons.len(), "equal_states: states" evidence.states.len());
+    count!("equal_tellings: members" evidence.tellings.len(), "liveness: clients" evidence.clients.len(), "turns: runs" 1);
+    evidence.conduct.judged_ends.iter().for_each(|is_judged| _ = judges!("connections: ends", *is_judged));
     judge_by(all(), evidence)
 }
 

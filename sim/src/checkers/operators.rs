@@ -60,7 +60,7 @@ impl Checker for OperatorsChecker {
             let wrong = |what: String| Err(format!("{what}: {}", call.describe()));
             match call.answer() {
                 Some(OperatorAnswer::Status(status)) => {
-                    // The witness forgets the leaders of lost terms. At a scenario's loss it forgets all.
+                    // The witness forgets the leaders of lost terms. At a scenario's loss it forgets all but the last.
                     let is_known = evidence.losses.is_empty()
                         || (evidence.kept_until.is_some() && evidence.losses.iter().all(|loss| loss.at < call.start));
                     if let Err(what) = plausible(status)

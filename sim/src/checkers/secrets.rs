@@ -5,7 +5,7 @@
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
-use super::{Case, Checker};
+use super::{Case, Checker, judges};
 use crate::history::auth::AuthAnswer;
 
 /// The most letters that two tokens may have in the same places. Two random parts of sixteen letters have so many
@@ -33,6 +33,7 @@ impl Checker for SecretsChecker {
         };
         let tokens: Vec<String> = case.evidence.auth.iter().filter_map(|call| token(call.answer()?)).collect();
         for (place, token) in tokens.iter().enumerate() {
+            judges!("secrets: tokens", true);
             let common = |other: &String| token.bytes().zip(other.bytes()).filter(|(one, other)| one == other).count();
             if let Some(other) = tokens[..place].iter().find(|other| common(other) > COMMON_LETTERS_MAX) {
                 return Err(format!("the token {token} resembles the earlier one {other}"));

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::{Case, Checker, Evidence};
+use super::{Case, Checker, Evidence, judges};
 use crate::history::Outcome;
 use crate::history::operator::OperatorRequest;
 use crate::world::clock::SimTime;
@@ -69,7 +69,7 @@ fn members<'a>(evidence: &'a Evidence, decision: &Decision) -> impl Iterator<Ite
         let is_done = |at: &SimTime| *at <= decision.at && free_at.get(&member.machine).is_none_or(|free| at > free);
         // With `--auto-join` a process runs before it is a member.
         let waits = additions.clone().any(|at| *at > decision.at) && !additions.any(is_done);
-        member.release.is_some() && !waits && !removals.any(is_done)
+        member.release.is_some() && !removals.any(is_done) && judges!("versions: members", !waits)
     })
 }
 

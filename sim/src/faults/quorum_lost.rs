@@ -118,7 +118,7 @@ async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<Decl
             stage.cluster.complain(format!("the files of {} cannot be read: {error}", survivor.name));
         }
         let (index, term) = committed.unwrap_or_default();
-        stage.recorder.keep_entries(index);
+        stage.recorder.keep_entries(Some(index));
         witness::forget_after(index, term);
         let who = MachineSelector::Machine(survivor.machine);
         let call = TimelineCall::Start(who, flags.clone());

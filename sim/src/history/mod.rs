@@ -430,10 +430,13 @@ impl Recorder {
     }
 
     /// Notes that the survivor of a coming loss must keep the entries up to `index`, whatever it says of itself afterwards.
-    pub(crate) fn keep_entries(&self, index: u64) {
+    /// `None` is for a loss of unknown depth, such as a restore. From then on only the survivors' revisions count.
+    pub(crate) fn keep_entries(&self, index: Option<u64>) {
         let mut state = lock(&self.state);
-        let beyond = state.applied.range(index + 1..).map(|(_, at)| *at);
-        state.kept_until = beyond.chain(state.kept_until).chain([clock::now()]).min();
+        state.kept_until = index.filter(|_| state.losses.is_empty() || state.kept_until.is_some()).and_then(|index| {
+            let beyond = state.applied.range(index + 1..).map(|(_, at)| *at);
+            beyond.chain(state.kept_until).chain([clock::now()]).min()
+        });
     }
 
     pub(crate) fn kept_until(&self) -> Option<SimTime> {
@@ -688,7 +691,7 @@ mod tests {
                 recorder.end(ticket, Outcome::Answered(answer));
                 clock::sleep(std::time::Duration::from_secs(1)).await;
             }
-            recorder.keep_entries(13);
+            recorder.keep_entries(Some(13));
             recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 1 });
             assert_eq!(Vec::from_iter(recorder.operations().iter().filter_map(Operation::written_revision)), [2, 3]);
         });

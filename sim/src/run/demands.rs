@@ -144,23 +144,42 @@ pub const RUNS_FOR_ALL: u64 = 2000;
 /// Exceptions may leave no less than this percentage of the cases of a condition to be judged.
 const JUDGED_PERCENT_MIN: u64 = 50;
 
-/// The conditions that have an exception, by the names that they give to `judges!`.
-const CONDITIONS: [&str; 17] = [
+/// The conditions of which a large sweep must have a case, by the names that they give to `judges!`.
+const CONDITIONS: &[&str] = &[
+    "alarms: calls",
+    "append_cycles: appends",
     "archive: prunings",
     "archive_claims: runs",
     "auto_compaction: compactions",
+    "carried_over: chores",
+    "connections: ends",
+    "durable_acks: keys",
+    "elections: calls",
     "equal_hashes: members",
+    "equal_states: states",
+    "equal_tellings: members",
     "leases: expiries",
+    "linearizable: calls",
+    "liveness: clients",
+    "locks: calls",
+    "member_health: processes",
+    "members: entries",
     "operators: statuses",
     "prefix_limits: refusals",
     "quorum_serves: runs",
     "quorum_serves: watches",
     "raft_safety: forced starts",
     "replay: unclaimed revisions",
+    "revisions: calls",
     "rights: calls without a revision",
     "rights: keys of leases",
     "rights: writes",
+    "secrets: tokens",
+    "turns: runs",
+    "v2: ages of keys",
     "v2: expiries",
+    "versions: members",
+    "watch: revisions",
     "whole_txns: revisions",
     "whole_txns: rows",
 ];
@@ -249,5 +268,12 @@ mod tests {
     fn every_mark_of_the_product_is_demanded_and_no_other() {
         let marks = names_after("mark!(\"");
         assert_eq!(marks.iter().map(String::as_str).collect::<Vec<_>>(), MARKS);
+    }
+
+    #[test]
+    fn every_checker_counts_its_cases() {
+        for name in crate::checkers::all().iter().map(|checker| checker.name()) {
+            assert!(CONDITIONS.iter().any(|what| what.split(':').next() == Some(name)), "{name}");
+        }
     }
 }

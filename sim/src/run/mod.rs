@@ -274,8 +274,8 @@ async fn play(
     let client_numbers = numbered.map(|(_, number)| number).chain([auditor_number]).collect();
 
     // An alarm is taken back after a full disk, and after the removal of its member.
-    let keepers = cluster.members().into_iter().filter(|of| is_random && !of.disk.was_limited());
-    let keep_their_alarms = keepers.filter_map(|of| Some(of.member()?.id().0)).collect();
+    let keepers = cluster.members().into_iter().filter(|_| is_random);
+    let keep_their_alarms = keepers.filter_map(|of| Some((of.member()?.id().0, of.disk.limited_at()))).collect();
 
     world.tell("the run ends, and stops all members");
     for machine in &cluster.machines {
@@ -329,6 +329,7 @@ async fn play(
         installed: cluster.installed(),
         log_losses: cluster.machines.iter().flat_map(|machine| machine.log_losses()).collect(),
         clock_gains: cluster.machines.iter().flat_map(|machine| machine.clock.gains()).collect(),
+        clock_losses: cluster.machines.iter().flat_map(|machine| machine.clock.losses()).collect(),
         stops_as_removed: if is_random { cluster.stops_as_removed() } else { Vec::new() },
         learners_promote_themselves: !is_random || plan.limits.settings.auto_promote,
         is_untapped: stage.is_preset(),
@@ -367,6 +368,8 @@ async fn play(
         unsettled,
         ..Evidence::default()
     };
+    let processes = cluster.machines.iter().flat_map(|machine| machine.judged_processes());
+    processes.for_each(|is_judged| _ = checkers::judges!("member_health: processes", is_judged));
     if has_other_writers {
         evidence.adopt_other_writes();
     }

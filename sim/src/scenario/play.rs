@@ -275,6 +275,9 @@ impl Player {
                 })?;
                 // From here on, the survivor's history differs from that of the lost members.
                 witness::forget();
+                let leading = survivor.member().filter(|member| member.raft_status().leader == Some(member.id()));
+                leading.iter().for_each(|member| witness::leads(member.id().0, member.raft_status().term.0));
+                self.stage.recorder.keep_entries(survivor.take_committed());
                 self.stage.recorder.declare_lost(kept);
             }
             Deed::FlipBit(who) => {

@@ -19,7 +19,7 @@ use crate::faults::Stage;
 use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::log::LogCollector;
 use crate::world::backup::KeptBackup;
-use crate::world::cluster::{MemberMachine, client_runtime};
+use crate::world::cluster::{FORCE_NEW_CLUSTER, MemberMachine, client_runtime};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
@@ -89,6 +89,9 @@ impl Processes for Simulated {
     ) -> BoxFuture<'a, Result<(), String>> {
         if flags.iter().any(Setting::is_verbatim) {
             return Box::pin(ready(Err(ONLY_REAL.to_owned())));
+        }
+        if flags.iter().any(|flag| flag.name == FORCE_NEW_CLUSTER) && !self.machine(machine).is_running() {
+            self.machine(machine).note_committed(&self.stage.world);
         }
         self.stage.cluster.start_with(self.machine(machine), flags.to_vec(), may_refuse);
         Box::pin(ready(Ok(())))

@@ -248,6 +248,12 @@ pub struct ClockGain {
 }
 
 impl ClockGain {
+    /// How far this has moved its clock by `at`.
+    pub(crate) fn drift(&self, at: SimTime) -> Duration {
+        let leap = if self.from <= at { self.leap } else { Duration::ZERO };
+        self.to.min(at).since(self.from).mul_f64(self.rate_ppm as f64 / 1e6) + leap
+    }
+
     /// The longest time that clocks with these gains can have counted between `from` and `to`, also one after the other.
     pub(crate) fn counted(gains: &[Self], from: SimTime, to: SimTime) -> Duration {
         let meanwhile = || gains.iter().filter(|gain| gain.from <= to && from <= gain.to);
@@ -262,6 +268,8 @@ impl ClockGain {
 pub struct MachineClock {
     state: Mutex<ClockState>,
     gains: Mutex<Vec<ClockGain>>,
+    /// The times in which it ran too slow.
+    losses: Mutex<Vec<ClockGain>>,
 }
 
 #[derive(Clone, Copy)]
@@ -291,6 +299,7 @@ impl MachineClock {
                 errors: ClockErrors::default(),
             }),
             gains: Mutex::default(),
+            losses: Mutex::default(),
         }
     }
 
@@ -315,10 +324,15 @@ impl MachineClock {
         state.since = at;
         state.rate_ppm = rate_ppm;
         state.errors = state.errors.or(ClockErrors { rate_ppm_max: rate_ppm.unsigned_abs(), leapt: false });
-        let mut gains = lock(&self.gains);
-        gains.iter_mut().for_each(|gain| gain.to = gain.to.min(at));
         let gain = |rate_ppm| ClockGain { from: at, to: SimTime::NEVER, rate_ppm, leap: Duration::ZERO };
-        gains.extend(u64::try_from(rate_ppm).ok().map(gain));
+        for (mut times, rate_ppm) in [(lock(&self.gains), rate_ppm), (lock(&self.losses), -rate_ppm)] {
+            times.iter_mut().for_each(|gain| gain.to = gain.to.min(at));
+            times.extend(u64::try_from(rate_ppm).ok().map(gain));
+        }
+    }
+
+    pub(crate) fn losses(&self) -> Vec<ClockGain> {
+        lock(&self.losses).clone()
     }
 
     /// The times in which this clock has gained.

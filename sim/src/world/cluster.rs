@@ -199,6 +199,12 @@ struct MachineState {
     /// An image of the volume, and the member that it holds.
     image: Option<(VolumeImage, Option<MemberId>)>,
     mishaps: Vec<Struck>,
+    /// True from a mishap until the member is seen sound, with a database file that has not rotted.
+    is_harmed: bool,
+    /// The number of processes whose failure a fault has excused.
+    excused: u64,
+    /// The last entry that the files proved committed before a scenario's forced start.
+    committed_when_forced: Option<u64>,
 }
 
 /// A mishap, with the number of the process that ran last, and its passes over its files and commits so far.
@@ -324,6 +330,9 @@ impl Cluster {
                     has_run: false,
                     image: None,
                     mishaps: Vec::new(),
+                    is_harmed: false,
+                    excused: 0,
+                    committed_when_forced: None,
                 }),
                 chores: Mutex::default(),
                 limits,
@@ -436,7 +445,7 @@ impl Cluster {
         let mut state = lock(&machine.state);
         (state.role, state.is_restored, state.backup) = (MachineRole::Founder, false, Some(backup));
         // As after a forced start, what the member lacks can be declared lost.
-        state.forced = ForcedStart::Asked;
+        (state.forced, state.committed_when_forced) = (ForcedStart::Asked, None);
     }
 
     /// Ends the process on `machine`, and gives the machine an empty disk.

@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::response_op::Response;
 
-use crate::checkers::decode_row;
+use crate::checkers::{decode_row, judges};
 use crate::history::{KvAnswer, KvOp, KvRequest, Operation, Outcome, contains};
 use crate::lists::{decode, is_list};
 use crate::model::shows_all;
@@ -100,6 +100,13 @@ impl<'a> ListEvidence<'a> {
             }
         }
         Ok(lists)
+    }
+
+    /// Counts the appends. One whose outcome stays unknown has no place in the order.
+    pub(super) fn count_judged(&self) {
+        self.appends
+            .iter()
+            .for_each(|append| _ = judges!("append_cycles: appends", append.fate != AppendFate::Unknown));
     }
 
     /// True if no operation tried to append to a list.

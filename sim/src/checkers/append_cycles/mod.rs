@@ -44,6 +44,7 @@ impl Checker for AppendCyclesChecker {
             return Ok(());
         }
         lists.decide_unknown()?;
+        lists.count_judged();
         let graph = DependencyGraph::new(&lists.histories()?, &lists, &evidence.operations);
         match graph.anomaly() {
             None => Ok(()),

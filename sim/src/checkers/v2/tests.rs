@@ -210,8 +210,8 @@ fn a_crash_excuses_only_the_late_keys_of_its_time() {
         history.set("/1/s", "");
         history.judged()
     };
-    assert!(judged(1, 500).unwrap_err().contains("/1/s still exists after"));
-    assert_eq!(judged(19_000, 500), Ok(()));
+    assert!(judged(21_000, 500).unwrap_err().contains("/1/s still exists after"));
+    assert_eq!(judged(24_000, 500), Ok(()));
     assert_eq!(judged(1, 2000), Ok(()), "there may have been no leader");
 }
 

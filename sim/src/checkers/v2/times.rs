@@ -55,12 +55,18 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             // index when it gets another time to live.
             let change = changes.range(..=index).rev().find(|(_, change)| change.key == node.key);
             let Some((write, ttl)) = change.and_then(|(index, _)| writes.get(index)) else { continue };
-            let age = call.start.since(write.end);
-            let leapt: Duration = evidence.clock_gains.iter().map(|gain| gain.leap).sum();
-            // Clocks with wrong rates drift apart for as long as any key expires.
-            let counted = if is_quiet { *ttl } else { call.start.since(SimTime::default()) };
-            let is_late = age > *ttl + error(counted) + without_leader + leapt;
-            if is_late && (is_quiet || is_steady(evidence, write, call)) {
+            let (age, age_max) = (call.start.since(write.end), *ttl + TOLERANCE + without_leader);
+            let is_judged = age <= age_max || {
+                // Clocks drift apart for as long as any key expires, and the keys' time may stand still in an outage.
+                let clocks = evidence.clock_gains.iter().chain(&evidence.clock_losses);
+                let drift: Duration = clocks.map(|error| error.drift(call.end)).sum();
+                let leapt: Duration = evidence.clock_gains.iter().map(|gain| gain.leap).sum();
+                let counted = if is_quiet { *ttl } else { call.start.since(SimTime::default()) };
+                let drift = drift.min(error(counted) - TOLERANCE + leapt);
+                let served = if is_quiet { age } else { age.min(call.start.since(steady_since(evidence, call))) };
+                served > age_max + drift
+            };
+            if judges!("v2: ages of keys", is_judged) && age > age_max {
                 return Err(format!("{} still exists after {age:?}: {}", node.key, write.describe()));
             }
         }
@@ -84,17 +90,16 @@ fn has_just_started(evidence: &Evidence, call: &V2Call) -> bool {
     starts.any(|start| start.at <= call.end && call.start <= start.at.plus(settles))
 }
 
-/// True if, from `write` to `call`, the cluster has kept answering writes, and no process was new or has ended.
-fn is_steady(evidence: &Evidence, write: &V2Call, call: &V2Call) -> bool {
-    let mut changes = evidence.installed.iter().map(|start| start.at).chain(evidence.crashes.iter().copied());
+/// The time from which, until `call`, the cluster has kept answering writes, and no process was new or has ended.
+fn steady_since(evidence: &Evidence, call: &V2Call) -> SimTime {
+    let changes = evidence.installed.iter().map(|start| start.at).chain(evidence.crashes.iter().copied());
     let writes = told(evidence)
         .filter(|(_, answer, _)| matches!(&answer.told, V2Told::Event(event) if event.action != Action::Get));
-    let mut times =
-        Vec::from_iter(writes.map(|(other, ..)| other.end).filter(|end| (write.end..call.end).contains(end)));
-    times.extend([write.start, call.end]);
+    let mut times = Vec::from_iter(writes.map(|(other, ..)| other.end).filter(|end| *end < call.end));
+    times.push(call.end);
     times.sort_unstable();
-    !changes.any(|at| at <= call.end && write.start <= at.plus(SETTLES_WITHIN))
-        && times.windows(2).all(|pair| pair[1].since(pair[0]) <= STEADY_GAP)
+    let after_gap = times.windows(2).rfind(|pair| pair[1].since(pair[0]) > STEADY_GAP).map_or(times[0], |pair| pair[1]);
+    changes.filter(|at| *at <= call.end).fold(after_gap, SimTime::max)
 }
 
 /// True if each member was started once, and no member came later.

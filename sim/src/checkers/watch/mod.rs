@@ -31,7 +31,7 @@ use quorate_proto::mvccpb::Event;
 use quorate_types::Error;
 
 use super::case::Truth;
-use super::{Case, Checker, Evidence};
+use super::{Case, Checker, Evidence, judges};
 use crate::history::access::is_about_rights;
 use crate::history::is_filled;
 use crate::history::watch::{WatchHistory, event_revision, is_progress};
@@ -86,9 +86,10 @@ impl<'a> WatchJudge<'a> {
         let among = if first == 0 { begun_at_or_after(watch) } else { first }..=truth.existence.newest(watch.end);
         let mut expected = event::expected(watch, &truth.replay, among);
         expected.retain(|events| {
-            !events.are_overwritten()
+            let is_judged = !events.are_overwritten()
                 || !truth.may_be_compacted(events.revision - 1, watch.end)
-                || watch.events().any(|(_, event)| event_revision(event) == Some(events.revision))
+                || watch.events().any(|(_, event)| event_revision(event) == Some(events.revision));
+            judges!("watch: revisions", is_judged)
         });
         Self {
             watch,

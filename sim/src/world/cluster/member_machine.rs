@@ -95,6 +95,12 @@ impl MemberMachine {
         failed || self.disk.is_fuse_blown()
     }
 
+    /// For each process so far: false if a fault has excused its failure.
+    pub(crate) fn judged_processes(&self) -> impl Iterator<Item = bool> + use<> {
+        let (starts, excused) = (self.starts(), lock(&self.state).excused);
+        (0..starts).map(move |number| number >= excused)
+    }
+
     /// Why the last process ended, if it ended by itself.
     pub fn last_words(&self) -> Option<String> {
         lock(&self.state).last_words.clone()

@@ -58,7 +58,7 @@ impl Cluster {
             let mut state = lock(&machine.state);
             let struck = Struck { at: clock::now(), mishap, process: state.starts, passes, commits, overcome: None };
             state.mishaps.push(struck);
-            state.is_restored = false;
+            (state.is_restored, state.is_harmed) = (false, true);
         }
         has_struck
     }
@@ -106,7 +106,10 @@ impl Cluster {
 impl MemberMachine {
     /// Notes that the member has overcome all mishaps so far.
     pub(crate) fn note_sound(&self) {
+        // Rot in a page that no read uses shows only when redb checks its file after a crash.
+        let hides_rot = self.disk.has_rotted(&self.database_path());
         let (now, mut state) = ((clock::now(), self.last_member()), lock(&self.state));
+        state.is_harmed &= hides_rot;
         state.mishaps.iter_mut().for_each(|struck| _ = struck.overcome.get_or_insert(now));
     }
 
@@ -127,6 +130,23 @@ impl MemberMachine {
         let rt: Rt = Arc::new(SimRuntime::new(world, self.machine, "reader of a copy", &copy));
         let found = StoppedMember::open(&rt, &self.limits.settings).map_err(|error| error.to_string())?;
         Ok((found.hard_state.commit().max(found.store.applied().0.0), found.hard_state.term()))
+    }
+
+    /// Notes what a forced start must keep, if the files of the stopped member can be read.
+    pub(crate) fn note_committed(&self, world: &World) {
+        let committed = self.committed_on_disk(world).ok().map(|(index, _)| index);
+        // A second try finds the entries of the first.
+        let noted = &mut lock(&self.state).committed_when_forced;
+        *noted = noted.or(committed);
+    }
+
+    pub(crate) fn take_committed(&self) -> Option<u64> {
+        lock(&self.state).committed_when_forced.take()
+    }
+
+    /// True if a mishap can explain a repair now.
+    pub(super) fn is_harmed(&self) -> bool {
+        lock(&self.state).is_harmed
     }
 
     /// True until the database is written after it has rotted. No scrub reads redb's own tables: a commit either writes

@@ -90,7 +90,7 @@ pub(super) async fn live(
         net.lobby_closed(machine.machine);
     }
     // A repair would otherwise hide that the product has damaged its own files.
-    if has_repaired && machine.mishaps().is_empty() && !machine.may_refuse() {
+    if has_repaired && !machine.is_harmed() && !machine.may_refuse() {
         cluster.complain(format!("{} has repaired its database, although nothing has harmed its files", machine.name));
     }
     let (member, api) = (server.member().clone(), Arc::clone(server.handlers()));
@@ -125,7 +125,7 @@ pub(super) async fn live(
     };
     let reason = server.serve(async { drop(signalled.await) }, on_ready).await;
     match &reason {
-        _ if member.starts_again() && !machine.mishaps().is_empty() => {
+        _ if member.starts_again() && machine.is_harmed() => {
             cluster.ended(&machine, number, "starts again, to mend itself", true).await;
         }
         StopReason::Failed(reason) if reason.contains("invalid downgrade") && upgrades(&cluster, &machine) => {

@@ -216,6 +216,7 @@ impl Cluster {
             if let Some(process) = state.process.as_mut().filter(|process| process.number == number) {
                 process.exited = true;
                 state.last_words = Some(how.to_owned());
+                state.excused += u64::from(excused);
             }
         }
         // If a fuse has cut the power, the task that waits for the fuse ends this process and starts the next process.

@@ -169,8 +169,8 @@ struct DiskState {
     fuse: Option<Fuse>,
     /// A sync has failed since the machine last lost power, so the cache may show data that the medium does not hold.
     sync_failed: bool,
-    /// The space of this machine has had a limit.
-    was_limited: bool,
+    /// When the space of this machine first had a limit.
+    limited_at: SimTime,
     knobs: DiskKnobs,
     dice: Dice,
     trace: Trace,
@@ -221,7 +221,7 @@ impl SimDisk {
                 cursor: None,
                 fuse: None,
                 sync_failed: false,
-                was_limited: false,
+                limited_at: SimTime::NEVER,
                 knobs: DiskKnobs::default(),
                 dice,
                 trace,
@@ -379,7 +379,9 @@ impl SimDisk {
         let state = &mut *guard;
         let from = state.knobs.slowness_percent;
         change(&mut state.knobs);
-        state.was_limited |= state.knobs.capacity_bytes.or(state.knobs.log_capacity_bytes).is_some();
+        if state.knobs.capacity_bytes.or(state.knobs.log_capacity_bytes).is_some() {
+            state.limited_at = state.limited_at.min(clock::now());
+        }
         let to = state.knobs.slowness_percent;
         // On a faster disk the jobs under way end earlier, so their calls must end earlier, too. On a slower disk the
         // calls may keep their times, because the jobs only end later.
@@ -393,9 +395,9 @@ impl SimDisk {
         }
     }
 
-    /// True if the space of this machine has ever had a limit.
-    pub(crate) fn was_limited(&self) -> bool {
-        self.state().was_limited
+    /// When the space of this machine first had a limit.
+    pub(crate) fn limited_at(&self) -> SimTime {
+        self.state().limited_at
     }
 
     /// The counters of this disk so far.

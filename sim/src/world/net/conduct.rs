@@ -19,6 +19,9 @@ pub struct Conduct {
     pub hang_ups: Vec<HangUp>,
     /// Turns in which a server read more from one connection than it should.
     pub long_turns: Vec<LongTurn>,
+    /// For each connection that a listening server has dropped: false if a fault excuses that.
+    #[doc(hidden)]
+    pub judged_ends: Vec<bool>,
 }
 
 /// A connection that the accepting side has ended, although the other side still held it and the network had not broken
@@ -100,8 +103,9 @@ impl NetState {
         let Some((ListenKey::Tcp(address), _)) = listens else { return };
         let is_starting =
             connection.met_the_lobby || self.starting.get(&connection.machine_of(End::Accepter)) == Some(&true);
-        let is_excused = is_starting || connection.may_time_out || !connection.is_heard_by(End::Accepter);
-        if !is_excused && self.conduct.hang_ups.len() < NOTED_MAX {
+        let (is_excused, is_hang_up) = (is_starting || connection.may_time_out, connection.is_heard_by(End::Accepter));
+        self.conduct.judged_ends.push(!(is_hang_up && is_excused));
+        if is_hang_up && !is_excused && self.conduct.hang_ups.len() < NOTED_MAX {
             let caller = connection.machine_of(End::Opener);
             self.conduct.hang_ups.push(HangUp { at: clock::now(), caller, address: *address });
         }
