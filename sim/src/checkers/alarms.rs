@@ -74,7 +74,10 @@ fn add_members_own<'a>(evidence: &'a Evidence, changes: &mut BTreeMap<AlarmKey, 
             let kept_until = evidence.keep_their_alarms.get(&name.0).copied().unwrap_or_default();
             let may_clear_from = (!evidence.leaves_alarms_to_clients).then_some(kept_until);
             if !changes.contains_key(&name) {
-                judges!("alarms: own alarms", may_clear_from.is_none_or(|from| call.end < from));
+                // Without a small quota it is a disk's alarm, which need not stay.
+                if evidence.has_small_quota {
+                    judges!("alarms: of the quota", may_clear_from.is_none_or(|from| call.end < from));
+                }
                 own.entry(name).or_insert(AlarmCalls { may_clear_from, ..AlarmCalls::default() }).raised.push(call);
             }
         }

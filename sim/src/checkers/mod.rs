@@ -176,6 +176,9 @@ pub struct Evidence {
     /// For a member, the time until which only clients take its alarms back.
     #[doc(hidden)]
     pub keep_their_alarms: BTreeMap<u64, SimTime>,
+    /// True if clients can use up the quota.
+    #[doc(hidden)]
+    pub has_small_quota: bool,
     /// The election timeout of the members, in milliseconds.
     pub election_timeout_ms: u64,
     /// The largest clock errors of all members.

@@ -146,7 +146,7 @@ const JUDGED_PERCENT_MIN: u64 = 50;
 
 /// The conditions of which a large sweep must have a case, by the names that they give to `judges!`.
 const CONDITIONS: &[&str] = &[
-    "alarms: calls",
+    "alarms: of the quota",
     "append_cycles: appends",
     "archive: prunings",
     "archive_claims: runs",

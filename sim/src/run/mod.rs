@@ -340,6 +340,7 @@ async fn play(
         additions: cluster.machines.iter().map(|of| (of.machine, log.additions(&of.peer_url))).collect(),
         version_unsettled: version_unsettled.filter(|_| cluster.complaints().is_empty()),
         keep_their_alarms,
+        has_small_quota: has_quota,
         election_timeout_ms: plan.limits.settings.election_ms,
         committed: witness::requests(),
         states: witness::held(),
