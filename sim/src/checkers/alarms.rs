@@ -184,7 +184,7 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.list_alarms(&[]).list_alarms(&[ONE]).put("k", "1");
         assert_eq!(judged(&history), Ok(()), "the member may have taken it back");
-        let put = history.operations.last().unwrap().end;
+        let put = history.evidence().operations.last().unwrap().end;
         for (keeper, until, is_good) in
             [(OTHER, SimTime::NEVER, true), (ONE, put, true), (ONE, put.plus_nanos(1), false)]
         {
