@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_sim::run::audit::AUDIT;
 use quorate_sim::run::soak::soak;
-use quorate_sim::run::{EXPECT, NO_PANIC, Options};
+use quorate_sim::run::{EXPECT, NO_PANIC, Options, run};
 use quorate_sim::scenario::catalogue::Coverage;
 use quorate_sim::scenario::{Scenario, parse};
 
@@ -139,4 +139,22 @@ fn slow_requests_are_logged_with_their_steps() {
     let scenario = parse(path, source).unwrap_or_else(|error| panic!("{}", error.render(path, source)));
     let report = quorate_sim::run::run(&Options::of_scenario(Arc::new(scenario), 1));
     assert!(report.violations.is_empty(), "{report}");
+}
+
+#[test]
+fn a_declared_loss_excuses_only_what_the_survivors_disk_lacked() {
+    let passes = |lines: &str, bug| {
+        let head = "title: T\nsource: none\nthen: nothing\ncluster: 3 members and 2 spare machines\n\
+                    option: flush-interval 1h\nload: 2 register, 1 lists\n\n";
+        let lines = lines.replace("FORCE", "then start m1 with --force-new-cluster");
+        let text = format!("{head}{lines}\nthen declare lost what m1 lacks\nafter 1s put x = 2\n");
+        let scenario = Arc::new(parse("forced.scenario", &text).unwrap());
+        run(&Options { bug, ..Options::of_scenario(scenario, 0) }).is_good()
+    };
+    let declared_twice = "at 4s lose m2, m3\nthen kill m1\nFORCE\nthen declare lost what m1 lacks";
+    assert!(passes(declared_twice, None));
+    assert!(!passes(declared_twice, Some("forced-start-drops-committed-entries")));
+    let from_an_image = "at 3s take an image of m1\nthen start m1\nafter 3s lose m2, m3\nthen kill m1\nFORCE\n\
+                         then expect m1 serves within 10s\nthen put back the image of m1\nFORCE";
+    assert!(passes(from_an_image, None));
 }

@@ -6,7 +6,8 @@
 //! alarm was taken back must not see it, unless another call may have raised it again.
 //!
 //! Members also raise alarms by themselves at any time. Once a client has seen such an alarm, it must stay active until a
-//! client takes it back, or the member's disk fills up: members clear the alarm of a full disk, and may mistake later ones for it.
+//! client takes it back, or the member's disk first gets a limit: members clear the alarm of a full disk, and may mistake
+//! any later one for it.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 

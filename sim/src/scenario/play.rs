@@ -273,6 +273,9 @@ impl Player {
                         survivor.name
                     )
                 })?;
+                if self.stage.recorder.losses().contains(&kept) {
+                    return Ok(());
+                }
                 // From here on, the survivor's history differs from that of the lost members.
                 witness::forget();
                 let leading = survivor.member().filter(|member| member.raft_status().leader == Some(member.id()));

@@ -135,9 +135,9 @@ impl MemberMachine {
     /// Notes what a forced start must keep, if the files of the stopped member can be read.
     pub(crate) fn note_committed(&self, world: &World) {
         let committed = self.committed_on_disk(world).ok().map(|(index, _)| index);
-        // A second try finds the entries of the first.
+        // A second try finds the entries of the first, or those of an older image.
         let noted = &mut lock(&self.state).committed_when_forced;
-        *noted = noted.or(committed);
+        *noted = committed.map(|index| noted.map_or(index, |noted| noted.min(index)));
     }
 
     pub(crate) fn take_committed(&self) -> Option<u64> {
