@@ -160,6 +160,8 @@ pub const ALL: &[Bug] = bugs! {
         "the NOSPACE alarm of a member that was removed is never cleared";
     "alarm-of-a-dead-member-stays", EXPECT, "found here: seed 17991002139":
         "the NOSPACE alarm for the disk of a member that is down stands until that member is back";
+    "disk-alarm-told-once", EXPECT, "found here: seed 17997000818":
+        "a member that was cut off raises the alarm for its disk, and does not tell the others when it reaches them again";
     "old-note-clears-a-quota-alarm", EXPECT, "found here: a review":
         "a member that remembers an alarm for a disk clears a later one for the quota";
     "defragmented-before-room-is-back", EXPECT, "found here: seed 1033":
@@ -218,6 +220,10 @@ pub const ALL: &[Bug] = bugs! {
         "a member that has not applied the compaction of an empty key space yet is accused by the check at compactions";
     "late-peers-taken-for-another-history", "member_health", "found here: seed 17987001221":
         "a converted member that knows of a commit before all its peers takes them for a later bootstrap, and does not start";
+    "learner-taken-for-a-later-bootstrap", "member_health", "found here: seed 17997000902", with membership:
+        "a converted sole voter takes its lagging learner for a later bootstrap, and does not start";
+    "hashes-asked-one-by-one", EXPECT, "found here: seed 17997001110":
+        "the initial corruption check waits for each silent peer in turn";
     "unreached-voters-count-as-full", EXPECT, "found here: seed 17987001233":
         "a member with a full disk that reaches the leader but too few other voters raises the alarm, and a healthy quorum refuses writes";
     "restore-keeps-the-old-revision", EXPECT, "F-07":

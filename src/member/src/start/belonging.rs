@@ -60,7 +60,12 @@ async fn beside_a_later_bootstrap(core: &Core, hasher: &Hasher) -> Option<String
     if own.id() != 0 || view.revision() <= Revision(1) {
         return None;
     }
-    let urls = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().flat_map(|peer| peer.urls));
+    // No bootstrap has learners, and one stays behind for as long as its only voter waits here.
+    let votes = |peer: &ask::HashSource| {
+        view.members().iter().any(|member| member.id == peer.id && !member.is_learner)
+            || bug!("learner-taken-for-a-later-bootstrap")
+    };
+    let urls = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().filter(votes).flat_map(|peer| peer.urls));
     let running = wire::running(&core.rt, &urls, core.config.election_timeout() / 2).await;
     let serving = running.iter().filter(|(_, its)| !its.serves_with.is_empty()).filter_map(|(_, its)| its.history());
     let is_in_doubt =

@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, bug};
 use quorate_store::View;
 use quorate_types::{ClusterId, Error, MemberId, Revision};
 use serde::Deserialize;
@@ -80,7 +81,8 @@ pub fn peers_of(view: &View, own: MemberId) -> Vec<HashSource> {
     others.map(|member| HashSource { id: member.id, urls: member.peer_urls.clone() }).collect()
 }
 
-/// Asks each peer for the hash at `revision`. Each of its URLs has `limit` to answer; the first answer counts.
+/// Asks all peers at once for the hash at `revision`. Each URL of a peer has `limit` to answer; the first answer counts.
+/// Members that start together do not answer each other, so asking one by one would add up their limits.
 pub async fn ask_all(
     rt: &Rt,
     cluster: ClusterId,
@@ -88,8 +90,7 @@ pub async fn ask_all(
     revision: Revision,
     limit: Duration,
 ) -> Vec<PeerHash> {
-    let mut answers = Vec::with_capacity(peers.len());
-    for peer in peers {
+    let asking = peers.iter().map(|peer| async move {
         let mut answer = Err(HashError::Failed("it has no URL".to_owned()));
         for url in &peer.urls {
             answer = ask(rt, cluster, url, revision, limit).await;
@@ -103,9 +104,10 @@ pub async fn ask_all(
                 ),
             }
         }
-        answers.push(PeerHash { id: peer.id, urls: peer.urls.clone(), answer });
-    }
-    answers
+        PeerHash { id: peer.id, urls: peer.urls.clone(), answer }
+    });
+    let at_a_time = if bug!("hashes-asked-one-by-one") { 1 } else { peers.len().max(1) };
+    stream::iter(Vec::from_iter(asking)).buffered(at_a_time).collect().await
 }
 
 async fn ask(

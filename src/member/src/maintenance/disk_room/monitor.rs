@@ -214,7 +214,20 @@ impl DiskRoomMonitor {
         state.note = Note::There;
         self.tell_of_alarm(state);
         mark!("disk_alarm_raised");
-        self.propose_alarm(AlarmAction::Activate, self.own).await;
+        // If this member is cut off, the news are lost, but the proposal waits.
+        let telling = async {
+            loop {
+                self.rt.sleep(LOOK_INTERVAL / 4).await;
+                if !bug!("disk-alarm-told-once") {
+                    self.tell_of_alarm(state);
+                }
+            }
+        };
+        select! {
+            biased;
+            () = self.propose_alarm(AlarmAction::Activate, self.own) => {}
+            () = telling => {}
+        }
         state.calm_since = self.rt.mono_now();
         Ok(())
     }
