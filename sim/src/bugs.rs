@@ -148,6 +148,8 @@ pub const ALL: &[Bug] = bugs! {
         "the ids of removed members are not kept";
     "no-snapshot-to-give-after-a-start", "liveness", "found here: seed 1 --membership", with membership:
         "a member that has just started sends no snapshot before its next flush";
+    "no-snapshot-to-give-after-a-snapshot", EXPECT, "found here: seed 17997001760":
+        "a member that has just installed a snapshot sends none before its next flush";
     "change-told-before-commit-is-durable", EXPECT, "found here: seed 294", with membership:
         "a leader tells that a change of members is committed before its own disk knows it";
     "leaves-before-the-commit-is-kept", EXPECT, "found here: seed 1864", with membership:

@@ -328,6 +328,11 @@ impl ApplyLoop {
             feed.skipped_to(index);
         }
         mark!("snapshot_installed");
+        if !bug!("no-snapshot-to-give-after-a-snapshot") {
+            // As a leader, this member may have to send a snapshot before it can commit, and so flush, anything.
+            let conf_state = raftpb::ConfState::clone(&self.store.conf_state());
+            let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });
+        }
         let (applied, term) = self.store.applied();
         self.context.history.change(|history| history.reach(applied.0, term.0));
         tracing::info!(
