@@ -665,7 +665,11 @@ impl SimClient {
         // A scenario may give a cluster on spare machines different data, so that it raises the CORRUPT alarm.
         let is_staged = status.message() == Error::Corrupt.message()
             && self.stage.cluster.machines.iter().any(|it| it.machine == self.linked_to && it.is_spare());
-        if alarming && !is_staged && !self.stage.cluster.machines.iter().any(|member| member.is_excused()) {
+        let mut machines = self.stage.cluster.machines.iter();
+        if alarming
+            && !is_staged
+            && !machines.any(|it| it.is_excused() || (it.machine == self.linked_to && it.has_excused_answers()))
+        {
             self.stage.cluster.complain(format!("client {} was told {status:?}", self.number));
         }
         let promises_nothing_was_done = REFUSALS

@@ -402,6 +402,13 @@ impl ObjectStore for BucketClient {
                 let removed = state.removed.entry(series.to_owned()).or_default();
                 *removed = name.max(removed.as_str()).to_owned();
             }
+            // A member removes a snapshot's manifest before its parts, unless the store has kept that from its listing.
+            let manifest = path.rsplit_once('-').map(|(stamp, _)| stamp.replace("/parts/", "/snapshots/"));
+            let is_hidden =
+                |manifest: &String| state.hidden.contains_key(manifest) && state.objects.contains_key(manifest);
+            if path.contains("/parts/") && manifest.as_ref().is_some_and(is_hidden) {
+                state.lacking.insert(path.clone());
+            }
             state.objects.remove(&path);
             Ok(())
         })

@@ -203,6 +203,8 @@ struct MachineState {
     is_harmed: bool,
     /// The number of processes whose failure a fault has excused.
     excused: u64,
+    /// When the last process ended that a fault of its disk had excused.
+    excused_end: Option<SimTime>,
     /// The last entry that the files proved committed before a scenario's forced start.
     committed_when_forced: Option<u64>,
 }
@@ -332,6 +334,7 @@ impl Cluster {
                     mishaps: Vec::new(),
                     is_harmed: false,
                     excused: 0,
+                    excused_end: None,
                     committed_when_forced: None,
                 }),
                 chores: Mutex::default(),

@@ -95,6 +95,11 @@ impl MemberMachine {
         failed || self.disk.is_fuse_blown()
     }
 
+    /// True if the last answers of an excused process may still be on their way.
+    pub(crate) fn has_excused_answers(&self) -> bool {
+        lock(&self.state).excused_end.is_some_and(|end| clock::now().since(end) < self.request_timeout())
+    }
+
     /// For each process so far: false if a fault has excused its failure.
     pub(crate) fn judged_processes(&self) -> impl Iterator<Item = bool> + use<> {
         let (starts, excused) = (self.starts(), lock(&self.state).excused);

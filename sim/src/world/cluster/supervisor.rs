@@ -103,7 +103,11 @@ impl Cluster {
     /// If a sync of its disk has failed, the machine also loses its power. As on Linux, its cache may show clean pages
     /// that are not on the medium, and a new process could not notice. An operator reboots such a machine.
     pub fn kill(&self, machine: &MemberMachine, death: Death) -> bool {
+        let is_excused = machine.is_excused();
         let Some(process) = lock(&machine.state).process.take() else { return false };
+        if is_excused {
+            lock(&machine.state).excused_end = Some(clock::now());
+        }
         let death = if machine.disk.has_failed_to_sync() { Death::PowerFailure } else { death };
         // A paused process has done nothing since its pause began, so none of its later calls happened.
         let at = process.paused_since.unwrap_or_else(clock::now);
