@@ -665,11 +665,9 @@ impl SimClient {
         // A scenario may give a cluster on spare machines different data, so that it raises the CORRUPT alarm.
         let is_staged = status.message() == Error::Corrupt.message()
             && self.stage.cluster.machines.iter().any(|it| it.machine == self.linked_to && it.is_spare());
+        // A client may have calls at several members.
         let mut machines = self.stage.cluster.machines.iter();
-        if alarming
-            && !is_staged
-            && !machines.any(|it| it.is_excused() || (it.machine == self.linked_to && it.has_excused_answers()))
-        {
+        if alarming && !is_staged && !machines.any(|it| it.is_excused() || it.has_excused_answers()) {
             self.stage.cluster.complain(format!("client {} was told {status:?}", self.number));
         }
         let promises_nothing_was_done = REFUSALS
