@@ -154,6 +154,8 @@ pub const ALL: &[Bug] = bugs! {
         "a leader tells that a change of members is committed before its own disk knows it";
     "leaves-before-the-commit-is-kept", EXPECT, "found here: seed 1864", with membership:
         "a leader leaves the cluster before another member has durably recorded that its removal is committed";
+    "copied-without-its-record", EXPECT, "found here: seed 17998002785":
+        "the copy of a member forgets its founders, its repairs and the tokens that it has used";
     "disk-alarm-not-carried-over", EXPECT, "found here: seed 1283":
         "a member that is converted or copied forgets that its NOSPACE alarm is for its disk";
     "alarm-for-the-disk-forgotten", EXPECT, "found here: seed 5", with membership:

@@ -115,7 +115,7 @@ fn server_for(stage: &Stage, own: &MemberMachine, core: &[Arc<MemberMachine>]) -
 async fn turn_to_the_core(stage: &Stage, client: &mut SimClient, own: &MemberMachine, core: &[Arc<MemberMachine>]) {
     loop {
         client.pin(server_for(stage, own, core));
-        if client.has_logged_in().await {
+        if client.is_linked().await && client.has_logged_in().await {
             return;
         }
         clock::sleep(AGAIN).await;

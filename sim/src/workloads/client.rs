@@ -171,6 +171,11 @@ impl SimClient {
         self.token.clone()
     }
 
+    /// True if the client has a link, or gets one within its timeout.
+    pub(crate) async fn is_linked(&mut self) -> bool {
+        within(self.options.timeout, self.reach()).await.is_some()
+    }
+
     /// True if the client can call as its user. Logs in first if it must.
     pub async fn has_logged_in(&mut self) -> bool {
         let needs_none = self.login.is_renewed && !self.login.must_renew();

@@ -56,6 +56,8 @@ struct State {
     keys: BTreeSet<String>,
     /// Objects that listings leave out, each with the end of that.
     hidden: BTreeMap<String, SimTime>,
+    /// Those of them that the last listing of a process has left out.
+    withheld: BTreeSet<(ProcessId, String)>,
     /// The percentage of puts at which the store breaks its word.
     faithless_percent: u64,
     /// When it last lost or held back an object, and the series that have lost any; for an object outside them, its path.
@@ -101,6 +103,7 @@ impl SimBucket {
             faithless_percent,
             keys: BTreeSet::new(),
             hidden: BTreeMap::new(),
+            withheld: BTreeSet::new(),
             harmed_at: None,
             harmed: BTreeSet::new(),
             lacking: BTreeSet::new(),
@@ -376,12 +379,18 @@ impl ObjectStore for BucketClient {
     }
 
     fn page(&self, folder: String, after: String, token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {
+        let process = self.process;
         self.call(move |state| {
             let prefix = folder + "/";
             let start = token.unwrap_or_else(|| format!("{prefix}{after}\0"));
             let mut keys = state.keys.range(start..).take_while(|path| path.starts_with(&prefix));
             let is_listed = |path: &&String| {
-                state.objects.contains_key(*path) && state.hidden.get(*path).is_none_or(|until| *until <= clock::now())
+                let is_hidden = state.hidden.get(*path).is_some_and(|until| *until > clock::now());
+                match is_hidden {
+                    true => state.withheld.insert((process, (*path).clone())),
+                    false => state.withheld.remove(&(process, (*path).clone())),
+                };
+                state.objects.contains_key(*path) && !is_hidden
             };
             let names = keys.by_ref().take(state.page_names).filter(is_listed);
             Ok(Page { names: names.map(|path| path[prefix.len()..].to_owned()).collect(), next: keys.next().cloned() })
@@ -396,7 +405,8 @@ impl ObjectStore for BucketClient {
     }
 
     fn delete(&self, path: String) -> BoxFuture<'_, io::Result<()>> {
-        lock(&self.bucket.state).unanswered.retain(|process, name| (*process, &*name) != (self.process, &path));
+        let own = self.process;
+        lock(&self.bucket.state).unanswered.retain(|process, name| (*process, &*name) != (own, &path));
         self.call(move |state| {
             if let Some([series, _, name]) = split(&path) {
                 let removed = state.removed.entry(series.to_owned()).or_default();
@@ -404,9 +414,9 @@ impl ObjectStore for BucketClient {
             }
             // A member removes a snapshot's manifest before its parts, unless the store has kept that from its listing.
             let manifest = path.rsplit_once('-').map(|(stamp, _)| stamp.replace("/parts/", "/snapshots/"));
-            let is_hidden =
-                |manifest: &String| state.hidden.contains_key(manifest) && state.objects.contains_key(manifest);
-            if path.contains("/parts/") && manifest.as_ref().is_some_and(is_hidden) {
+            let is_withheld =
+                |manifest| state.objects.contains_key(&manifest) && state.withheld.contains(&(own, manifest));
+            if path.contains("/parts/") && manifest.is_some_and(is_withheld) {
                 state.lacking.insert(path.clone());
             }
             state.objects.remove(&path);

@@ -183,7 +183,12 @@ impl History {
     /// True if the two have certainly begun with different bootstraps or restores.
     pub fn is_unrelated_to(&self, other: &Self) -> bool {
         (differ(self.origin, other.origin) || differ(self.base, other.base) || differ(self.content, other.content))
-            && self.common_end(other).is_none()
+            && !self.shares_a_request_with(other)
+    }
+
+    /// An origin is the id of a request too, and all that a member knows of its log when it has just joined.
+    fn shares_a_request_with(&self, other: &Self) -> bool {
+        (self.origin != 0 && self.origin == other.origin) || self.common_end(other).is_some()
     }
 
     /// The index up to which a common request proves that both logs are equal.
@@ -199,9 +204,8 @@ impl History {
         let (index, term) = other.end();
         // Term 1 has only the entries that a bootstrap writes.
         let has_no_request = term <= 1 || (other.origin == 0 && other.base != 0 && other.draws_at > index);
-        let is_related = (self.origin != 0 && self.origin == other.origin) || self.common_end(other).is_some();
         let has_end = self.terms.iter().any(|span| span.term == term && span.last >= index);
-        self.conflict(other).is_none() && (has_no_request || (is_related && has_end))
+        self.conflict(other).is_none() && (has_no_request || (self.shares_a_request_with(other) && has_end))
     }
 
     /// Adds the knowledge of `other`, which must be about the same log.
@@ -353,6 +357,14 @@ mod tests {
         assert!(log.conflict(&unknown).is_none() && !log.contains(&unknown));
         unknown.note_founders(&[7, 8, 9]);
         assert_conflict(&log, &unknown);
+    }
+
+    #[test]
+    fn a_joiner_is_related_to_all_members_whatever_they_remember_of_the_bootstrap() {
+        let mut with_founders = newborn(1);
+        with_founders.note_founders(&[7]);
+        let [remembers, has_forgotten] = [with_founders, newborn(1)].map(|log| with_term(&log, 2, 100, 5));
+        assert_eq!(remembers.conflict(&has_forgotten.up_to(0)), None);
     }
 
     #[test]

@@ -12,16 +12,14 @@ use std::str::FromStr as _;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::StatusCode;
 use quorate_runtime::clock::WallTime;
 use quorate_runtime::{Rt, clock};
 use quorate_types::GoDuration;
 
 use super::answer::read_text;
 use super::connection::{CallError, Connection};
-use super::headers;
 use super::peer::Peer;
-use super::request_body::RequestBody;
 use super::settings::PATH_PROBING;
 
 /// Time between two probes.
@@ -90,7 +88,7 @@ async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeAnswer, 
         Some(connection) => connection,
         None => kept.insert(Connection::dial(rt, url.clone(), peer.local().dial_limit()).await?),
     };
-    let request = headers::plain_request(Method::GET, &url, PATH_PROBING, RequestBody::Empty);
+    let request = peer.local().headers.probe_request(&url, PATH_PROBING);
     let limit = peer.local().read_limit();
     let (head, body) = connection.call(rt, request, limit).await?.into_parts();
     let text = connection.drive(clock::timeout(&**rt, limit, read_text(body))).await;

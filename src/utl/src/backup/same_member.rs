@@ -4,7 +4,7 @@
 //! never run beside it. For a cluster of several members, a snapshot is the better backup.
 
 use quorate_member::{MemberConfig, offline};
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, bug};
 use quorate_types::HumanBytes;
 
 use crate::failure::{Failure, Outcome};
@@ -13,7 +13,7 @@ use crate::stopped::{self, ClaimedMember};
 use crate::{files, progress};
 
 /// The suffixes of the files that are copied. Other files are temporary.
-const COPIED: [&str; 3] = [".redb", ".wal", ".history"];
+const COPIED: [&str; 4] = [".redb", ".wal", ".history", ".mending"];
 
 /// Copies the member.
 pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outcome {
@@ -24,7 +24,10 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     let dirs = |config: &MemberConfig| [config.snap_dir(), config.wal_path(), config.member_dir()];
     for (dir, new_dir) in dirs(from).into_iter().zip(dirs(new_config)) {
         for name in rt.list_dir(&dir).map_err(Failure::io("open", &dir))? {
-            if COPIED.iter().any(|end| name.ends_with(end)) {
+            if COPIED
+                .iter()
+                .any(|end| name.ends_with(end) && !(*end == ".mending" && bug!("copied-without-its-record")))
+            {
                 let file = dir.join(&name);
                 let len_bytes = rt.metadata(&file).map_err(Failure::io("stat", &file))?.len_bytes;
                 copies.push((file, new_dir.join(&name), len_bytes));
