@@ -273,6 +273,7 @@ impl Player {
                         survivor.name
                     )
                 })?;
+                let committed = survivor.take_committed();
                 if self.stage.recorder.losses().contains(&kept) {
                     return Ok(());
                 }
@@ -280,7 +281,7 @@ impl Player {
                 witness::forget();
                 let leading = survivor.member().filter(|member| member.raft_status().leader == Some(member.id()));
                 leading.iter().for_each(|member| witness::leads(member.id().0, member.raft_status().term.0));
-                self.stage.recorder.keep_entries(survivor.take_committed());
+                self.stage.recorder.keep_entries(committed);
                 self.stage.recorder.declare_lost(kept);
             }
             Deed::FlipBit(who) => {

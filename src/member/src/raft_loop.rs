@@ -471,6 +471,10 @@ impl RaftLoop {
             self.node.offer_snapshot(EntryId { index: index.0, term: term.0 }, &conf_state);
         }
         self.node.shrink_to(self.context.limits.log_memory_bytes, index);
+        if index > self.applied.0 {
+            // A snapshot is being installed, and has its record already.
+            return;
+        }
         self.durable = Some(Box::new((index, conf_state.clone())));
         let segments = self.log.segment_seq - self.snapshot_segment_seq;
         let is_log_long = segments >= self.context.limits.snapshot_segments;

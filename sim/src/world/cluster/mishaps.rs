@@ -137,7 +137,7 @@ impl MemberMachine {
         let committed = self.committed_on_disk(world).ok().map(|(index, _)| index);
         // A second try finds the entries of the first, or those of an older image.
         let noted = &mut lock(&self.state).committed_when_forced;
-        *noted = committed.map(|index| noted.map_or(index, |noted| noted.min(index)));
+        *noted = noted.iter().copied().chain(committed).min();
     }
 
     pub(crate) fn take_committed(&self) -> Option<u64> {

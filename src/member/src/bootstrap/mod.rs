@@ -149,6 +149,9 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, S
     // The log may make promises from now on, so no founder may take this volume for an empty one any more.
     let started = Record::change(rt, config, |record| {
         (record.volume, record.due) = (None, None);
+        if config.force_new_cluster {
+            record.rivals.clear();
+        }
         if let Some(token) = record.forces.take().filter(|_| config.force_new_cluster) {
             record.continued.tokens.push(token.clone());
             record.continued.forced.push(token);
