@@ -6,12 +6,14 @@
 //! alarm was taken back must not see it, unless another call may have raised it again.
 //!
 //! Members also raise alarms by themselves at any time. Once a client has seen such an alarm, it must stay active until a
-//! client takes it back, or the member's disk first gets a limit: members clear the alarm of a full disk, and may mistake
-//! any later one for it.
+//! client takes it back. Only the alarm of a full disk is cleared by members. So the alarm of a member may go from the first
+//! limit of its disk until a client has seen it gone after the last one.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
 
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -23,6 +25,9 @@ use crate::world::clock::SimTime;
 
 /// Checks that all clients see an alarm while it is active, and no longer.
 pub struct AlarmsChecker;
+
+/// An alarm for a disk may still be on its way for this long after the disk has room again.
+const RAISED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Identifies an alarm by its member id and its type.
 type AlarmKey = (u64, i32);
@@ -72,14 +77,13 @@ fn add_members_own<'a>(evidence: &'a Evidence, changes: &mut BTreeMap<AlarmKey, 
     for call in calls.iter().filter(|call| call.request.action() == AlarmAction::Get) {
         for alarm in call.answer().into_iter().flat_map(|answer| &answer.alarms) {
             let name = (alarm.member_id, alarm.alarm);
-            let kept_until = evidence.keep_their_alarms.get(&name.0).copied().unwrap_or_default();
-            let may_clear_from = (!evidence.leaves_alarms_to_clients).then_some(kept_until);
             if !changes.contains_key(&name) {
+                let known = own.entry(name).or_insert_with(|| AlarmCalls::of_members_own(evidence, name));
                 // Without a small quota it is a disk's alarm, which need not stay.
                 if evidence.has_small_quota {
-                    judges!("alarms: of the quota", may_clear_from.is_none_or(|from| call.end < from));
+                    judges!("alarms: of the quota", !known.may_be_cleared(call.start, call.end));
                 }
-                own.entry(name).or_insert(AlarmCalls { may_clear_from, ..AlarmCalls::default() }).raised.push(call);
+                known.raised.push(call);
             }
         }
     }
@@ -102,14 +106,36 @@ fn is_answered_put(operation: &Operation) -> bool {
 struct AlarmCalls<'a> {
     raised: Vec<&'a AlarmCall>,
     taken_back: Vec<&'a AlarmCall>,
-    /// From this time on members may take the alarm back by themselves.
-    may_clear_from: Option<SimTime>,
+    /// In this time members may take the alarm back by themselves.
+    may_clear: Option<Range<SimTime>>,
 }
 
-impl AlarmCalls<'_> {
+impl<'a> AlarmCalls<'a> {
+    fn of_members_own(evidence: &'a Evidence, name: AlarmKey) -> Self {
+        if evidence.leaves_alarms_to_clients {
+            return Self::default();
+        }
+        let limited = evidence.disk_limits.get(&name.0).cloned().unwrap_or(SimTime::default()..SimTime::NEVER);
+        let sees_it_gone = |call: &&AlarmCall| {
+            (call.request.action(), call.request.alarm()) == (AlarmAction::Get, AlarmType::None)
+                && call.start > limited.end
+                && call.start.since(limited.end) > RAISED_WITHIN
+                && call
+                    .answer()
+                    .is_some_and(|all| all.alarms.iter().all(|alarm| (alarm.member_id, alarm.alarm) != name))
+        };
+        let gone = evidence.alarms.iter().find(sees_it_gone);
+        let may_clear = Some(limited.start..gone.map_or(SimTime::NEVER, |call| call.end));
+        Self { raised: Vec::new(), taken_back: Vec::from_iter(gone), may_clear }
+    }
+
+    fn may_be_cleared(&self, start: SimTime, end: SimTime) -> bool {
+        self.may_clear.as_ref().is_some_and(|time| time.start <= end && start <= time.end)
+    }
+
     /// Checks that a call from `start` to `end` may have seen the alarm (if `stands`), or may have missed it (if not).
     fn judge(&self, stands: bool, start: SimTime, end: SimTime) -> Result<(), String> {
-        if !stands && self.may_clear_from.is_some_and(|from| from <= end) {
+        if !stands && self.may_be_cleared(start, end) {
             return Ok(());
         }
         let (same, opposite) = if stands { (&self.raised, &self.taken_back) } else { (&self.taken_back, &self.raised) };
@@ -181,6 +207,20 @@ mod tests {
     }
 
     #[test]
+    fn a_full_disk_excuses_no_alarm_that_comes_after_its_own_is_gone() {
+        let mut history = DoctoredHistory::default();
+        history.list_alarms(&[ONE]).list_alarms(&[]).list_alarms(&[ONE]).list_alarms(&[]);
+        for (pause, is_good) in [(Duration::ZERO, true), (2 * RAISED_WITHIN, false)] {
+            let mut evidence = history.evidence();
+            evidence.disk_limits.insert(ONE, SimTime::default()..evidence.alarms[0].end);
+            for call in &mut evidence.alarms[1..] {
+                (call.start, call.end) = (call.start.plus(pause), call.end.plus(pause));
+            }
+            assert_eq!(AlarmsChecker.check(&Case::of(&evidence)).is_ok(), is_good);
+        }
+    }
+
+    #[test]
     fn a_members_own_alarm_that_was_seen_stands_until_a_client_takes_it_back() {
         let mut history = DoctoredHistory::default();
         history.list_alarms(&[]).list_alarms(&[ONE]).put("k", "1");
@@ -189,7 +229,7 @@ mod tests {
         for (keeper, until, is_good) in
             [(OTHER, SimTime::NEVER, true), (ONE, put, true), (ONE, put.plus_nanos(1), false)]
         {
-            let evidence = Evidence { keep_their_alarms: [(keeper, until)].into(), ..history.evidence() };
+            let evidence = Evidence { disk_limits: [(keeper, until..SimTime::NEVER)].into(), ..history.evidence() };
             assert_eq!(AlarmsChecker.check(&Case::of(&evidence)).is_ok(), is_good);
         }
         let judged = |history: &DoctoredHistory| {

@@ -173,9 +173,9 @@ pub struct Evidence {
     pub version_unsettled: Option<String>,
     /// True if no member takes an alarm back by itself in this run.
     pub leaves_alarms_to_clients: bool,
-    /// For a member, the time until which only clients take its alarms back.
+    /// When the disk of each member had a limit. A member that is missing may have had one at any time.
     #[doc(hidden)]
-    pub keep_their_alarms: BTreeMap<u64, SimTime>,
+    pub disk_limits: BTreeMap<u64, std::ops::Range<SimTime>>,
     /// True if clients can use up the quota.
     #[doc(hidden)]
     pub has_small_quota: bool,

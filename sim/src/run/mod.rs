@@ -275,7 +275,7 @@ async fn play(
 
     // An alarm is taken back after a full disk, and after the removal of its member.
     let keepers = cluster.members().into_iter().filter(|_| is_random);
-    let keep_their_alarms = keepers.filter_map(|of| Some((of.member()?.id().0, of.disk.limited_at()))).collect();
+    let disk_limits = keepers.filter_map(|of| Some((of.member()?.id().0, of.disk.limited()))).collect();
 
     world.tell("the run ends, and stops all members");
     for machine in &cluster.machines {
@@ -339,7 +339,7 @@ async fn play(
         removals: cluster.machines.iter().map(|of| (of.machine, log.removals(&of.peer_url))).collect(),
         additions: cluster.machines.iter().map(|of| (of.machine, log.additions(&of.peer_url))).collect(),
         version_unsettled: version_unsettled.filter(|_| cluster.complaints().is_empty()),
-        keep_their_alarms,
+        disk_limits,
         has_small_quota: has_quota,
         election_timeout_ms: plan.limits.settings.election_ms,
         committed: witness::requests(),

@@ -108,6 +108,8 @@ impl Player {
     async fn play_all(&mut self, lines: &[TimelineLine]) -> LineResult {
         for line in lines {
             self.wait(line.when).await;
+            // A mishap excuses nothing once its member was seen sound.
+            self.stage.budget.divide(&self.stage.cluster);
             if line.maybe && self.dice.percent(50) {
                 continue;
             }

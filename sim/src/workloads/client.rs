@@ -99,6 +99,8 @@ pub struct SimClient {
     ends_late: bool,
     /// The machine of the member to which the link leads.
     linked_to: MachineId,
+    /// The machine of the last [`SimClient::connection_to_any`].
+    also_linked_to: Option<MachineId>,
     /// The user as whom the client calls.
     login: UserLogin,
     /// The token of `login`, for the client's connections.
@@ -136,6 +138,7 @@ impl SimClient {
             packs: manners.percent(PACKS_PERCENT) && !clock::is_followed(),
             ends_late: manners.percent(ENDS_LATE_PERCENT),
             linked_to: 0,
+            also_linked_to: None,
             login: UserLogin::shared(users::ROOT),
             token: SharedToken::default(),
             marks: 0,
@@ -549,8 +552,9 @@ impl SimClient {
 
     /// Opens another connection, to a random member. The client's own connection stays as it is.
     pub(super) async fn connection_to_any(&mut self) -> Option<Connection> {
-        let address = self.dice.pick(&self.stage.cluster.members()).client_address();
-        self.connection_to(address).await
+        let to = self.dice.pick(&self.stage.cluster.members()).clone();
+        self.also_linked_to = Some(to.machine);
+        self.connection_to(to.client_address()).await
     }
 
     /// Opens another connection, to the member at `address`. The client's own connection stays as it is.
@@ -670,9 +674,9 @@ impl SimClient {
         // A scenario may give a cluster on spare machines different data, so that it raises the CORRUPT alarm.
         let is_staged = status.message() == Error::Corrupt.message()
             && self.stage.cluster.machines.iter().any(|it| it.machine == self.linked_to && it.is_spare());
-        // A client may have calls at several members.
-        let mut machines = self.stage.cluster.machines.iter();
-        if alarming && !is_staged && !machines.any(|it| it.is_excused() || it.has_excused_answers()) {
+        let is_called = |machine| [Some(self.linked_to), self.also_linked_to].contains(&Some(machine));
+        let mut called = self.stage.cluster.machines.iter().filter(|it| is_called(it.machine));
+        if alarming && !is_staged && !called.any(|it| it.is_excused() || it.has_excused_answers()) {
             self.stage.cluster.complain(format!("client {} was told {status:?}", self.number));
         }
         let promises_nothing_was_done = REFUSALS

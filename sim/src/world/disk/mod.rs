@@ -32,6 +32,7 @@ pub use volume::VolumeImage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Component, Path};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -169,8 +170,8 @@ struct DiskState {
     fuse: Option<Fuse>,
     /// A sync has failed since the machine last lost power, so the cache may show data that the medium does not hold.
     sync_failed: bool,
-    /// When the space of this machine first had a limit.
-    limited_at: SimTime,
+    /// See [`SimDisk::limited`].
+    limited: Range<SimTime>,
     knobs: DiskKnobs,
     dice: Dice,
     trace: Trace,
@@ -221,7 +222,7 @@ impl SimDisk {
                 cursor: None,
                 fuse: None,
                 sync_failed: false,
-                limited_at: SimTime::NEVER,
+                limited: SimTime::NEVER..SimTime::NEVER,
                 knobs: DiskKnobs::default(),
                 dice,
                 trace,
@@ -380,7 +381,9 @@ impl SimDisk {
         let from = state.knobs.slowness_percent;
         change(&mut state.knobs);
         if state.knobs.capacity_bytes.or(state.knobs.log_capacity_bytes).is_some() {
-            state.limited_at = state.limited_at.min(clock::now());
+            state.limited = state.limited.start.min(clock::now())..SimTime::NEVER;
+        } else if state.limited.start != SimTime::NEVER {
+            state.limited.end = state.limited.end.min(clock::now());
         }
         let to = state.knobs.slowness_percent;
         // On a faster disk the jobs under way end earlier, so their calls must end earlier, too. On a slower disk the
@@ -395,9 +398,9 @@ impl SimDisk {
         }
     }
 
-    /// When the space of this machine first had a limit.
-    pub(crate) fn limited_at(&self) -> SimTime {
-        self.state().limited_at
+    /// From the first limit of this machine's space to the end of the last one.
+    pub(crate) fn limited(&self) -> Range<SimTime> {
+        self.state().limited.clone()
     }
 
     /// The counters of this disk so far.
