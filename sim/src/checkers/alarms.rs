@@ -215,6 +215,7 @@ mod tests {
             evidence.disk_limits.insert(ONE, SimTime::default()..evidence.alarms[0].end);
             for call in &mut evidence.alarms[1..] {
                 (call.start, call.end) = (call.start.plus(pause), call.end.plus(pause));
+                call.request.set_alarm(AlarmType::None);
             }
             assert_eq!(AlarmsChecker.check(&Case::of(&evidence)).is_ok(), is_good);
         }
