@@ -27,7 +27,8 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("prober found high round-trip time", "", &["outage full_disk mending"]),
     ("waiting for ", "", &[CLUSTERS]),
     ("no leader since the start", "", &[CLUSTERS]),
-    ("could not publish this member", "", &["outage"]),
+    // Two members that start at the same instant may split their votes for seconds.
+    ("could not publish this member", "", &["outage corruption"]),
     ("lost TCP streaming connection", "growth peers outage", &[STOPS]),
     ("peer became inactive", "growth peers outage", &[STOPS]),
     // The refusal of a founder that is still starting can arrive after that founder's own first stream.
