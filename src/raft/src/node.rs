@@ -227,6 +227,7 @@ impl Node {
         }
         self.tick_failover();
         self.repeat_takeover_request();
+        self.remind_transferee();
         self.keep_election_timeout();
     }
 
@@ -635,6 +636,16 @@ impl Node {
         }
         raft.send_timeout_now(successor);
         self.takeover_request = Some(TakeoverRequest { successor, term, ticks_left: ticks_left - 1 });
+    }
+
+    /// Raft asks only once, and a member that has yet to apply a configuration change ignores that. All writes would then
+    /// wait until the transfer is given up.
+    fn remind_transferee(&mut self) {
+        let raft = &mut self.raw.raft;
+        let has_the_log = |to: &u64| raft.prs().get(*to).is_some_and(|its| its.matched == raft.raft_log.last_index());
+        if let Some(to) = raft.lead_transferee.filter(has_the_log) {
+            raft.send_timeout_now(to);
+        }
     }
 
     /// The node's present term, leader, commit index and role.

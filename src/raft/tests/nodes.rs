@@ -296,6 +296,18 @@ fn a_leader_transfer_is_quick_and_loses_no_entry() {
 }
 
 #[test]
+fn a_transfer_goes_on_as_soon_as_the_successor_has_applied_a_change() {
+    let mut group = Group::led(3);
+    group.slow_to_apply.insert(3);
+    group.make(1, &update(2));
+    group.node(1).transfer_leader(MemberId(3));
+    group.settle();
+    assert_eq!(group.leader(), Some(1));
+    group.slow_to_apply.clear();
+    group.tick_until(2, |group| group.leader() == Some(3));
+}
+
+#[test]
 fn a_transfer_to_a_silent_member_is_given_up() {
     let mut group = Group::led(3);
     group.cut_off(3);
