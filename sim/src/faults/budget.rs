@@ -1,6 +1,6 @@
 //! The budget that all faults of a run share, so that any of them can meet any other.
 //!
-//! Most faults heal, and cost nothing. A loss of data, a removal and a forced start do not heal. They may strike only
+//! Most faults heal, and cost nothing. A loss of data, a new voter, a removal and a forced start do not heal. They may strike only
 //! while most members stay *sound*: voters that have read all their files since their last mishap. And operators take turns
 //! at changing the membership.
 
@@ -21,6 +21,8 @@ pub(crate) struct Budget {
     seen_sound: Mutex<BTreeMap<MachineId, (Option<MemberId>, usize)>>,
     /// The machines whose member may be removed by a call that was made at this time.
     leaving: Mutex<BTreeMap<MachineId, SimTime>>,
+    /// The machine that a call may add as a voter, and until when that call can take effect.
+    coming: Mutex<Option<(MachineId, SimTime)>>,
     is_turn_taken: AtomicBool,
 }
 
@@ -64,7 +66,20 @@ impl Budget {
     pub fn can_spare(&self, cluster: &Cluster, machine: MachineId) -> bool {
         let (sound, others) = self.divide(cluster);
         let spent = usize::from(sound.contains(&machine));
-        sound.len() - spent > others.len() + spent
+        let is_coming = |(of, until): (_, SimTime)| cluster.machine(of).is_spare() && clock::now() < until;
+        sound.len() - spent > others.len() + spent + usize::from(lock(&self.coming).is_some_and(is_coming))
+    }
+
+    /// True if a voter may be added on `machine`, which is then counted. The cluster cannot know of every damage, and
+    /// without a sound majority it could neither repair a member nor admit the new one.
+    pub fn affords_voter(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
+        let (sound, others) = self.divide(cluster);
+        let may =
+            sound.len() > others.len() + 1 || !others.iter().any(|of| self.is_damaged(cluster, cluster.machine(*of)));
+        if may {
+            *lock(&self.coming) = Some((machine.machine, clock::now().plus(3 * machine.request_timeout())));
+        }
+        may
     }
 
     /// Notes that a call to remove the member on `machine` begins, or that this call can have no further effect.

@@ -297,7 +297,7 @@ impl Operator {
             self.joining.push(machine.peer_url.clone());
             return cluster.enlist(machine, members.map(|of| vec![of.peer_url.clone()]).collect());
         }
-        let is_learner = self.dice.percent(learners);
+        let is_learner = self.dice.percent(learners) || !self.stage.budget.affords_voter(cluster, machine);
         self.note(TimelineCall::Add(MachineSelector::Machine(machine.machine), is_learner));
         let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
         // If the answer is lost, the next look at the list shows if the member was added.

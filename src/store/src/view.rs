@@ -489,9 +489,15 @@ impl StoreReader {
 
     /// The newest rows without the key index. Unlike a view, the result does not force the writer to copy the parts of
     /// the index that it changes next.
+    ///
+    /// They are never newer than a later view: a sole voter answers linearizable reads from its view at once, and the client
+    /// may have had an event before.
     pub(crate) fn recent(&self) -> RecentRows {
         let state = self.published.lock();
-        RecentRows { revision: state.revision, compacted: state.compacted, rows: state.rows.clone() }
+        match self.published.shown() {
+            Some(view) => RecentRows { revision: view.revision, compacted: view.compacted, rows: view.rows.clone() },
+            None => RecentRows { revision: state.revision, compacted: state.compacted, rows: state.rows.clone() },
+        }
     }
 
     /// Lets `list` go of the state from which it was made, if the newest state still has all its rows. An old state keeps

@@ -11,6 +11,7 @@ mod hashes;
 mod histories;
 mod large_rows;
 mod model;
+mod publishing;
 mod retired;
 mod snapshots;
 mod unsupported;
