@@ -166,6 +166,8 @@ pub const ALL: &[Bug] = bugs! {
         "the NOSPACE alarm for the disk of a member that is down stands until that member is back";
     "disk-alarm-told-once", EXPECT, "found here: seed 17997000818":
         "a member that was cut off raises the alarm for its disk, and does not tell the others when it reaches them again";
+    "quota-alarms-keep-the-note", EXPECT, "found here: seed 18002000651":
+        "after an alarm for its disk, a member clears its alarms for the quota for as long as they keep coming";
     "old-note-clears-a-quota-alarm", EXPECT, "found here: a review":
         "a member that remembers an alarm for a disk clears a later one for the quota";
     "defragmented-before-room-is-back", EXPECT, "found here: seed 1033":

@@ -173,7 +173,7 @@ pub struct Evidence {
     pub version_unsettled: Option<String>,
     /// True if no member takes an alarm back by itself in this run.
     pub leaves_alarms_to_clients: bool,
-    /// When the disk of each member had a limit. A member that is missing may have had one at any time.
+    /// When each member may have had an alarm for its disk. For a member that is missing, that is any time.
     #[doc(hidden)]
     pub disk_limits: BTreeMap<u64, std::ops::Range<SimTime>>,
     /// True if clients can use up the quota.

@@ -81,6 +81,8 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("differs from a majority", "", &["corruption"]),
     // Full disks.
     ("the disk is nearly full", "full_disk", &[]),
+    // After a power failure a member posts its messages for some seconds, and that queue may overflow.
+    ("could not change the NOSPACE alarm", "", &["full_disk"]),
     ("disk is nearly full: leadership", "", &["full_disk"]),
     ("no room on the disk", "", &["full_disk"]),
     // Users.

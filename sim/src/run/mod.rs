@@ -275,7 +275,7 @@ async fn play(
 
     // An alarm is taken back after a full disk, and after the removal of its member.
     let keepers = cluster.members().into_iter().filter(|_| is_random);
-    let disk_limits = keepers.filter_map(|of| Some((of.member()?.id().0, of.disk.limited()))).collect();
+    let disk_limits = keepers.filter_map(|of| Some((of.member()?.id().0, cluster.fears_for_room(&of)))).collect();
 
     world.tell("the run ends, and stops all members");
     for machine in &cluster.machines {

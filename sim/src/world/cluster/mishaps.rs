@@ -1,5 +1,6 @@
 //! Lets the files of members meet mishaps, and tells when a member is sound again.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use quorate_member::offline::StoppedMember;
@@ -78,6 +79,14 @@ impl Cluster {
             other.view().members().iter().any(|known| known.id == member.id() && !known.is_learner)
         };
         member.metrics().mending.passes() >= passes && member.damage().is_none() && serving.all(is_voter)
+    }
+
+    /// The time in which the member on `machine` may take an alarm for that of its disk: until three request timeouts after
+    /// the disk's last limit, or after a later start (docs/compat.md).
+    pub(crate) fn fears_for_room(&self, machine: &MemberMachine) -> Range<SimTime> {
+        let Range { start, end } = machine.disk.limited();
+        let starts = self.installed().into_iter().filter(|of| of.machine == machine.machine).map(|of| of.at);
+        start..if end == SimTime::NEVER { end } else { starts.fold(end, Ord::max).plus(3 * machine.request_timeout()) }
     }
 
     /// The machines whose volume has gone back, each with the time.

@@ -10,8 +10,8 @@
 //! disk. The note is written before the alarm is proposed, and it outlives a restart.
 //!
 //! The note is removed only when no alarm of this member can still be on its way through the log. A proposal may take
-//! effect long after it was made, even after this member died and started again. So the task waits until it has seen no
-//! such alarm for three request timeouts, and then confirms with a linearizable read that there is no alarm.
+//! effect long after it was made, even after this member died and started again. So the task waits for three request
+//! timeouts after its start and its last proposal. Then it takes the alarm back, or a linearizable read shows that there is none.
 //!
 //! While the note is there, an alarm for the quota is taken back as well. The next write that does not fit raises it
 //! again.
@@ -58,7 +58,7 @@ pub struct DiskRoomMonitor {
 /// What the task knows from its earlier looks.
 struct MonitorState {
     note: Note,
-    /// When this member's alarm was last seen or proposed; at first, when the task started.
+    /// When this member's alarm was last proposed; at first, when the task started.
     calm_since: MonoTime,
     /// Since when the others have had room, but no leader.
     leaderless_since: Option<MonoTime>,
@@ -129,7 +129,7 @@ impl DiskRoomMonitor {
         if state.note == Note::Unknown {
             state.note = if room.on_worker(has_note).await? { Note::There } else { Note::Missing };
         }
-        if self.is_raised() {
+        if bug!("quota-alarms-keep-the-note") && self.is_raised() {
             state.calm_since = self.rt.mono_now();
         }
         let before = self.room();
@@ -152,16 +152,23 @@ impl DiskRoomMonitor {
             let reason = if lacks_room { "the others are no majority without it" } else { "there is room again" };
             tracing::info!(free_bytes, reason, "this member takes part in its cluster again");
         }
+        // The proposing member gives a proposal up after the request timeout, and so does the leader to which it was forwarded.
+        let is_calm = self.rt.mono_now() - state.calm_since >= 3 * self.config.request_timeout();
+        let mut is_over = false;
         if lacks_room && is_needed {
             self.raise(room, state, free_bytes).await?;
         } else if state.note == Note::There && self.is_raised() {
             let why = if lacks_room { "the others can go on alone" } else { "there is room on the disk again" };
             tracing::info!(free_bytes, "{why}: taking the NOSPACE alarm back");
             mark!("disk_alarm_taken_back");
-            self.propose_alarm(AlarmAction::Deactivate, self.own).await;
+            is_over = self.propose_alarm(AlarmAction::Deactivate, self.own).await && is_calm;
         } else if lacks_room && !hears_on {
             self.step_aside(state, free_bytes).await;
-        } else if state.note == Note::There && self.no_alarm_can_follow(state.calm_since).await {
+        } else if state.note == Note::There {
+            is_over = bug!("alarm-for-the-disk-forgotten")
+                || is_calm && self.linearizer.linearize().await.is_ok() && !self.is_raised();
+        }
+        if is_over {
             state.note = Note::Unknown;
             room.on_worker(|rt, config| remove_note(rt, config, NOTE)).await?;
         }
@@ -225,7 +232,7 @@ impl DiskRoomMonitor {
         };
         select! {
             biased;
-            () = self.propose_alarm(AlarmAction::Activate, self.own) => {}
+            _ = self.propose_alarm(AlarmAction::Activate, self.own) => {}
             () = telling => {}
         }
         state.calm_since = self.rt.mono_now();
@@ -267,25 +274,15 @@ impl DiskRoomMonitor {
         self.status.health.findings().room = room;
     }
 
-    /// True if no alarm of this member can still be on its way. The proposing member gives a proposal up after the
-    /// request timeout, and so does the leader to which it was forwarded.
-    async fn no_alarm_can_follow(&self, calm_since: MonoTime) -> bool {
-        let calm_for = self.rt.mono_now() - calm_since;
-        bug!("alarm-for-the-disk-forgotten")
-            || calm_for >= 3 * self.config.request_timeout()
-                && self.linearizer.linearize().await.is_ok()
-                && !self.is_raised()
-    }
-
     /// True if this member's NOSPACE alarm stands.
     fn is_raised(&self) -> bool {
         is_raised_by(&self.reader, self.own)
     }
 
-    pub(super) async fn propose_alarm(&self, action: AlarmAction, accused: MemberId) {
-        if let Err(error) = self.proposer.propose_alarm(action, AlarmType::Nospace, accused).await {
-            tracing::warn!(%error, "could not change the NOSPACE alarm; trying again");
-        }
+    /// True if the change was applied.
+    pub(super) async fn propose_alarm(&self, action: AlarmAction, accused: MemberId) -> bool {
+        let proposed = self.proposer.propose_alarm(action, AlarmType::Nospace, accused).await;
+        proposed.inspect_err(|error| tracing::warn!(%error, "could not change the NOSPACE alarm; trying again")).is_ok()
     }
 }
 
