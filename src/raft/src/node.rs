@@ -301,8 +301,9 @@ impl Node {
         taken
     }
 
-    /// False while this member must not campaign, because raft-rs would panic. There are two such cases:
+    /// False while this member must not campaign, because raft-rs would panic. There are three such cases:
     ///
+    /// - The member is no voter, for example after its own removal. Voters that have not applied that would still elect it.
     /// - The member has received a snapshot, and has not applied it yet. raft-rs would search for configuration changes
     ///   among entries that the log does not have (`promotable` in etcd's raft avoids that).
     /// - The member is the only voter, and not all of its log is on disk. A new leader must have its whole log on disk.
@@ -312,7 +313,7 @@ impl Node {
         let log = &self.raw.raft.raft_log;
         let is_installing = log.applied + 1 < log.first_index();
         let wins_too_soon = self.configuration.is_sole_voter && log.persisted < log.last_index();
-        !is_installing && !wins_too_soon && !self.is_aside
+        self.raw.raft.promotable() && !is_installing && !wins_too_soon && !self.is_aside
     }
 
     /// Begins or ends to act as if this member were cut off: it knows no leader, takes no message and begins no election.
@@ -578,13 +579,13 @@ impl Node {
     }
 
     /// Applies a committed configuration change to Raft, and returns the new configuration. If the change removes this
-    /// member while it leads, it steps down.
+    /// member while it leads or campaigns, it steps down.
     pub fn apply_conf_change(&mut self, change: &raftpb::ConfChange) -> Result<raftpb::ConfState, NodeError> {
         let inside = wire::conf_change_to_raft(change, |id| self.is_learner(id));
         let state = self.raw.apply_conf_change(&inside).map_err(|error| NodeError::Refused(error.to_string()))?;
         self.raw.mut_store().set_conf_state(state.clone());
         self.read_configuration();
-        if self.raw.raft.state == StateRole::Leader && !state.get_voters().contains(&self.id.0) {
+        if self.raw.raft.state != StateRole::Follower && !state.get_voters().contains(&self.id.0) {
             self.step_down();
         }
         self.keep_election_timeout();
@@ -615,7 +616,7 @@ impl Node {
         others.peek().is_none() || others.any(|peer| peer.matched == last && is_kept(&peer))
     }
 
-    /// Steps down as the leader, because this member is no longer a voter, and asks another voter to take over.
+    /// Becomes a follower, because this member is no longer a voter. A leader asks another voter to take over.
     fn step_down(&mut self) {
         let successor = self.successor();
         let raft = &mut self.raw.raft;
@@ -639,11 +640,12 @@ impl Node {
     }
 
     /// Raft asks only once, and a member that has yet to apply a configuration change ignores that. All writes would then
-    /// wait until the transfer is given up.
+    /// wait until the transfer is given up. A late reminder could arrive after that, and depose a leader that has stayed.
     fn remind_transferee(&mut self) {
         let raft = &mut self.raw.raft;
         let has_the_log = |to: &u64| raft.prs().get(*to).is_some_and(|its| its.matched == raft.raft_log.last_index());
-        if let Some(to) = raft.lead_transferee.filter(has_the_log) {
+        let is_early = raft.election_elapsed <= self.election_ticks / 2;
+        if let Some(to) = raft.lead_transferee.filter(|to| is_early && has_the_log(to)) {
             raft.send_timeout_now(to);
         }
     }

@@ -224,3 +224,41 @@ fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
     let entry = raftpb::Entry { term: Some(1), index: Some(2), ..raftpb::Entry::default() };
     assert_eq!([answers(1, vec![entry], 1), answers(2, vec![], 9), answers(2, vec![], 9)], [1, 0, 1]);
 }
+
+#[test]
+fn a_candidate_that_applies_its_own_removal_gives_up() {
+    const LEADER: u64 = 7;
+    const VOTER: u64 = 8;
+    let config = NodeConfig {
+        id: ME,
+        election_ticks: 10,
+        pre_vote: true,
+        announces_commits: true,
+        applied: LogIndex(1),
+        base: EntryId { index: 1, term: 1 },
+        entries: Vec::new(),
+        hard_state: raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(1) },
+        conf_state: raftpb::ConfState { voters: vec![LEADER, VOTER, ME.0], ..raftpb::ConfState::default() },
+    };
+    let mut node = Node::new(config, ChaCha8Rng::from_seed([1; 32])).unwrap();
+    node.fail_over_fast(Patience::Adaptive);
+    let message = |kind: raftpb::MessageType, from, term| raftpb::Message {
+        r#type: Some(kind.into()),
+        from: Some(from),
+        to: Some(ME.0),
+        term: Some(term),
+        ..raftpb::Message::default()
+    };
+    node.step(message(raftpb::MessageType::MsgHeartbeat, LEADER, 1)).unwrap();
+    node.on_gone(MemberId(LEADER));
+    assert_eq!(node.raw.raft.state, StateRole::PreCandidate);
+    let kind = Some(raftpb::ConfChangeType::ConfChangeRemoveNode.into());
+    node.apply_conf_change(&raftpb::ConfChange { r#type: kind, node_id: Some(ME.0), ..Default::default() }).unwrap();
+    for _ in 0..30 {
+        for voter in [LEADER, VOTER] {
+            node.step(message(raftpb::MessageType::MsgPreVoteResp, voter, 2)).unwrap();
+        }
+        assert_eq!((node.status().term, node.raw.raft.state), (Term(1), StateRole::Follower));
+        node.tick();
+    }
+}
