@@ -103,6 +103,7 @@ pub const MARKS: &[&str] = &[
     "space_given_back",
     "stream_reads_previous_values",
     "tls_handshake",
+    "v2_entry_waits_for_a_read",
     "v2_key_expired",
     "v2_removal_in_slices",
     "v2_request_refused",

@@ -92,6 +92,8 @@ pub(crate) enum SlicedEntry {
     },
     /// A request that removes keys of the v2 API.
     V2(Box<v2::Removal>),
+    /// A request of the v2 API that has changed nothing yet, because it needs nodes that are not in memory.
+    V2Waiting(Box<V2Request>),
     /// A request that has changed nothing yet, because it needs rows that are not in memory, or compares many keys.
     Waiting {
         request: Box<InternalRaftRequest>,
@@ -154,7 +156,7 @@ pub(crate) fn start(
             }
             Ok(SliceOutcome::answer(result.map(|()| Response::Members(membership.members().to_vec()))))
         }
-        Command::V2(request) => start_v2(state, options, &request, show),
+        Command::V2(request) => start_v2(state, options, request, show),
         Command::Request(request) => {
             if let Some(error) = state.alarms.refusal(&request) {
                 return Ok(SliceOutcome::answer(Err(error)));
@@ -196,6 +198,7 @@ pub(crate) fn resume(
     let outcome = match *entry {
         SlicedEntry::Keys { ref mut writes, ref mut request, fits } => step(state, writes, request, fits)?,
         SlicedEntry::V2(ref mut removal) => state.v2.resume(removal)?.map(v2_outcome),
+        SlicedEntry::V2Waiting(request) => return start_v2(state, options, request, show),
         SlicedEntry::Waiting { request, fits, ahead } => {
             let ahead = ahead.map_or_else(|| Lookahead::of(&state.snapshot(), &request), Ok)?;
             return start_request(state, options, *request, ahead, fits, show);
@@ -244,18 +247,18 @@ pub(crate) fn v2_refusal_by_alarm(state: &StoreState, request: &V2Request) -> Op
 fn start_v2(
     state: &mut StoreState,
     options: &StoreOptions,
-    request: &V2Request,
+    request: Box<V2Request>,
     show: &dyn Fn(&StoreState),
 ) -> Result<SliceOutcome, StoreError> {
-    if let Some(error) = v2_refusal_by_alarm(state, request) {
+    if let Some(error) = v2_refusal_by_alarm(state, &request) {
         return Ok(SliceOutcome::answer(Err(error)));
     }
-    let fits = quota::fits(options.quota_bytes, state.db_size_bytes(), v2::cost_bytes(request));
-    if v2::may_stop_halfway(request) {
+    let fits = quota::fits(options.quota_bytes, state.db_size_bytes(), v2::cost_bytes(&request));
+    if v2::may_stop_halfway(&request) {
         show(state);
     }
     let StoreState { v2, membership, .. } = state;
-    Ok(match v2.start(membership, request)? {
+    Ok(match v2.start(membership, &request)? {
         V2Progress::Done(answer) => {
             let has_written = matches!(answer, V2Answer::Event(_));
             let mut outcome = v2_outcome(answer);
@@ -263,6 +266,7 @@ fn start_v2(
             SliceOutcome::Done(outcome)
         }
         V2Progress::More(removal) => SliceOutcome::Unfinished(Box::new(SlicedEntry::V2(removal))),
+        V2Progress::NotBegun => SliceOutcome::Unfinished(Box::new(SlicedEntry::V2Waiting(request))),
     })
 }
 

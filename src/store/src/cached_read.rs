@@ -4,7 +4,8 @@
 //! out of redb, which holds no lock while it reads, and the caller repeats the read on a worker.
 //!
 //! The kernel starts to fetch a missing page even then, and that waits if the disk's queue is full. So reactors do not
-//! try while the file is synced, nor after a miss until the disk has answered a worker.
+//! try while the file is synced, nor after a miss until the disk has answered a worker. Entries about v2 keys
+//! always try: nearly each of them reads, and they would wait for the worker one by one.
 
 use std::cell::Cell;
 use std::io;
@@ -19,13 +20,22 @@ use crate::error::StoreError;
 const PAGE_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
-    /// True within [`CachedReads::attempt`]. redb passes nothing from its caller to its file.
+    /// True within [`without_waiting`]. redb passes nothing from its caller to its file.
     static IS_ATTEMPT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// True if the calling thread must not wait for the disk.
 pub(crate) fn is_attempt() -> bool {
     IS_ATTEMPT.get()
+}
+
+/// Runs `read`, which must be `guarded`, without waiting for the disk. `None` if it fails for any reason: the worker that
+/// repeats it reports damage.
+pub(crate) fn without_waiting<T>(read: impl FnOnce() -> Result<T, StoreError>) -> Option<T> {
+    IS_ATTEMPT.set(cfg!(panic = "unwind"));
+    let result = read();
+    IS_ATTEMPT.set(false);
+    result.ok()
 }
 
 /// Whether reactors may try to read one file.
@@ -37,18 +47,14 @@ pub(crate) struct CachedReads {
 }
 
 impl CachedReads {
-    /// Runs `read`, which must be `guarded`, without waiting for the disk. `None` if it fails for any reason: the
-    /// worker that repeats it reports damage.
+    /// As [`without_waiting`], but does not try if the disk is probably busy.
     pub(crate) fn attempt<T>(&self, read: impl FnOnce() -> Result<Option<T>, StoreError>) -> Option<T> {
         let is_off =
             [&self.is_unsupported, &self.has_missed, &self.is_syncing].iter().any(|it| it.load(Ordering::Relaxed));
         if is_off || !cfg!(panic = "unwind") {
             return None;
         }
-        IS_ATTEMPT.set(true);
-        let result = read();
-        IS_ATTEMPT.set(false);
-        result.ok()?
+        without_waiting(read)?
     }
 
     /// Reads a page for redb.

@@ -100,7 +100,6 @@ pub use hash_kv::{CompactionHash, HashKv};
 pub use job::{Job, JobOutcome};
 pub use lease::Grant;
 pub use membership::{Member, Membership};
-pub use mvcc::lookahead::{EntryRead, EntryReadOutcome};
 pub use mvcc::row_list::{AnswerMut, KeyAnswer, ListCost, RowList};
 pub use mvcc::txn::is_read_only;
 pub use mvcc::unread::UnreadAnswer;
@@ -116,6 +115,7 @@ pub use snapshot::{
     difference, hash_kv_of_file, import_converted, import_received, import_restored, import_sent, import_snapshot,
     import_stopped, member_ids_of_file, membership_of_stopped, position_of_stopped, usage_of_file,
 };
+pub use store::entry_read::{EntryRead, EntryReadOutcome};
 pub use store::{Compacted, Defragmented, Finished, Retired, Store};
 pub use usage::{Amount, LimitedPrefix, PrefixUsage, Usage, UsageQuery, UsageTally, escaped_key};
 pub use verify::verify_database;

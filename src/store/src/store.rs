@@ -1,6 +1,7 @@
 //! The writer of the state. The apply loop calls it: it applies entries one by one, publishes views for readers, and
 //! hands out the jobs that write to the database (`jobs`).
 
+pub(crate) mod entry_read;
 mod jobs;
 
 use std::ops::Bound;
@@ -24,7 +25,6 @@ use crate::error::{FileName, StoreError};
 use crate::format::StateRecord;
 use crate::lease::Grant;
 use crate::membership::Membership;
-use crate::mvcc::lookahead::{EntryRead, EntryReadOutcome};
 use crate::mvcc::unread::UnreadAnswer;
 use crate::open;
 use crate::operations::Operations;
@@ -369,22 +369,6 @@ impl Store {
     /// What the answer to the last entry lacks.
     pub fn take_unread(&mut self) -> Option<Box<UnreadAnswer>> {
         self.unread.take()
-    }
-
-    /// The read for which the entry under way waits, if any. Run it on a thread that may block. Otherwise
-    /// [`Store::resume`] does it.
-    pub fn take_entry_read(&self) -> Option<EntryRead> {
-        let SlicedEntry::Waiting { request, ahead: None, .. } = &*self.under_way.as_ref()?.2 else { return None };
-        Some(EntryRead { keys: self.published.lock().snapshot().keep(), request: request.clone() })
-    }
-
-    /// Takes the outcome of the read for which the entry waits. After an error the member must stop.
-    pub fn finish_entry_read(&mut self, outcome: EntryReadOutcome) -> Result<(), StoreError> {
-        let Some(SlicedEntry::Waiting { ahead, .. }) = self.under_way.as_mut().map(|(_, _, entry)| &mut **entry) else {
-            panic!("no entry waits for a read")
-        };
-        *ahead = Some(outcome.0.inspect_err(|_| self.poisoned = true)?);
-        Ok(())
     }
 
     /// Publishes the state after the last entry for readers. The apply loop calls it once a batch of entries is

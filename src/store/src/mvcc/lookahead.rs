@@ -5,9 +5,9 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};
 
+use super::KeySnapshot;
 use super::revision::RowRevision;
 use super::txn::{self, BranchPath};
-use super::{KeptKeys, KeySnapshot};
 use crate::error::StoreError;
 
 /// The rows whose values the puts of an entry keep.
@@ -61,21 +61,5 @@ impl Lookahead {
             self.kept.extend(keys.row(current.row)?.map(|kv| (current.row, kv)));
         }
         Ok(())
-    }
-}
-
-/// The read for which an entry waits; see [`Store::take_entry_read`](crate::Store::take_entry_read).
-pub struct EntryRead {
-    pub(crate) keys: KeptKeys,
-    pub(crate) request: Box<InternalRaftRequest>,
-}
-
-/// The outcome of an [`EntryRead`], to be passed to [`Store::finish_entry_read`](crate::Store::finish_entry_read).
-pub struct EntryReadOutcome(pub(crate) Result<Lookahead, StoreError>);
-
-impl EntryRead {
-    /// Reads. Blocks on the disk.
-    pub fn run(self) -> EntryReadOutcome {
-        EntryReadOutcome(Lookahead::of(&self.keys.snapshot(), &self.request))
     }
 }

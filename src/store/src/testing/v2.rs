@@ -8,12 +8,13 @@ use flate2::read::GzDecoder;
 use quorate_proto::etcdserverpb::Request;
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState};
+use quorate_types::Term;
 use serde_json::{Map, Value, json};
 
 use super::snapshots::{bench_of, exported};
 use super::{TestBench, entry};
 use crate::v2::{self, ErrorCode, Event, Node, READERS_PATH, V2Answer, V2ReadError, V2Watcher};
-use crate::{Command, Response, StoreOptions};
+use crate::{ApplyProgress, Command, Response, StoreOptions};
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -436,4 +437,32 @@ fn long_deletes_show_the_old_state_until_they_are_complete() {
     assert!(slices > 5);
     assert_eq!(get(&bench, "/a").unwrap_err().cause, "/1/a");
     assert_eq!(bench.store.reader().view().v2_key_count(), Some(0));
+}
+
+/// The test's disk has no cache, so each page of the file is a miss.
+#[test]
+fn an_entry_leaves_its_reads_of_the_file_to_a_worker() {
+    let sync = Request { method: "SYNC".to_owned(), time: START + 9 * SECOND, ..Request::default() };
+    let delete = Request { recursive: true, ..request("DELETE", "/dir", "") };
+    for (request, keys_left) in [(sync, 300), (delete, 1), (request("PUT", "/dir/new", "v"), 302)] {
+        let mut bench = bench();
+        for number in 0..300 {
+            set(&mut bench, &format!("/dir/{number}"), &"v".repeat(2000));
+        }
+        set_for(&mut bench, "/a", 5);
+        let mut bench = bench_of(exported(&bench.store.reader().view()), bench.options.clone(), bench.now);
+        let index = bench.store.applied().0.next();
+        let mut progress = bench.store.start(index, Term(1), Command::V2(Box::new(request))).unwrap();
+        let mut reads = 0;
+        while progress == ApplyProgress::More {
+            if let Some(read) = bench.store.take_entry_read() {
+                reads += 1;
+                bench.store.finish_entry_read(read.run()).unwrap();
+            }
+            progress = bench.store.resume().unwrap();
+        }
+        bench.store.publish();
+        let in_dir = get(&bench, "/dir").map_or(0, |event| event.node.nodes.unwrap().len());
+        assert_eq!((reads > 0, in_dir + usize::from(get(&bench, "/a").is_ok())), (true, keys_left));
+    }
 }

@@ -6,9 +6,10 @@ use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::mark;
 use quorate_types::MemberId;
 
-use super::checks::{Creation, RequestFailure, WriteRequest, action_of, count_write};
+use super::checks::{Checked, Creation, WriteRequest, action_of, check, count_write};
 use super::error::Error;
 use super::event::{Action, Event, Node};
+use super::nodes::Nodes;
 use super::path;
 use super::record::NodeRecord;
 use super::removal::Removal;
@@ -41,6 +42,8 @@ pub enum V2Answer {
 pub(crate) enum V2Progress {
     Done(V2Answer),
     More(Box<Removal>),
+    /// The entry waits for a read, and has changed nothing. Start it again.
+    NotBegun,
 }
 
 /// True if clients may write to this path: it is in `/1` (the keys of clients) or in `/2` (the users of the v2 API).
@@ -86,28 +89,29 @@ impl V2State {
             now,
             behind,
         };
-        let applied = match action_of(request) {
-            action @ (Action::Create | Action::Set) => self.create(&change, action),
-            action @ (Action::Update | Action::CompareAndSwap) => self.change(&change, action),
-            action => match change.check_delete(&self.nodes) {
-                Ok(old) => {
-                    let removal = Removal::of_node(self, action, &change.path, old, change.index, now);
-                    return self.remove(Box::new(removal));
-                }
-                Err(failure) => Err(failure),
-            },
+        let later = || {
+            let (request, index) = (request.clone(), change.index);
+            move |nodes: &Nodes| check(nodes, index, &request)
         };
-        let answer = match applied {
-            Ok(event) => {
-                self.complete(&event, Vec::new());
-                V2Answer::Event(Box::new(event))
+        let Some(checked) = self.lookup.read(&self.nodes, |nodes| change.check(nodes), later)? else {
+            return Ok(V2Progress::NotBegun);
+        };
+        let action = action_of(request);
+        let answer = match checked {
+            Checked::Create(creation) => V2Answer::Event(Box::new(self.create(&change, action, creation))),
+            Checked::Change(old) => V2Answer::Event(Box::new(self.change(&change, action, &old))),
+            Checked::Delete(old) => {
+                let removal = Removal::of_node(self, action, &change.path, old, change.index, now);
+                return self.remove(Box::new(removal));
             }
-            Err(RequestFailure::Refused(error)) => {
+            Checked::Refused(error) => {
                 mark!("v2_request_refused");
                 V2Answer::Refused(error)
             }
-            Err(RequestFailure::Store(error)) => return Err(error),
         };
+        if let V2Answer::Event(event) = &answer {
+            self.complete(event, Vec::new());
+        }
         count_write(&self.counters, request, matches!(answer, V2Answer::Event(_)));
         Ok(V2Progress::Done(answer))
     }
@@ -117,6 +121,7 @@ impl V2State {
         let mut removal = match self.start(membership, request)? {
             V2Progress::Done(answer) => return Ok(answer),
             V2Progress::More(removal) => removal,
+            V2Progress::NotBegun => return self.apply_whole(membership, request),
         };
         loop {
             if let Some(answer) = self.resume(&mut removal)? {
@@ -159,10 +164,10 @@ impl V2State {
     }
 
     /// Creates a node, and the directories above it. `Set` also replaces a file.
-    fn create(&mut self, change: &WriteRequest<'_>, action: Action) -> Result<Event, RequestFailure> {
+    fn create(&mut self, change: &WriteRequest<'_>, action: Action, creation: Creation) -> Event {
         let WriteRequest { request, index, now, .. } = *change;
         let next = index + 1;
-        let Creation { path, missing, parent, old } = change.check_create(&self.nodes, action)?;
+        let Creation { path, missing, parent, old } = creation;
         if let Some(dir) = parent {
             self.nodes.keep(path::parent(&path), &dir);
         }
@@ -177,7 +182,7 @@ impl V2State {
         let node = record.to_node(&path, self.time, now);
         let prev_node = old.as_ref().map(|old| old.to_node(&path, self.time, now));
         self.set_node(&path, old.as_deref(), Some(record));
-        Ok(change.event(action, node, prev_node))
+        change.event(action, node, prev_node)
     }
 
     /// Records the date of the request if it sets an expiration while no other key has one. From then on, the dates in
@@ -189,11 +194,10 @@ impl V2State {
     }
 
     /// Changes the value and the expiration of an existing node.
-    fn change(&mut self, change: &WriteRequest<'_>, action: Action) -> Result<Event, RequestFailure> {
+    fn change(&mut self, change: &WriteRequest<'_>, action: Action, old: &NodeRecord) -> Event {
         let WriteRequest { request, path, index, now, .. } = change;
-        let old = change.check_change(&self.nodes, action)?;
         self.note_date(change);
-        let mut new = NodeRecord { expiration: change.expiration(), ..NodeRecord::clone(&old) };
+        let mut new = NodeRecord { expiration: change.expiration(), ..old.clone() };
         if !old.is_dir() {
             new.modified_index = index + 1;
             if !change.is_refresh() {
@@ -203,7 +207,7 @@ impl V2State {
         // As in etcd, a directory keeps its index, but the event has the new one.
         let node = Node { modified_index: index + 1, ..new.to_node(path, self.time, *now) };
         let prev_node = old.to_node(path, self.time, *now);
-        self.set_node(path, Some(&old), Some(new));
-        Ok(change.event(action, node, Some(prev_node)))
+        self.set_node(path, Some(old), Some(new));
+        change.event(action, node, Some(prev_node))
     }
 }

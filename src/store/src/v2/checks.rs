@@ -1,5 +1,5 @@
 //! Checks a write of a v2 key, in etcd's order. `apply` does so for each entry. A member also does it beforehand
-//! ([`refusal`]), so that a refused write makes no entry.
+//! ([`check`]), so that a refused write makes no entry.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store/store.go` and `etcdserver/apply_v2.go`.
 
@@ -75,19 +75,17 @@ pub(super) struct Creation {
     pub old: Option<Arc<NodeRecord>>,
 }
 
-/// The error with which the store would refuse a write now, if its nodes are `nodes` and its index is `index`.
-pub(super) fn refusal(nodes: &Nodes, index: u64, request: &Request) -> Result<Option<Error>, StoreError> {
-    let change = WriteRequest { request, path: path::clean(&request.path).into(), index, now: 0, behind: 0 };
-    let checked = match action_of(request) {
-        action @ (Action::Create | Action::Set) => change.check_create(nodes, action).map(drop),
-        action @ (Action::Update | Action::CompareAndSwap) => change.check_change(nodes, action).map(drop),
-        _ => change.check_delete(nodes).map(drop),
-    };
-    match checked {
-        Ok(()) => Ok(None),
-        Err(RequestFailure::Refused(error)) => Ok(Some(error)),
-        Err(RequestFailure::Store(error)) => Err(error),
-    }
+/// What the checks of a write have found.
+pub(super) enum Checked {
+    Create(Creation),
+    Change(Arc<NodeRecord>),
+    Delete(Arc<NodeRecord>),
+    Refused(Error),
+}
+
+/// Checks a write against a store whose nodes are `nodes` and whose index is `index`.
+pub(super) fn check(nodes: &Nodes, index: u64, request: &Request) -> Result<Checked, StoreError> {
+    WriteRequest { request, path: path::clean(&request.path).into(), index, now: 0, behind: 0 }.check(nodes)
 }
 
 /// What a write does.
@@ -117,6 +115,18 @@ pub(super) fn count_write(counters: &Counters, request: &Request, has_succeeded:
 }
 
 impl WriteRequest<'_> {
+    pub fn check(&self, nodes: &Nodes) -> Result<Checked, StoreError> {
+        let checked = match action_of(self.request) {
+            action @ (Action::Create | Action::Set) => self.check_create(nodes, action).map(Checked::Create),
+            action @ (Action::Update | Action::CompareAndSwap) => self.check_change(nodes, action).map(Checked::Change),
+            _ => self.check_delete(nodes).map(Checked::Delete),
+        };
+        checked.or_else(|failure| match failure {
+            RequestFailure::Refused(error) => Ok(Checked::Refused(error)),
+            RequestFailure::Store(error) => Err(error),
+        })
+    }
+
     fn refuse(&self, code: ErrorCode, cause: impl Into<String>) -> RequestFailure {
         Error::new(code, cause, self.index).into()
     }
@@ -155,7 +165,7 @@ impl WriteRequest<'_> {
         Event { action, node, prev_node, index: self.index + 1, is_refresh }
     }
 
-    pub fn check_create(&self, nodes: &Nodes, action: Action) -> Result<Creation, RequestFailure> {
+    fn check_create(&self, nodes: &Nodes, action: Action) -> Result<Creation, RequestFailure> {
         let path = match self.request.method.as_str() {
             "POST" => format!("{}{:020}", path::as_prefix(&self.path), self.index + 1),
             _ => self.path.clone(),
@@ -198,7 +208,7 @@ impl WriteRequest<'_> {
     }
 
     /// Returns the node that may be changed.
-    pub fn check_change(&self, nodes: &Nodes, action: Action) -> Result<Arc<NodeRecord>, RequestFailure> {
+    fn check_change(&self, nodes: &Nodes, action: Action) -> Result<Arc<NodeRecord>, RequestFailure> {
         if path::is_fixed(&self.path) {
             return Err(self.refuse(ErrorCode::RootReadOnly, "/"));
         }
@@ -214,7 +224,7 @@ impl WriteRequest<'_> {
     }
 
     /// Returns the node that may be deleted.
-    pub fn check_delete(&self, nodes: &Nodes) -> Result<Arc<NodeRecord>, RequestFailure> {
+    fn check_delete(&self, nodes: &Nodes) -> Result<Arc<NodeRecord>, RequestFailure> {
         let (Self { request, path, .. }, compares) = (self, self.compares());
         if path::is_fixed(path) && !compares {
             return Err(self.refuse(ErrorCode::RootReadOnly, "/"));

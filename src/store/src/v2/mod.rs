@@ -8,7 +8,7 @@
 //!
 //! **Nodes** are rows of the database, ordered by level and path (`path`), so one scan lists the content of a
 //! directory. Memory holds only the changes that are not in the database yet (`nodes`, `overlay`), and the most
-//! recently written rows (`recent`).
+//! recently written rows (`recent`). An entry pauses while a worker reads others (`lookup`).
 //!
 //! **Watchers** (`watch`) get an event when the state that contains the change is published. The last 1,000 events are
 //! kept for watches that begin in the past (`history`).
@@ -26,6 +26,7 @@ mod etcd;
 mod event;
 mod history;
 mod listing;
+mod lookup;
 mod nodes;
 mod overlay;
 mod path;
@@ -46,6 +47,7 @@ pub use self::error::{Error, ErrorCode};
 pub use self::etcd::{V2File, V2Keys, V2Replay};
 pub use self::event::{Action, Event, Node};
 pub use self::listing::{ListingStep, V2Listing};
+pub(crate) use self::lookup::{Found, WantedRead};
 pub(crate) use self::nodes::DurableNodes;
 pub use self::path::LEVELS_MAX;
 pub(crate) use self::removal::Removal;

@@ -243,7 +243,7 @@ impl DurableScan<'_> {
 }
 
 /// A node, and the key of its row.
-type KeyedNode = (Arc<[u8]>, Arc<NodeRecord>);
+pub(super) type KeyedNode = (Arc<[u8]>, Arc<NodeRecord>);
 
 /// An iterator over nodes.
 pub(super) struct NodeScan<'a> {

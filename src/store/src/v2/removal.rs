@@ -10,6 +10,7 @@ use quorate_runtime::{bug, mark, tunable};
 
 use super::apply::V2Answer;
 use super::event::{Action, Event};
+use super::nodes::{KeyedNode, Nodes};
 use super::path;
 use super::record::NodeRecord;
 use super::state::V2State;
@@ -85,8 +86,15 @@ impl Removal {
             if budget == 0 {
                 return Ok(None);
             }
+            let later = || {
+                let path = path.clone();
+                move |nodes: &Nodes| nodes.get(&path)
+            };
+            let Some(record) = state.lookup.read(&state.nodes, |nodes| nodes.get(&path), later)? else {
+                return Ok(None);
+            };
             mark!("v2_key_expired");
-            let record = state.nodes.get(&path)?.expect("a node that expires exists");
+            let record = record.expect("a node that expires exists");
             self.current = Some(NodeRemoval::new(state, Action::Expire, &path, record, state.index, now));
         }
     }
@@ -110,16 +118,13 @@ impl NodeRemoval {
     fn step(&mut self, state: &mut V2State, budget: &mut usize) -> Result<bool, StoreError> {
         while self.record.is_dir() && !bug!("v2-directory-deleted-without-content") {
             let content = path::row_key_at(self.level, &path::as_prefix(&self.path));
-            let mut batch = Vec::new();
-            let mut scan = state.nodes.scan(content, self.after.as_deref())?;
-            while batch.len() < *budget
-                && let Some(node) = scan.next()?
-            {
-                batch.push(node);
-            }
-            drop(scan);
+            let (after, count_max) = (self.after.clone(), *budget);
+            let read = move |nodes: &Nodes| next_nodes(nodes, content, after.as_deref(), count_max);
+            let Some((mut batch, is_full)) = state.lookup.read(&state.nodes, read.clone(), || read)? else {
+                return Ok(false);
+            };
             let is_level_empty = self.after.is_none() && batch.is_empty();
-            *budget -= batch.len();
+            *budget = budget.saturating_sub(batch.len());
             let watchers = Arc::clone(&state.watchers);
             let watchers = watch::lock(&watchers);
             for (key, record) in &batch {
@@ -130,7 +135,7 @@ impl NodeRemoval {
                 state.set_node(path, Some(record), None);
             }
             drop(watchers);
-            if *budget == 0 {
+            if is_full {
                 self.after = batch.pop().map(|(key, _)| key).or(self.after.take());
                 return Ok(false);
             }
@@ -143,4 +148,22 @@ impl NodeRemoval {
         *budget = budget.saturating_sub(1);
         Ok(true)
     }
+}
+
+/// Up to `count_max` nodes of a scan, and whether there were that many. A slice that continues after a pause has another
+/// budget than the one that asked.
+fn next_nodes(
+    nodes: &Nodes,
+    prefix: Vec<u8>,
+    after: Option<&[u8]>,
+    count_max: usize,
+) -> Result<(Vec<KeyedNode>, bool), StoreError> {
+    let (mut scan, mut batch) = (nodes.scan(prefix, after)?, Vec::new());
+    while batch.len() < count_max
+        && let Some(node) = scan.next()?
+    {
+        batch.push(node);
+    }
+    let is_full = batch.len() == count_max;
+    Ok((batch, is_full))
 }

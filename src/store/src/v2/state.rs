@@ -9,12 +9,13 @@ use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::mark;
 use quorate_types::MemberId;
 
-use super::checks::{RequestFailure, count_write, find, refusal};
+use super::checks::{Checked, RequestFailure, check, count_write, find};
 use super::clock::ClusterTime;
 use super::error::Error;
 use super::event::{Action, Event, Node};
 use super::history::{Events, HistoryChanges, V2History};
 use super::listing::{ListingStep, V2Listing};
+use super::lookup::Lookup;
 use super::nodes::{ChangedNodes, DurableNodes, Nodes, weight_bytes};
 use super::path;
 use super::recent::RecentNodes;
@@ -43,6 +44,7 @@ pub(crate) struct V2State {
     /// The index of the last change. Only valid if the store is used; see [`V2State::index`].
     pub(super) index: u64,
     pub(super) nodes: Nodes,
+    pub(crate) lookup: Lookup,
     pub(super) totals: NodeTotals,
     /// Whether clients have to log in, as [`LOGINS_PATH`] says. Every request checks this. `None` if there is no such
     /// node.
@@ -167,7 +169,7 @@ impl V2State {
 
     /// True if `request`, a write, would be refused now.
     pub(crate) fn refuses(&self, membership: &Membership, request: &Request) -> bool {
-        matches!(refusal(&self.nodes, self.index(membership), request), Ok(Some(_)))
+        matches!(check(&self.nodes, self.index(membership), request), Ok(Checked::Refused(_)))
     }
 
     /// The request counts, and the current number of watchers.
