@@ -100,8 +100,11 @@ pub async fn write(scene: &Scene) {
         let put = pod(&mut dice, number % PODS);
         under_way.push(async move {
             let bytes = put.value.len() as u64;
-            if kv.put(put).await.is_ok() {
-                scene.written_bytes.update(|written| written + bytes);
+            if let Ok(answer) = kv.put(put).await {
+                scene
+                    .written_bytes
+                    .borrow_mut()
+                    .extend(answer.into_inner().header.map(|header| (header.revision, bytes)));
             }
         });
         let next_at = clock::now().plus(scene.write_pause.get());

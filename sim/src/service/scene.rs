@@ -51,8 +51,8 @@ pub struct Scene {
     pub slow_syncs: Cell<(Duration, SimTime)>,
     /// The pause of the client that rewrites pods.
     pub write_pause: Cell<Duration>,
-    /// The bytes of all values that this client has had acknowledged.
-    pub written_bytes: Cell<u64>,
+    /// The size of each value that this client has had acknowledged, by its revision.
+    pub written_bytes: RefCell<BTreeMap<i64, u64>>,
     /// The revision of each acknowledged put of a bystander, with the time of its answer.
     pub acknowledged: RefCell<BTreeMap<i64, SimTime>>,
     /// The members that can end no stream now.
@@ -103,7 +103,7 @@ impl Scene {
             leaders: RefCell::default(),
             slow_syncs: Cell::default(),
             write_pause: Cell::new(Duration::ZERO),
-            written_bytes: Cell::new(0),
+            written_bytes: RefCell::default(),
             acknowledged: RefCell::default(),
             frozen: RefCell::default(),
             violations: RefCell::default(),

@@ -29,8 +29,7 @@ pub async fn watch(scene: &Scene) {
 }
 
 async fn leaders_and_queues(scene: &Scene) {
-    // The bytes that were written up to an index. They are counted at the client, not asked of the member.
-    let mut written_at = BTreeMap::from([(0, 0)]);
+    let mut revision_at = BTreeMap::new();
     let (mut hand_overs, mut beyond_since) = (Vec::new(), BTreeMap::new());
     loop {
         let (now, last) = (clock::now(), scene.leaders.borrow().last().copied());
@@ -43,12 +42,23 @@ async fn leaders_and_queues(scene: &Scene) {
                 scene.violate(HAND_OVERS, format!("{} leaders have given up within a minute", hand_overs.len()));
             }
         }
-        let members = scene.cluster.machines.iter().filter_map(|of| Some((of.machine, of.member()?.raft_status())));
+        let members = scene.cluster.machines.iter().filter_map(|of| {
+            let member = of.member()?;
+            Some((of.machine, member.raft_status(), member.view().revision().0))
+        });
         let members: Vec<_> = members.collect();
-        written_at.extend(members.iter().map(|(_, of)| of.committed.0).max().map(|at| (at, scene.written_bytes.get())));
-        let written = |index: u64| written_at.range(..=index).next_back().map_or(0, |(_, bytes)| *bytes);
-        for (machine, status) in members {
-            let queued_bytes = written(status.committed.0).saturating_sub(written(status.applied.0));
+        for (_, status, revision) in &members {
+            revision_at.entry(status.applied.0).or_insert(*revision);
+        }
+        for (machine, status, applied) in members {
+            let committed = revision_at.range(..=status.committed.0).next_back().map_or(0, |(_, revision)| *revision);
+            // The bytes are counted at the client, not asked of the member.
+            let queued_bytes: u64 = scene
+                .written_bytes
+                .borrow()
+                .range(applied + 1..committed.max(applied) + 1)
+                .map(|(_, bytes)| bytes)
+                .sum();
             // Entries are still under way when the limit is reached, and a leader needs time to hand over.
             if queued_bytes <= 2 * APPLY_QUEUE_BYTES || is_installing(scene, machine) {
                 beyond_since.remove(&machine);
