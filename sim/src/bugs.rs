@@ -68,6 +68,8 @@ pub const ALL: &[Bug] = bugs! {
         "a member whose database hangs takes entries without a limit";
     "leader-stays-without-applying", service::BYSTANDER, "found here: on real processes":
         "a leader whose database hangs stays, and tells no lease's time";
+    "leader-keeps-a-hanging-database", EXPECT, "found here: by a soak":
+        "a leader whose database hangs stays while it can apply in memory, and sends no snapshot";
     "hand-over-to-an-equally-slow-peer", service::HAND_OVERS, "found here: on real processes":
         "a leader that applies late hands over, although all members do";
     "streams-stay-at-a-stale-member", service::STREAMS, "found here: on real processes":

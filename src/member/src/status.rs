@@ -68,6 +68,8 @@ pub struct PublishedStatus {
     pub was_asked_to_vote: AtomicBool,
     /// The bytes that a waiting flush or compaction lacks on the database's volume; 0 if none waits.
     pub flush_lacks_bytes: AtomicU64,
+    /// Counts the beginnings and the ends of the store's jobs, so it is odd while one is out.
+    pub(crate) job_edges: AtomicU64,
     /// True while the entries that wait to be applied have reached their limit of bytes.
     pub is_apply_queue_full: AtomicBool,
     /// The term in which this member has led last, if it was handing over at the end of it; otherwise 0.
@@ -113,6 +115,7 @@ impl PublishedStatus {
             rest_percent: AtomicU32::default(),
             was_asked_to_vote: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),
+            job_edges: AtomicU64::default(),
             is_apply_queue_full: AtomicBool::default(),
             hands_over_in: AtomicU64::default(),
             removed: AtomicBool::default(),

@@ -81,6 +81,7 @@ impl ApplyLoop {
         let (to_raft, status) = (to_raft.clone(), Arc::clone(status));
         let room = DiskRoom { rt: rt.clone(), config: Arc::clone(config), worker: Arc::clone(flush_worker) };
         Some(Box::pin(async move {
+            status.job_edges.fetch_add(1, Ordering::Relaxed);
             let mut free_bytes = None;
             if let Some(rows_bytes) = job.disk_bytes_max() {
                 let make_room = || {
@@ -106,6 +107,7 @@ impl ApplyLoop {
                 }
             }
             let done = spawn::run_on(&*worker, move || FinishedJob::of(job, &rt)).await?;
+            status.job_edges.fetch_add(1, Ordering::Relaxed);
             Ok(FinishedJob { free_bytes, ..done })
         }))
     }

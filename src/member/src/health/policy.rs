@@ -35,6 +35,8 @@ pub struct Symptoms {
     /// The time since the member last had applied all that was committed, or else since its start.
     pub state_age: Duration,
     pub backlog: Backlog,
+    /// One job of the store has taken more than the request timeout, while entries are still applied in memory.
+    pub database_hangs: bool,
     /// How long the WAL's present write has taken.
     pub write_age: Duration,
     /// A voter whose WAL has been much faster than this leader's for an election timeout.
@@ -77,6 +79,8 @@ pub enum Reason {
     NoRoom,
     /// It can send no snapshot, and its own repair may wait for the members that need one.
     Damaged,
+    /// It can send no snapshot either.
+    DatabaseHangs,
     SlowWal,
 }
 
@@ -100,6 +104,7 @@ pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reas
         (Reason::CannotApply, of.backlog.stall >= patience.election && !bug!("leader-stays-without-applying")),
         (Reason::NoRoom, of.room == Room::Spared),
         (Reason::Damaged, of.is_damaged),
+        (Reason::DatabaseHangs, of.database_hangs && !of.is_pausing && !bug!("leader-keeps-a-hanging-database")),
         (Reason::SlowWal, of.faster_wal.is_some() && !of.is_pausing),
     ];
     let leads = of.role == Role::Leader;
@@ -117,7 +122,7 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
             // The monitor of the disk has found a majority with room.
             (Reason::NoRoom, _) => true,
             (_, None | Some((Fitness::Unfit, _))) => false,
-            (Reason::Damaged, _) => true,
+            (Reason::Damaged | Reason::DatabaseHangs, _) => true,
             // The peer's answer is compared with this member's lag at the time of the question.
             (Reason::CannotApply, Some((Fitness::Lags(lag), age))) => {
                 BETTER_TIMES * lag < of.backlog.lag.saturating_sub(age) || bug!("hand-over-to-an-equally-slow-peer")
@@ -176,6 +181,7 @@ mod tests {
         let (hangs, stalls) = (Symptoms { write_age: ms(1100), ..leader }, late(1000, 1000));
         let (full, damaged) = (Symptoms { room: Room::Spared, ..leader }, Symptoms { is_damaged: true, ..leader });
         let slow = Symptoms { faster_wal: Some(silent.id), ..leader };
+        let stuck = Symptoms { database_hangs: true, ..leader };
         let pausing = |symptoms| Symptoms { is_pausing: true, ..symptoms };
         for (symptoms, peer, expected) in [
             (leader, well, None),
@@ -200,6 +206,9 @@ mod tests {
             (damaged, lags(5000, 0), Some(Damaged)),
             (damaged, unfit, None),
             (pausing(damaged), well, Some(Damaged)),
+            (stuck, well, Some(DatabaseHangs)),
+            (stuck, unfit, None),
+            (pausing(stuck), well, None),
             (slow, behind, Some(SlowWal)),
             (pausing(slow), well, None),
         ] {

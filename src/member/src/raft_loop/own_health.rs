@@ -1,6 +1,7 @@
 //! Measures this member's symptoms, and carries out what `health::policy` decides.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
@@ -27,6 +28,8 @@ pub struct HealthRecord {
     /// The worst lag in the present period and in the one before it.
     worst_lags: [Duration; 2],
     period_began_at: Option<MonoTime>,
+    /// The store's job that was out at the last look, and since when.
+    job: Option<(u64, MonoTime)>,
     was_stalled: bool,
     first_look_at: Option<MonoTime>,
 }
@@ -45,6 +48,12 @@ impl HealthRecord {
         let count = self.changes.iter().filter(|at| now - **at < REMEMBERED_TIMEOUTS * election).count();
         let is_recent = |at: &MonoTime| now - *at < election * (1 << count);
         count >= 2 && self.changes.back().is_some_and(is_recent) && !bug!("hand-overs-without-a-pause")
+    }
+
+    /// Notes which job is out, and returns for how long it has been.
+    fn job_age(&mut self, now: MonoTime, job: Option<u64>) -> Duration {
+        self.job = job.map(|job| self.job.filter(|(known, _)| *known == job).unwrap_or((job, now)));
+        self.job.map_or(Duration::ZERO, |(_, since)| now - since)
     }
 
     /// Notes the present lag, and returns the worst recent one.
@@ -68,19 +77,26 @@ impl RaftLoop {
             sends_clients_away: limits.fast_failover,
         };
         let since_start = now - *self.record.first_look_at.get_or_insert(now);
+        let backlog = self.queues.backlog(limits.heartbeat).unwrap_or_default();
+        // A job that waits for room does not hang, and the apply loop takes no job back during a long entry.
+        let is_held =
+            self.context.status.flush_lacks_bytes.load(Ordering::Relaxed) > 0 || backlog.stall >= limits.election;
+        let job =
+            Some(self.context.status.job_edges.load(Ordering::Relaxed)).filter(|edges| edges % 2 == 1 && !is_held);
         let symptoms = Symptoms {
             role: self.heard.role(&self.node),
             room: shared.findings().room,
             is_damaged: self.context.stopping.damage().is_some(),
             state_age: self.context.status.read_age.age(now, self.applied.0).unwrap_or(since_start),
-            backlog: self.queues.backlog(limits.heartbeat).unwrap_or_default(),
+            backlog,
+            database_hangs: self.record.job_age(now, job) > limits.request_timeout,
             write_age: self.log.write_age(now),
             faster_wal: faster_wal.map(|(faster, _)| faster),
             is_pausing: self.record.is_pausing(now, limits.election),
         };
         let health = policy::health(&symptoms, &patience);
         let worst_lag = self.record.worst_lag(now, symptoms.backlog.lag, limits.election);
-        let is_fit = health == Health::Serving && !symptoms.is_damaged;
+        let is_fit = health == Health::Serving && !symptoms.is_damaged && !symptoms.database_hangs;
         shared.findings().own = if is_fit { Fitness::Lags(worst_lag) } else { Fitness::Unfit };
         self.context.metrics.health_state.set(health as i64);
         let is_aside = health == Health::Aside;
@@ -136,6 +152,7 @@ impl RaftLoop {
             }
             Reason::NoRoom => "this member's disk is nearly full",
             Reason::Damaged => "this member's database is damaged",
+            Reason::DatabaseHangs => "a write of the database hangs",
             Reason::SlowWal => "this member's disk is much slower than the others'",
         };
         tracing::warn!(
