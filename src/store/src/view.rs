@@ -539,7 +539,9 @@ impl StoreReader {
     /// of an entry. Makes no view.
     pub fn v2_may_refuse(&self, request: &V2Request) -> bool {
         let state = self.published.lock();
-        state.v2.refuses(&state.membership, request)
+        let refuses = state.v2.refuses(&state.membership);
+        drop(state);
+        refuses(request)
     }
 
     /// The time by which v2 keys expire, as of the last `SYNC` entry. Makes no view.

@@ -51,10 +51,10 @@ pub struct Backlog {
 /// What a member says of its fitness to lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fitness {
-    /// It is short of room, damaged or out of touch, or its database hangs.
+    /// It is short of room, damaged or out of touch.
     #[default]
     Unfit,
-    /// The longest time that a committed entry has lately waited there to be applied.
+    /// The longest time that a committed entry has lately waited there to be applied, or that its database has hung.
     Lags(Duration),
 }
 

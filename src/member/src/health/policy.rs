@@ -122,7 +122,8 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
             // The monitor of the disk has found a majority with room.
             (Reason::NoRoom, _) => true,
             (_, None | Some((Fitness::Unfit, _))) => false,
-            (Reason::Damaged | Reason::DatabaseHangs, _) => true,
+            (Reason::Damaged, _) => true,
+            (Reason::DatabaseHangs, Some((Fitness::Lags(lag), _))) => lag < patience.election,
             // The peer's answer is compared with this member's lag at the time of the question.
             (Reason::CannotApply, Some((Fitness::Lags(lag), age))) => {
                 BETTER_TIMES * lag < of.backlog.lag.saturating_sub(age) || bug!("hand-over-to-an-equally-slow-peer")
@@ -208,6 +209,7 @@ mod tests {
             (pausing(damaged), well, Some(Damaged)),
             (stuck, well, Some(DatabaseHangs)),
             (stuck, unfit, None),
+            (stuck, lags(1000, 0), None),
             (pausing(stuck), well, None),
             (slow, behind, Some(SlowWal)),
             (pausing(slow), well, None),

@@ -83,20 +83,21 @@ impl RaftLoop {
             self.context.status.flush_lacks_bytes.load(Ordering::Relaxed) > 0 || backlog.stall >= limits.election;
         let job =
             Some(self.context.status.job_edges.load(Ordering::Relaxed)).filter(|edges| edges % 2 == 1 && !is_held);
+        let hang = Some(self.record.job_age(now, job)).filter(|age| *age > limits.request_timeout);
         let symptoms = Symptoms {
             role: self.heard.role(&self.node),
             room: shared.findings().room,
             is_damaged: self.context.stopping.damage().is_some(),
             state_age: self.context.status.read_age.age(now, self.applied.0).unwrap_or(since_start),
             backlog,
-            database_hangs: self.record.job_age(now, job) > limits.request_timeout,
+            database_hangs: hang.is_some(),
             write_age: self.log.write_age(now),
             faster_wal: faster_wal.map(|(faster, _)| faster),
             is_pausing: self.record.is_pausing(now, limits.election),
         };
         let health = policy::health(&symptoms, &patience);
-        let worst_lag = self.record.worst_lag(now, symptoms.backlog.lag, limits.election);
-        let is_fit = health == Health::Serving && !symptoms.is_damaged && !symptoms.database_hangs;
+        let worst_lag = self.record.worst_lag(now, backlog.lag.max(hang.unwrap_or_default()), limits.election);
+        let is_fit = health == Health::Serving && !symptoms.is_damaged;
         shared.findings().own = if is_fit { Fitness::Lags(worst_lag) } else { Fitness::Unfit };
         self.context.metrics.health_state.set(health as i64);
         let is_aside = health == Health::Aside;

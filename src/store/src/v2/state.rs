@@ -167,9 +167,10 @@ impl V2State {
         V2Time { last: self.time.last, is_running: !self.expirations.is_empty() }
     }
 
-    /// True if `request`, a write, would be refused now.
-    pub(crate) fn refuses(&self, membership: &Membership, request: &Request) -> bool {
-        matches!(check(&self.nodes, self.index(membership), request), Ok(Checked::Refused(_)))
+    /// A test whether a write would be refused now. It may wait for the disk, so run it without the state's lock.
+    pub(crate) fn refuses(&self, membership: &Membership) -> impl Fn(&Request) -> bool + use<> {
+        let (nodes, index) = (self.nodes.clone(), self.index(membership));
+        move |request| matches!(check(&nodes, index, request), Ok(Checked::Refused(_)))
     }
 
     /// The request counts, and the current number of watchers.
@@ -279,7 +280,8 @@ impl V2View {
 
     /// Returns the error with which `request`, a write, is refused in this state, and counts it.
     pub(crate) fn check_write(&self, request: &Request) -> Result<(), V2ReadError> {
-        let Some(error) = refusal(&self.nodes, self.index, request).map_err(V2ReadError::Store)? else { return Ok(()) };
+        let checked = check(&self.nodes, self.index, request).map_err(V2ReadError::Store)?;
+        let Checked::Refused(error) = checked else { return Ok(()) };
         mark!("v2_request_refused");
         count_write(&self.counters, request, false);
         Err(V2ReadError::Refused(error))
