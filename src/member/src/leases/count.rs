@@ -93,7 +93,12 @@ impl LeaseCount {
         (self.term, self.extended_to) = (Some(term), Some(now + extension));
         let mut counted = Vec::with_capacity(leases.len());
         for (id, grant) in leases {
-            let mut left = if grant.remaining_ttl_secs > 0 { grant.remaining_ttl_secs } else { grant.ttl_secs };
+            // A checkpoint may include its own leader's extension, and these must not add up beyond the whole time.
+            let mut left = if (1..grant.ttl_secs).contains(&grant.remaining_ttl_secs) {
+                grant.remaining_ttl_secs
+            } else {
+                grant.ttl_secs
+            };
             if bug!("new-leader-counts-what-may-be-left") {
                 left /= 2;
             }
@@ -289,13 +294,15 @@ mod tests {
     #[test]
     fn a_new_leader_gives_each_lease_its_time_again_and_an_extension() {
         let mut count = LeaseCount::default();
-        let leases = vec![(LeaseId(1), grant(10, 0)), (LeaseId(2), grant(60, 7))];
+        let leases = vec![(LeaseId(1), grant(10, 0)), (LeaseId(2), grant(60, 7)), (LeaseId(3), grant(2, 3))];
         count.begin(TERM, leases, at(100), Duration::from_secs(1));
         assert_eq!(count.term(), Some(TERM));
         assert_eq!(count.left(LeaseId(1), at(100)), Some((10, Duration::from_secs(11))));
         // The second lease has what its checkpoint left. Its granted time is still told as it was granted.
         assert_eq!(count.left(LeaseId(2), at(100)), Some((60, Duration::from_secs(8))));
-        assert_eq!(count.take_ended(at(107), 10), []);
+        assert_eq!(count.left(LeaseId(3), at(100)), Some((2, Duration::from_secs(3))));
+        assert_eq!(count.take_ended(at(107), 10), [LeaseId(3)]);
+        count.revoked(LeaseId(3));
         assert_eq!(count.take_ended(at(111), 10), [LeaseId(2), LeaseId(1)]);
     }
 
