@@ -15,7 +15,8 @@ use quorate_store::Member as StoredMember;
 use quorate_types::{ClusterId, MemberId};
 
 use crate::peers::peer_http;
-use crate::versions::version::VersionResponse;
+use crate::versions::cluster_version::OLDEST;
+use crate::versions::version::{Version, VersionResponse};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
@@ -79,10 +80,13 @@ pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<ClusterListi
 
 /// Asks `member` for the cluster's version (`GET /version`), at the first of its URLs that answers. Returns `None`, and
 /// warns, if none does.
+///
+/// A new cluster has version 3.0 until all its members have answered, the one that joins included. Then the member's own
+/// version stands in for it.
 pub async fn cluster_version(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<String> {
     first_answer(rt, member, "/version", limit, |body| {
         serde_json::from_slice::<VersionResponse>(body)
-            .map(|versions| versions.cluster)
+            .map(|told| if Version::parse(&told.cluster) == Some(OLDEST) { told.release } else { told.cluster })
             .map_err(|error| error.to_string())
     })
     .await

@@ -37,7 +37,7 @@ use crate::versions::version::{Version, VersionResponse};
 const LOOK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The version of a new cluster while a member does not answer.
-const OLDEST: Version = Version { major: 3, minor: 0 };
+pub(crate) const OLDEST: Version = Version { major: 3, minor: 0 };
 
 /// The cluster's next version; `None` if it stays. `lowest` is the lowest version of all members, and `None` while a
 /// member does not answer. `down_to` is the target of a downgrade.
