@@ -32,6 +32,8 @@ pub(crate) const META: TableDefinition<'static, &str, &[u8]> = TableDefinition::
 pub(crate) fn begin(database: &Database, file: &FileName) -> Result<WriteTransaction, StoreError> {
     let mut transaction =
         database.begin_write().map_err(|error| StoreError::database(file, "beginning to write", error))?;
+    // redb panics over a damaged list of tables. If a table is open then, its destructor panics too, and the process aborts.
+    drop(transaction.list_tables().map_err(|error| StoreError::database(file, "listing tables", error))?);
     transaction.set_quick_repair(true);
     Ok(transaction)
 }
