@@ -6,6 +6,9 @@ use quorate_raft::wal::{Batch, Wal, WalError};
 use quorate_runtime::bug;
 use quorate_types::LogIndex;
 
+/// The most segments that one write removes. Each removal takes a sync, for which the next entries wait.
+const REMOVALS_MAX: usize = 2;
+
 /// Everything that has gathered for the next write.
 #[derive(Default)]
 pub struct NextWrite {
@@ -17,7 +20,7 @@ pub struct NextWrite {
     /// The snapshot record to write after the entries. It says that the database durably holds everything up to its
     /// index.
     pub snapshot_record: Option<walpb::Snapshot>,
-    /// Once that record is written, entries up to this index may be deleted from the log's files.
+    /// Entries up to this index may be deleted from the log's files, after that record if there is one. 0 for none.
     pub release_to: LogIndex,
     /// Messages to send when this write is durable.
     pub messages: Vec<raftpb::Message>,
@@ -30,7 +33,7 @@ pub struct NextWrite {
 impl NextWrite {
     /// True if the write must be synced before it counts as done.
     pub fn syncs(&self) -> bool {
-        self.must_sync || self.snapshot_record.is_some() || self.install.is_some()
+        self.must_sync || self.snapshot_record.is_some() || self.install.is_some() || self.release_to > LogIndex(0)
     }
 
     /// True if the write must start now. A commit index alone can wait for the next entries, or for a quiet time.
@@ -48,8 +51,11 @@ impl NextWrite {
 /// 2. The hard state and the entries.
 /// 3. The snapshot record for the member's own database, if there is one. Then the entries that it makes unnecessary
 ///    are deleted.
-pub fn write(wal: &mut Wal, next: NextWrite) -> Result<(), WalError> {
-    let NextWrite { hard_state, entries, must_sync, snapshot_record, release_to, install, begins_segment, .. } = next;
+///
+/// Returns the `release_to` for the next write, which continues to delete.
+pub fn write(wal: &mut Wal, next: NextWrite) -> Result<LogIndex, WalError> {
+    let NextWrite { hard_state, entries, must_sync, snapshot_record, mut release_to, install, begins_segment, .. } =
+        next;
     if begins_segment {
         wal.begin_segment_if_prepared()?;
     }
@@ -73,12 +79,14 @@ pub fn write(wal: &mut Wal, next: NextWrite) -> Result<(), WalError> {
         })?;
     }
     wal.append(&batch)?;
-    let Some(record) = snapshot_record else { return Ok(()) };
-    let snapshot_index = record.index();
-    let release_to = release_to.min(LogIndex(snapshot_index));
-    wal.record_snapshot(record)?;
-    tracing::info!(snapshot_index, "saved snapshot to disk");
-    wal.release_below(release_to)
+    if let Some(record) = snapshot_record {
+        let snapshot_index = record.index();
+        release_to = release_to.min(LogIndex(snapshot_index));
+        wal.record_snapshot(record)?;
+        tracing::info!(snapshot_index, "saved snapshot to disk");
+    }
+    let has_more = release_to > LogIndex(0) && wal.release_some_below(release_to, REMOVALS_MAX)?;
+    Ok(if has_more { release_to } else { LogIndex(0) })
 }
 
 #[cfg(test)]
@@ -103,6 +111,26 @@ mod tests {
 
     fn hard_state(term: u64, commit: u64) -> Option<raftpb::HardState> {
         Some(raftpb::HardState { term: Some(term), vote: Some(2), commit: Some(commit) })
+    }
+
+    #[test]
+    fn old_segments_are_removed_over_several_writes() {
+        let (disk, options) = (TestDisk::default(), WalOptions { segment_bytes: 4096, ..OPTIONS });
+        let mut wal = Wal::create(disk.rt(), Path::new("/log"), walpb::Metadata::default(), options).unwrap();
+        for index in 1..=500 {
+            let (hard_state, entries) = (hard_state(1, index), entries(1, index..=index));
+            write(&mut wal, NextWrite { hard_state, entries, must_sync: true, ..NextWrite::default() }).unwrap();
+        }
+        let record =
+            walpb::Snapshot { index: Some(500), term: Some(1), conf_state: Some(raftpb::ConfState::default()) };
+        let mut next = NextWrite { snapshot_record: Some(record), release_to: LogIndex(500), ..NextWrite::default() };
+        assert!(wal.segment_count() > 2 * REMOVALS_MAX + 2);
+        while next.is_due() {
+            let before = wal.segment_count();
+            next = NextWrite { release_to: write(&mut wal, next).unwrap(), ..NextWrite::default() };
+            assert!(wal.segment_count() + REMOVALS_MAX >= before);
+        }
+        assert!(wal.segment_count() <= 2);
     }
 
     /// A snapshot at entry 50 is installed over a log that ends at entry 9, and two entries follow it. A crash may

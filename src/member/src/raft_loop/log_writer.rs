@@ -69,6 +69,8 @@ pub struct FinishedWrite {
     pub cost: WriteCost,
     /// True if the write was to be synced.
     syncs: bool,
+    /// See [`NextWrite::release_to`]: what the write has left to the next one.
+    release_to: LogIndex,
     /// Messages that had to wait for this write.
     pub messages: Vec<raftpb::Message>,
     /// The snapshot that was installed with this write, if there was one.
@@ -125,6 +127,7 @@ impl LogWriter {
         }
         self.state = Some(LogWriteState::Idle(wal));
         self.writing_since = None;
+        self.next.release_to = self.next.release_to.max(finished.release_to);
         if finished.syncs {
             self.last.took = finished.cost.writing + finished.cost.syncing;
             if self.last.took > SLOW_SYNC {
@@ -160,8 +163,8 @@ impl LogWriter {
         let installed = next.install.as_ref().map(|metadata| (LogIndex(metadata.index()), Term(metadata.term())));
         let job = move || {
             let result = log_write::write(&mut wal, next);
-            let cost = wal.take_cost();
-            (wal, FinishedWrite { result, number, cost, syncs, messages, installed })
+            let (cost, release_to) = (wal.take_cost(), result.as_ref().copied().unwrap_or_default());
+            (wal, FinishedWrite { result: result.map(drop), number, cost, syncs, release_to, messages, installed })
         };
         let (worker, to_apply) = (Arc::clone(&self.worker), self.to_apply.clone());
         self.writing_since = Some(self.rt.mono_now());

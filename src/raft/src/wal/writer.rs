@@ -271,12 +271,18 @@ impl Wal {
     /// Removes the segments that hold only entries below `index`. The log can still be opened from its newest snapshot
     /// record at or below `index`. Without such a record, nothing is removed.
     pub fn release_below(&mut self, index: LogIndex) -> Result<(), WalError> {
+        self.release_some_below(index, usize::MAX).map(drop)
+    }
+
+    /// As [`Wal::release_below`], but removes at most `count_max` segments. True if further ones could be removed.
+    #[doc(hidden)]
+    pub fn release_some_below(&mut self, index: LogIndex, count_max: usize) -> Result<bool, WalError> {
         self.change(|wal| {
             let Some(oldest) = wal.snapshots.iter().filter(|position| position.index <= index).max().copied() else {
-                return Ok(());
+                return Ok(false);
             };
             let needed = wal.segments.iter().rposition(|segment| segment.name.index <= oldest.index).unwrap_or(0);
-            for _ in 0..needed {
+            for _ in 0..needed.min(count_max) {
                 let segment = wal.segments.remove(0);
                 // Each removal is durable before the next one begins, so that a crash leaves no gap between the
                 // segments.
@@ -290,7 +296,7 @@ impl Wal {
                 }
             }
             wal.snapshots.retain(|kept| *kept >= oldest);
-            Ok(())
+            Ok(needed > count_max)
         })
     }
 
