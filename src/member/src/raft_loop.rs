@@ -354,6 +354,10 @@ impl RaftLoop {
     }
 
     fn on_peer_messages(&mut self, messages: &mut Vec<raftpb::Message>) {
+        if self.context.status.joins_by_snapshot.load(Ordering::Acquire) {
+            // Only a member with an empty log needs the first entry, and Raft sends it in answer to such a message.
+            self.node.release_to(LogIndex(1));
+        }
         let now = self.context.rt.mono_now();
         self.heard.messages(now, &self.raft_status, messages);
         promises::note(&mut self.promises, messages);
@@ -452,10 +456,6 @@ impl RaftLoop {
         }
         if let Some(message) = self.held_snapshot.take() {
             self.on_snapshot(*message);
-        }
-        if self.context.status.joins_by_snapshot.load(Ordering::Acquire) {
-            // Only a member with an empty log needs the first entry.
-            self.node.release_to(LogIndex(1));
         }
         // The first entry of a founder's log makes it a voter. If it is alone, it can lead at once, without waiting for
         // a tick.
