@@ -35,7 +35,7 @@ pub struct Symptoms {
     /// The time since the member last had applied all that was committed, or else since its start.
     pub state_age: Duration,
     pub backlog: Backlog,
-    /// One job of the store has taken more than the request timeout, while entries are still applied in memory.
+    /// One job of the store has taken far too long, while entries are still applied in memory.
     pub database_hangs: bool,
     /// How long the WAL's present write has taken.
     pub write_age: Duration,

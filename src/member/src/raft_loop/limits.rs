@@ -28,6 +28,8 @@ pub struct RaftLimits {
     pub batch_delay_max: Duration,
     /// The longest time that a caller waits for its proposal.
     pub request_timeout: Duration,
+    /// See [`MemberConfig::quiet_flush_interval`].
+    pub quiet_flush_interval: Duration,
     /// See [`MemberConfig::fast_failover`].
     pub fast_failover: bool,
 }
@@ -46,6 +48,7 @@ impl RaftLimits {
             commit_written_after: config.commit_written_after,
             batch_delay_max: config.batch_delay_max,
             request_timeout: config.request_timeout(),
+            quiet_flush_interval: config.quiet_flush_interval,
             fast_failover: config.fast_failover,
         }
     }

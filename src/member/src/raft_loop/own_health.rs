@@ -90,7 +90,8 @@ impl RaftLoop {
             is_damaged: self.context.stopping.damage().is_some(),
             state_age: self.context.status.read_age.age(now, self.applied.0).unwrap_or(since_start),
             backlog,
-            database_hangs: hang.is_some(),
+            // Peers begin their flush up to an interval later. If theirs hangs too, they report that by now.
+            database_hangs: hang.is_some_and(|age| age > limits.request_timeout + limits.quiet_flush_interval),
             write_age: self.log.write_age(now),
             faster_wal: faster_wal.map(|(faster, _)| faster),
             is_pausing: self.record.is_pausing(now, limits.election),
