@@ -35,6 +35,8 @@ use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
 use crate::ids;
 use crate::start::start_error::StartError;
+use crate::versions::cluster_version::OLDEST;
+use crate::versions::version::Version;
 
 /// The time that each other member has to list the members.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
@@ -59,7 +61,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<JoinPlan, StartError
     initial_cluster::check_no_duplicates(config)?;
     let (cluster, own) = find_cluster(rt, config).await?;
     let others: Vec<StoredMember> = cluster.members.iter().filter(|member| member.id != own).cloned().collect();
-    if !is_compatible(rt, config, &others, cluster.get(own).is_some_and(|own| !own.is_learner)).await {
+    if !is_compatible(rt, config, &others, cluster.get(own)).await {
         return Err(StartError::Incompatible);
     }
     if cluster.members.iter().filter(|member| member.is_learner).count() > config.max_learners {
@@ -138,9 +140,16 @@ async fn find_own(
 }
 
 /// True if at least one other member reports the cluster's version, and this member supports every reported version.
-pub async fn is_compatible(rt: &Rt, config: &MemberConfig, others: &[StoredMember], is_voter: bool) -> bool {
+/// `added` is this member, if the cluster has it already; `others` are then all other members.
+pub async fn is_compatible(
+    rt: &Rt,
+    config: &MemberConfig,
+    others: &[StoredMember],
+    added: Option<&StoredMember>,
+) -> bool {
+    let is_voter = added.is_some_and(|own| !own.is_learner);
     let limit = config.request_timeout();
-    let asked = others.iter().map(|member| others::cluster_version(rt, member, limit));
+    let asked = others.iter().map(|member| others::versions(rt, member, limit));
     let answers = join_all(asked).await;
     let own = EtcdVersion::parse(config.server_version).expect("a release has a version");
     let (mut oldest, mut newest) = (OLDEST_PEER, own);
@@ -157,7 +166,12 @@ pub async fn is_compatible(rt: &Rt, config: &MemberConfig, others: &[StoredMembe
         tracing::info!("the cluster is being downgraded; if this member is refused, run `quoratectl downgrade cancel`");
     }
     let mut is_known = false;
-    for (member, version) in others.iter().zip(answers).filter_map(|(member, text)| Some((member, text?))) {
+    // A new cluster keeps its first version until all members have answered. If only this one is missing, that version
+    // would never rise, so the members' own versions count.
+    let is_last = added.is_some() && answers.iter().all(Option::is_some);
+    for (member, told) in others.iter().zip(answers).filter_map(|(member, told)| Some((member, told?))) {
+        let version =
+            if is_last && Version::parse(&told.cluster) == Some(OLDEST) { told.release } else { told.cluster };
         let remote_member_id = member.id;
         let Some(parsed) = EtcdVersion::parse(&version) else {
             tracing::warn!(

@@ -15,8 +15,7 @@ use quorate_store::Member as StoredMember;
 use quorate_types::{ClusterId, MemberId};
 
 use crate::peers::peer_http;
-use crate::versions::cluster_version::OLDEST;
-use crate::versions::version::{Version, VersionResponse};
+use crate::versions::version::VersionResponse;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
@@ -78,16 +77,11 @@ pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<ClusterListi
     Ok(ClusterListing { id, members })
 }
 
-/// Asks `member` for the cluster's version (`GET /version`), at the first of its URLs that answers. Returns `None`, and
+/// Asks `member` for its own and the cluster's version (`GET /version`), at the first of its URLs that answers. Returns `None`, and
 /// warns, if none does.
-///
-/// A new cluster has version 3.0 until all its members have answered, the one that joins included. Then the member's own
-/// version stands in for it.
-pub async fn cluster_version(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<String> {
+pub async fn versions(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<VersionResponse> {
     first_answer(rt, member, "/version", limit, |body| {
-        serde_json::from_slice::<VersionResponse>(body)
-            .map(|told| if Version::parse(&told.cluster) == Some(OLDEST) { told.release } else { told.cluster })
-            .map_err(|error| error.to_string())
+        serde_json::from_slice::<VersionResponse>(body).map_err(|error| error.to_string())
     })
     .await
 }

@@ -229,7 +229,7 @@ async fn ask(
     }
     let asked: Vec<_> =
         offer.members.into_iter().filter(|member| member.peer_urls.iter().any(|of| of == url)).collect();
-    if !asked.is_empty() && !bootstrap::is_compatible(rt, config, &asked, false).await {
+    if !asked.is_empty() && !bootstrap::is_compatible(rt, config, &asked, None).await {
         return Err(Refusal::NotNow("the cluster has no version yet, or one that this program does not speak".into()));
     }
     let admission = wire::join(rt, url, &JoinRequest { is_trial: false, ..trial }, limit).await?;

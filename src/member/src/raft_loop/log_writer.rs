@@ -202,14 +202,20 @@ impl LogWriter {
     /// Writes nothing if a received snapshot still waits for its write: the commit index and the entries lie beyond the
     /// log's end then. The leader has no confirmation of that snapshot, and sends it again.
     pub async fn write_last(mut self) {
-        if self.next.install.is_none()
+        let NextWrite { hard_state, entries, release_to, snapshot_record, install, .. } = self.next;
+        // No start would continue the removal of segments. If a record waits, `release_to` holds only after it.
+        let release_to = Some(release_to).filter(|to| *to > LogIndex(0) && snapshot_record.is_none());
+        if install.is_none()
             && let Some(LogWriteState::Idle(mut wal)) = self.state.take()
-            && let Some(hard_state) = self.next.hard_state.take()
+            && (hard_state.is_some() || release_to.is_some())
         {
-            let batch =
-                Batch { hard_state: Some(hard_state), entries: std::mem::take(&mut self.next.entries), sync: true };
-            let written = spawn::run_on(&*self.worker, move || wal.append(&batch)).await;
-            if let Ok(Err(error)) = written {
+            let written = spawn::run_on(&*self.worker, move || {
+                if hard_state.is_some() {
+                    wal.append(&Batch { hard_state, entries, sync: true })?;
+                }
+                release_to.map_or(Ok(()), |to| wal.release_below(to))
+            });
+            if let Ok(Err(error)) = written.await {
                 tracing::warn!(error = %error, "the last write of the log failed");
             }
         }
