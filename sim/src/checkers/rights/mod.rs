@@ -223,7 +223,7 @@ impl RightsJudge<'_> {
         let decided_after = truth.existence.begun(revision_of(created.header.as_ref()));
         let first_key = if watch.request.key.is_empty() { ZERO.into() } else { watch.request.key.clone() };
         let watched = Need::Read(KeyRange::new(&first_key, &watch.request.range_end));
-        // A watch belongs to no user if authentication was off when it was created. Such a watch ends when
+        // A watch belongs to no user if authentication was off when it was created. Such a watch may end when
         // authentication is switched on.
         let has_user = created.canceled || self.rights.enabled.must_hold(decided_after, *created_at);
         for (at, response) in watch.responses.iter().filter(|(_, response)| response.canceled) {

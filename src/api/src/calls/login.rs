@@ -133,17 +133,26 @@ impl Api {
         self.member.auth().check_admin(&caller).ok().map(|()| caller.username)
     }
 
+    /// The user of a stream that was opened as `username`. That is empty while authentication is off, but a certificate
+    /// names its user for later.
+    pub(crate) fn user_of_stream<'a>(&'a self, username: &'a str) -> &'a str {
+        match &self.credentials {
+            Credentials { token: None, common_name: Some(name) } if username.is_empty() => name,
+            _ => username,
+        }
+    }
+
     /// Ends a stream unless its user may still read a range. A stream outlives its token, so only the name counts.
     pub(crate) fn require_still_reads(&self, username: &str, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
         let auth = self.member.auth();
-        let user = AuthInfo { username: username.to_owned(), revision: auth.revision() };
+        let user = AuthInfo { username: self.user_of_stream(username).to_owned(), revision: auth.revision() };
         auth.check_range(&user, key, range_end).map_err(status)
     }
 
     /// Ends a stream unless its user still has the role `root`.
     pub(crate) fn require_still_admin(&self, username: &str) -> Result<(), Status> {
         let auth = self.member.auth();
-        let user = AuthInfo { username: username.to_owned(), revision: auth.revision() };
+        let user = AuthInfo { username: self.user_of_stream(username).to_owned(), revision: auth.revision() };
         auth.check_admin(&user).map_err(|_| status(Error::PermissionDenied))
     }
 

@@ -39,8 +39,9 @@ impl WatchRights {
         let key = if create.key.is_empty() { FIRST_KEY } else { &create.key };
         auth.check_range(&caller, key, &create.range_end)?;
         // While authentication is off, the caller has no name. But the stream still belongs to its user.
-        if !caller.username.is_empty() {
-            self.username = caller.username;
+        let username = api.user_of_stream(&caller.username);
+        if !username.is_empty() {
+            username.clone_into(&mut self.username);
         }
         self.allowed_at.get_or_insert((auth.is_enabled(), auth.revision()));
         Ok(())
