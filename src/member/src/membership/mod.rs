@@ -157,6 +157,14 @@ impl Reconfigurer {
     async fn promote_at_leader(&self, token: Option<&str>, id: MemberId) -> Result<Vec<StoredMember>, Error> {
         let rt = &self.rt;
         let deadline = rt.mono_now() + self.config.request_timeout();
+        // A try without an answer may take effect, so a later refusal does not prove that nothing has changed.
+        let mut is_unsure = false;
+        let outcome = |answer: Result<_, Error>, is_unsure| match answer {
+            Err(Error::MemberNotLearner | Error::LearnerNotReady) if is_unsure => {
+                Err(Error::TimeoutDueToConnectionLost)
+            }
+            answer => answer,
+        };
         loop {
             if self.stopping.is_asked() {
                 return Err(Error::Stopped);
@@ -169,13 +177,14 @@ impl Reconfigurer {
                 // This member was elected while it looked for the leader.
                 Some(leader) if leader == self.own => match self.promote_and_count(id).await {
                     Err(Error::NotLeader) => {}
-                    other => return other,
+                    other => return outcome(other, is_unsure),
                 },
                 leader => {
                     for url in self.peer_urls_of(leader) {
                         if let Some(answer) = ask_to_promote(rt, &url, token, id, deadline - rt.mono_now()).await {
-                            return answer;
+                            return outcome(answer, is_unsure);
                         }
+                        is_unsure = true;
                     }
                 }
             }
