@@ -125,7 +125,12 @@ pub fn claim(rt: &Rt, config: &MemberConfig) -> Result<(DirContent, Box<dyn File
     let has_database = rt.exists(&database).map_err(at(&database))?;
     let has_wal = has_log(rt, &wal)?;
     match (has_database, has_wal) {
-        (true, true) => Ok((DirContent::Member, lock)),
+        (true, true) => {
+            // The last process may have died between renaming a database and syncing that. A later power failure would
+            // bring the old database back, for which the log is too short by then.
+            rt.sync_dir(&config.snap_dir()).map_err(at(&config.snap_dir()))?;
+            Ok((DirContent::Member, lock))
+        }
         (false, true) => Err(DataDirError::Incomplete { present: wal, missing: database }),
         // It is a copy that somebody has put back, and a founding would overwrite it.
         (false, false) if second_name::is_database(&**rt, &config.snap_dir().join("db")) => {
