@@ -124,7 +124,10 @@ impl RightsJudge<'_> {
     fn decided_after(&self, access: &Access, revision: i64) -> Option<SimTime> {
         match self.truth {
             _ if !access.is_local && !self.may_revoke_nothing(access) => Some(access.start),
-            Some(truth) if revision > 0 => Some(truth.existence.begun(revision)),
+            // A revision that began after the answer is the second of its number: a forced start has discarded the first.
+            Some(truth) if revision > 0 && truth.existence.begun(revision) <= access.end => {
+                Some(truth.existence.begun(revision))
+            }
             _ => access.caller.as_ref().and_then(|caller| self.login_began(caller)),
         }
     }
