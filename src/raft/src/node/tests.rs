@@ -36,6 +36,22 @@ fn founder() -> Node {
     Node::new(config, ChaCha8Rng::from_seed([1; 32])).unwrap()
 }
 
+/// A member in term 1 that has applied its only entry.
+fn follower_among(voters: Vec<u64>) -> Node {
+    let config = NodeConfig {
+        id: ME,
+        election_ticks: 10,
+        pre_vote: true,
+        announces_commits: true,
+        applied: LogIndex(1),
+        base: EntryId { index: 1, term: 1 },
+        entries: Vec::new(),
+        hard_state: raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(1) },
+        conf_state: raftpb::ConfState { voters, ..raftpb::ConfState::default() },
+    };
+    Node::new(config, ChaCha8Rng::from_seed([1; 32])).unwrap()
+}
+
 /// Does all work at once, and returns the committed entries.
 fn settle(node: &mut Node) -> Vec<Committed> {
     let mut all = Vec::new();
@@ -200,18 +216,7 @@ fn a_sole_voter_leads_once_its_log_is_on_disk() {
 #[test]
 fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
     const LEADER: u64 = 7;
-    let config = NodeConfig {
-        id: ME,
-        election_ticks: 10,
-        pre_vote: true,
-        announces_commits: true,
-        applied: LogIndex(1),
-        base: EntryId { index: 1, term: 1 },
-        entries: Vec::new(),
-        hard_state: raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(1) },
-        conf_state: raftpb::ConfState { voters: vec![LEADER, ME.0], ..raftpb::ConfState::default() },
-    };
-    let mut node = Node::new(config, ChaCha8Rng::from_seed([1; 32])).unwrap();
+    let mut node = follower_among(vec![LEADER, ME.0]);
     let mut answers = |index, entries, commit| {
         let (from, to, term) = (Some(LEADER), Some(ME.0), Some(1));
         let append = raftpb::Message { from, to, term, log_term: term, entries, ..raftpb::Message::default() };
@@ -229,18 +234,7 @@ fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
 fn a_candidate_that_applies_its_own_removal_gives_up() {
     const LEADER: u64 = 7;
     const VOTER: u64 = 8;
-    let config = NodeConfig {
-        id: ME,
-        election_ticks: 10,
-        pre_vote: true,
-        announces_commits: true,
-        applied: LogIndex(1),
-        base: EntryId { index: 1, term: 1 },
-        entries: Vec::new(),
-        hard_state: raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(1) },
-        conf_state: raftpb::ConfState { voters: vec![LEADER, VOTER, ME.0], ..raftpb::ConfState::default() },
-    };
-    let mut node = Node::new(config, ChaCha8Rng::from_seed([1; 32])).unwrap();
+    let mut node = follower_among(vec![LEADER, VOTER, ME.0]);
     node.fail_over_fast(Patience::Adaptive);
     let message = |kind: raftpb::MessageType, from, term| raftpb::Message {
         r#type: Some(kind.into()),
