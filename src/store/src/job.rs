@@ -35,8 +35,9 @@ use crate::pieces::PieceDeletion;
 use crate::row_cache::RowCache;
 use crate::rows::DurableRows;
 use crate::state::RowTotals;
+use crate::sum;
 use crate::sync::Arc;
-use crate::tables::{self, KEY, LEASE, NARROW};
+use crate::tables::{self, KEY, LEASE, META, NARROW};
 use crate::trim::Trim;
 use crate::v2::V2Flush;
 
@@ -299,7 +300,8 @@ impl Flush {
         let transaction = tables::begin(database, file)?;
         let mut record = self.record;
         record.has_packed |= tables::put_rows(&transaction, file, self.rows.rows())?;
-        self.put_leases(&transaction).map_err(|error| StoreError::database(file, "writing leases", error))?;
+        let lease_sum =
+            self.put_leases(&transaction).map_err(|error| StoreError::database(file, "writing leases", error))?;
         if let Some(auth) = &self.auth {
             tables::put_auth(&transaction, file, auth)?;
         }
@@ -309,25 +311,22 @@ impl Flush {
         if let Some(request) = self.last_request {
             tables::put_meta(&transaction, file, format::REQUEST, &format::write_request(request))?;
         }
-        tables::put_state(&transaction, file, &record, &self.conf_state, &self.membership, &self.alarms)?;
+        tables::put_state(&transaction, file, &record, &self.conf_state, &self.membership, &self.alarms, lease_sum)?;
         tables::commit(transaction, file)?;
         Ok(record)
     }
 
-    fn put_leases(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
-        if self.leases.is_empty() {
-            return Ok(());
-        }
-        let mut table = transaction.open_table(LEASE)?;
-        for (id, grant) in &self.leases {
-            match grant {
-                Some(grant) => tables::put_lease(&mut table, *id, *grant)?,
-                None => {
-                    table.remove(id.0 as u64)?;
-                }
+    /// Returns the new sum of the leases, if the old one is known.
+    fn put_leases(&self, transaction: &WriteTransaction) -> Result<Option<u64>, redb::Error> {
+        let mut sum = sum::stored(&transaction.open_table(META)?, format::ALARMS)?;
+        if !self.leases.is_empty() {
+            let mut table = transaction.open_table(LEASE)?;
+            for (id, grant) in &self.leases {
+                let added = tables::put_lease(&mut table, *id, *grant)?;
+                sum = sum.map(|sum| sum.wrapping_add(added));
             }
         }
-        Ok(())
+        Ok(sum)
     }
 }
 

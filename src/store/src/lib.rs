@@ -81,6 +81,7 @@ pub mod second_name;
 mod snapshot;
 mod state;
 mod store;
+mod sum;
 mod sync;
 mod tables;
 #[cfg(test)]

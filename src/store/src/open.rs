@@ -36,6 +36,7 @@ use crate::options::StoreOptions;
 use crate::row_cache::RowCache;
 use crate::rows::{DurableRows, Rows};
 use crate::state::{RowTotals, StoreState};
+use crate::sum;
 use crate::sync::Arc;
 use crate::tables::{self, KEY, LEASE, META, NARROW};
 use crate::v2::{self, V2State};
@@ -57,7 +58,7 @@ pub(crate) fn create(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions
         let transaction = tables::begin(database, file)?;
         tables::create_tables(&transaction, file)?;
         let (conf_state, membership, alarms) = (ConfState::default(), Membership::default(), ActiveAlarms::default());
-        tables::put_state(&transaction, file, &StateRecord::EMPTY, &conf_state, &membership, &alarms)?;
+        tables::put_state(&transaction, file, &StateRecord::EMPTY, &conf_state, &membership, &alarms, None)?;
         tables::commit(transaction, file)
     })
 }
@@ -110,8 +111,10 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
         if !membership.is_consistent() {
             return Err(reader.damaged("meta", format::MEMBERSHIP, "ids out of order"));
         }
-        let alarms = AlarmResponse::decode(&reader.meta(format::ALARMS)?[..])
-            .map_err(|error| reader.damaged("meta", format::ALARMS, error))?;
+        let alarms = reader.meta(format::ALARMS)?;
+        let lease_sum = sum::in_record(&alarms);
+        let alarms =
+            AlarmResponse::decode(&alarms[..]).map_err(|error| reader.damaged("meta", format::ALARMS, error))?;
         let auth = match record.has_auth {
             true => {
                 Auth::decode(reader.meta(format::AUTH)?).map_err(|error| reader.damaged("meta", format::AUTH, error))?
@@ -124,7 +127,7 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
             Some(nodes) => v2::restore(&reader.transaction, &file, &reader.meta(format::V2)?, nodes)?,
             None => V2State::default(),
         };
-        let mut leases = reader.leases()?;
+        let mut leases = reader.leases(lease_sum)?;
         let index = reader.index(&record)?;
         attach(&index, &mut leases);
         let state = StoreState {
@@ -226,8 +229,8 @@ impl DatabaseReader<'_> {
         Ok(record)
     }
 
-    fn leases(&self) -> Result<LeaseTable, StoreError> {
-        let mut leases = LeaseTable::default();
+    fn leases(&self, written_sum: Option<u64>) -> Result<LeaseTable, StoreError> {
+        let (mut leases, mut found_sum) = (LeaseTable::default(), 0u64);
         let table = self.transaction.open_table(LEASE).map_err(|error| self.failed(error))?;
         for entry in table.iter().map_err(|error| self.failed(error))? {
             let (key, value) = entry.map_err(|error| self.failed(error))?;
@@ -241,6 +244,10 @@ impl DatabaseReader<'_> {
                 return Err(self.damaged("lease", at(), format!("holds lease {id}")));
             }
             leases.restore(id, grant);
+            found_sum = found_sum.wrapping_add(sum::of_row(value.value()));
+        }
+        if written_sum.is_some_and(|written| written != found_sum) && !bug!("defragmentation-forgets-leases") {
+            return Err(StoreError::damaged(self.file, "table lease: checksum mismatch over all rows"));
         }
         Ok(leases)
     }

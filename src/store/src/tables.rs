@@ -21,7 +21,7 @@ use crate::membership::Membership;
 use crate::mvcc::encode::KeyValueRef;
 use crate::packing::{self, PreparedRow};
 use crate::pending::KeyValueRow;
-use crate::pieces;
+use crate::{pieces, sum};
 
 pub(crate) use crate::rows::KEY;
 pub(crate) const NARROW: TableDefinition<'static, &RowKey, &[u8]> = TableDefinition::new(NARROW_TABLE);
@@ -117,17 +117,19 @@ pub(crate) fn put_values(transaction: &WriteTransaction, rows: &[PreparedRow<'_>
     Ok(has_packed)
 }
 
-/// Writes the record of a lease.
+/// Writes the record of a lease, or removes it without a `grant`. Returns what that adds to the sum of the table.
 pub(crate) fn put_lease(
     table: &mut Table<'_, u64, &'static [u8]>,
     id: LeaseId,
-    grant: Grant,
-) -> Result<(), redb::Error> {
+    grant: Option<Grant>,
+) -> Result<u64, redb::Error> {
     let key = id.0 as u64;
-    let payload = grant.to_record(id).encode_to_vec();
-    let value = format::sealed(format::LEASE_TABLE, &key.to_be_bytes(), &payload);
-    table.insert(key, &value[..])?;
-    Ok(())
+    let new = grant.map(|grant| format::sealed(LEASE_TABLE, &key.to_be_bytes(), &grant.to_record(id).encode_to_vec()));
+    let old = match &new {
+        Some(new) => table.insert(key, &new[..])?,
+        None => table.remove(key)?,
+    };
+    Ok(new.map_or(0, |new| sum::of_row(&new)).wrapping_sub(old.map_or(0, |old| sum::of_row(old.value()))))
 }
 
 /// Writes the record of users and roles. The caller must also set `has_auth` in the state record.
@@ -135,7 +137,7 @@ pub(crate) fn put_auth(transaction: &WriteTransaction, file: &FileName, auth: &A
     put_meta(transaction, file, format::AUTH, &auth.encode())
 }
 
-/// Writes all records of the table `meta` that every database has.
+/// Writes all records of the table `meta` that every database has. Without a `lease_sum` it reads all leases.
 pub(crate) fn put_state(
     transaction: &WriteTransaction,
     file: &FileName,
@@ -143,11 +145,14 @@ pub(crate) fn put_state(
     conf_state: &ConfState,
     membership: &Membership,
     alarms: &ActiveAlarms,
+    lease_sum: Option<u64>,
 ) -> Result<(), StoreError> {
+    let lease_sum = lease_sum.map_or_else(|| Ok(sum::of_table(&transaction.open_table(LEASE)?)?), Ok);
+    let lease_sum = lease_sum.map_err(|error: redb::Error| StoreError::database(file, "reading table lease", error))?;
     let alarms = AlarmResponse { header: None, alarms: alarms.all().to_vec() };
     let membership = serde_json::to_vec(membership).expect("strings and numbers become JSON");
     put_meta(transaction, file, format::STATE, &record.encode())?;
     put_meta(transaction, file, format::CONF_STATE, &conf_state.encode_to_vec())?;
     put_meta(transaction, file, format::MEMBERSHIP, &membership)?;
-    put_meta(transaction, file, format::ALARMS, &alarms.encode_to_vec())
+    put_meta(transaction, file, format::ALARMS, &[alarms.encode_to_vec(), sum::encode(lease_sum, None)].concat())
 }

@@ -225,7 +225,7 @@ pub fn create_stopped(
             v2.flush.write(&transaction, to)?;
             tables::put_auth(&transaction, to, &Auth::default())?;
         }
-        tables::put_state(&transaction, to, &record, &conf_state, &membership, &ActiveAlarms::default())?;
+        tables::put_state(&transaction, to, &record, &conf_state, &membership, &ActiveAlarms::default(), None)?;
         tables::commit(transaction, to)?;
         Ok(ImportOutcome { index, term, conf_state, revision: Revision(record.revision) })
     })
@@ -335,7 +335,7 @@ fn import_for(
         if record.has_auth {
             tables::put_auth(&transaction, to, &auth)?;
         }
-        tables::put_state(&transaction, to, &record, &conf_state, &membership, &alarms)?;
+        tables::put_state(&transaction, to, &record, &conf_state, &membership, &alarms, None)?;
         tables::commit(transaction, to)?;
         Ok(ImportOutcome { index, term, conf_state, revision: Revision(record.revision) })
     })
@@ -386,7 +386,7 @@ impl SnapshotFile<'_> {
                 let batch_len = tunable!("import-batch-bytes", BATCH_BYTES) / size_of::<(LeaseId, Grant)>();
                 for lease in leases.by_ref().take(batch_len) {
                     let (id, grant) = lease?;
-                    tables::put_lease(&mut table, id, grant).map_err(wrote)?;
+                    tables::put_lease(&mut table, id, Some(grant)).map_err(wrote)?;
                 }
             }
             tables::commit(transaction, to)?;

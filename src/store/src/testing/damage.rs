@@ -99,6 +99,37 @@ fn a_flipped_bit_never_leads_to_wrong_data() {
     assert!(refused_open > 30 && refused_read > 30, "{refused_open} {refused_read} {harmless}");
 }
 
+/// A store with rows in the tables that only a sum or a count protects.
+pub(super) fn with_a_lease_and_events() -> TestBench {
+    let mut bench = super::v2::with_v2_keys();
+    bench.apply(entry(|request| request.lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 })));
+    bench.apply(entry(|request| request.alarm = Some(AlarmRequest { action: 1, member_id: 5, alarm: 9 })));
+    bench.run_jobs().expect("a healthy disk");
+    bench
+}
+
+#[test]
+fn a_flipped_bit_never_changes_the_state_unnoticed() {
+    let bench = with_a_lease_and_events();
+    let truth = bench.store.replicated();
+    let (disk, options) = closed(bench);
+    let image = disk.contents(Path::new(FILE));
+    let (mut refused, mut harmless) = (0, 0);
+    // The lowest bit can turn a count of rows, or the flag that a table has a root, into 0.
+    for offset in (0..image.len()).filter(|at| !matches!(image[*at], 0 | 255)) {
+        disk.set_contents(Path::new(FILE), image.clone());
+        disk.flip(Path::new(FILE), offset, 1);
+        match Store::open_on(&disk, Path::new(FILE), options.clone()).map(|store| store.replicated()) {
+            Ok(found) if found.v2.is_readable() => {
+                assert_eq!(found, truth, "byte {offset}");
+                harmless += 1;
+            }
+            _ => refused += 1,
+        }
+    }
+    assert!(refused > 500 && harmless > 500, "{refused} {harmless}");
+}
+
 #[test]
 fn a_damaged_value_is_reported_and_other_rows_stay_readable() {
     let bench = filled();

@@ -109,6 +109,13 @@ fn a_database_of_format_4_1_opens_whole() {
     assert_eq!(store.replicated(), today().store.replicated());
 }
 
+#[test]
+fn a_database_of_format_4_2_opens_whole() {
+    let store = open("4.2", super::damage::with_a_lease_and_events);
+    assert_eq!(store.replicated(), super::damage::with_a_lease_and_events().store.replicated());
+    assert_eq!(store.replicated().leases.len(), 1);
+}
+
 /// Version 0.1.0 has written this file, and has told its hash.
 #[test]
 fn large_rows_of_an_older_format_are_carried_over_whenever_the_power_fails() {

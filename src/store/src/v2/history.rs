@@ -63,6 +63,8 @@ pub(crate) struct HistoryChanges {
     pub(super) added: Vec<Arc<SharedEvent>>,
     /// Events below this index are removed.
     pub(super) from: u64,
+    /// The number of events that the database has afterwards.
+    pub(super) count: u64,
 }
 
 impl Default for V2History {
@@ -144,6 +146,8 @@ impl V2History {
     pub(super) fn take_changes(&mut self, index: u64) -> HistoryChanges {
         let first = self.events.partition_point(|event| event.event.index < self.new_from);
         self.new_from = index + 1;
-        HistoryChanges { added: self.events.range(first..).cloned().collect(), from: self.start(index) }
+        let from = self.start(index);
+        let count = self.events.len() - self.events.partition_point(|event| event.event.index < from);
+        HistoryChanges { added: self.events.range(first..).cloned().collect(), from, count: count as u64 }
     }
 }

@@ -36,7 +36,6 @@ mod removal;
 mod snapshot;
 mod state;
 mod statistics;
-mod sum;
 mod tables;
 mod watch;
 

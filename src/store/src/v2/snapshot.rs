@@ -179,7 +179,7 @@ impl V2Import {
         if is_new_cluster {
             record.readers.clear();
         }
-        tables::put_record(transaction, to, &record, None)?;
+        tables::put_record(transaction, to, &record, None, None)?;
         Ok(true)
     }
 }

@@ -22,10 +22,9 @@ use super::nodes::{DurableNodes, Nodes, weight_bytes};
 use super::path;
 use super::record::{EventRecord, NodeRecord, StoreRecord};
 use super::state::{NodeTotals, V2Flush, V2State};
-use super::sum;
 use crate::error::{FileName, StoreError};
 use crate::format::{self, V2, V2_EVENT_TABLE, V2_EXPIRATION_TABLE, V2_NODE_TABLE};
-use crate::tables;
+use crate::{sum, tables};
 
 pub(super) const NODE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new(V2_NODE_TABLE);
 const EXPIRATION: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new(V2_EXPIRATION_TABLE);
@@ -42,7 +41,7 @@ pub(crate) fn open_nodes(
 ) -> Result<Arc<DurableNodes>, StoreError> {
     let table =
         transaction.open_table(NODE).map_err(|error| StoreError::database(file, "opening table v2_node", error))?;
-    let sum = transaction.open_table(tables::META).and_then(|meta| Ok(sum::stored(&meta)?));
+    let sum = transaction.open_table(tables::META).and_then(|meta| Ok(sum::stored(&meta, V2)?));
     let sum = sum.map_err(|error| StoreError::database(file, "reading table meta", error))?;
     Ok(Arc::new(DurableNodes { table, sum, file: file.clone(), _reads: reads }))
 }
@@ -82,28 +81,34 @@ pub(crate) fn put_events<'a>(
     Ok(())
 }
 
-/// Writes the record `v2`, which has the store's index, time and totals. Without a `sum` it reads all nodes.
+/// Writes the record `v2`, which has the store's index, time and totals. Without a `sum` it reads all nodes, and
+/// without the number of `events` it counts them.
 pub(crate) fn put_record(
     transaction: &WriteTransaction,
     file: &FileName,
     record: &StoreRecord,
     sum: Option<u64>,
+    events: Option<u64>,
 ) -> Result<(), StoreError> {
+    let count = || Ok(transaction.open_table(EVENT)?.range(record.history_from..)?.count() as u64);
+    let events = events.map_or_else(count, Ok);
+    let events = events.map_err(|error: redb::Error| StoreError::database(file, "reading table v2_event", error))?;
     let sum = sum.map_or_else(|| transaction.open_table(NODE).and_then(|nodes| Ok(sum::of_table(&nodes)?)), Ok);
     let sum = sum.map_err(|error| StoreError::database(file, "reading table v2_node", error))?;
-    tables::put_meta(transaction, file, V2, &[record.encode_to_vec(), sum::encode(sum)].concat())
+    tables::put_meta(transaction, file, V2, &[record.encode_to_vec(), sum::encode(sum, Some(events))].concat())
 }
 
 impl V2Flush {
     /// Writes everything that has changed.
     pub(crate) fn write(&self, transaction: &WriteTransaction, file: &FileName) -> Result<(), StoreError> {
         let sum = self.put(transaction).map_err(|error| StoreError::database(file, "writing v2 keys", error))?;
-        put_record(transaction, file, &self.record, sum)
+        let events = (!bug!("v2-history-not-written")).then_some(self.history.count);
+        put_record(transaction, file, &self.record, sum, events)
     }
 
     /// Returns the new sum of the nodes, if the old one is known.
     fn put(&self, transaction: &WriteTransaction) -> Result<Option<u64>, redb::Error> {
-        let mut sum = sum::stored(&transaction.open_table(tables::META)?)?;
+        let mut sum = sum::stored(&transaction.open_table(tables::META)?, V2)?;
         let mut nodes = transaction.open_table(NODE)?;
         let mut expirations = transaction.open_table(EXPIRATION)?;
         // Most stores have no key that expires. Then no old expirations need to be removed.
@@ -208,6 +213,13 @@ pub(crate) fn restore(
             Some(event) => events.push(event),
             None => return Err(damaged(V2_EVENT_TABLE, format!("event {index}: checksum mismatch"))),
         }
+    }
+    events.retain(|event| event.index >= record.history_from);
+    if !events.is_sorted_by(|first, next| first.index < next.index) {
+        return Err(damaged(V2_EVENT_TABLE, "the rows are out of order".to_owned()));
+    }
+    if let Some(written) = sum::events_in_record(payload).filter(|written| *written != events.len() as u64) {
+        return Err(damaged(V2_EVENT_TABLE, format!("{} rows, and {written} were written", events.len())));
     }
     let state = V2State {
         is_used: true,
