@@ -43,7 +43,7 @@ use crate::messages::RaftCommand;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 use context::ConfChangeContext;
-use promotion::{ask_to_promote, refusal_text};
+use promotion::{Unanswered, ask_to_promote, refusal_text};
 
 /// Pause before the leader is asked for a promotion again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -160,7 +160,7 @@ impl Reconfigurer {
         // A try without an answer may take effect, so a later refusal does not prove that nothing has changed.
         let mut is_unsure = false;
         let outcome = |answer: Result<_, Error>, is_unsure| match answer {
-            Err(Error::MemberNotLearner | Error::LearnerNotReady) if is_unsure => {
+            Err(Error::MemberNotLearner | Error::LearnerNotReady | Error::MemberNotFound) if is_unsure => {
                 Err(Error::TimeoutDueToConnectionLost)
             }
             answer => answer,
@@ -181,10 +181,11 @@ impl Reconfigurer {
                 },
                 leader => {
                     for url in self.peer_urls_of(leader) {
-                        if let Some(answer) = ask_to_promote(rt, &url, token, id, deadline - rt.mono_now()).await {
-                            return outcome(answer, is_unsure);
+                        match ask_to_promote(rt, &url, token, id, deadline - rt.mono_now()).await {
+                            Ok(answer) => return outcome(answer, is_unsure),
+                            Err(Unanswered::Sent) => is_unsure = true,
+                            Err(Unanswered::NotSent) => {}
                         }
-                        is_unsure = true;
                     }
                 }
             }

@@ -11,11 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use quorate_raft::transport::CallError;
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::{Error, MemberId};
 
-use crate::peers::peer_http;
+use crate::peers::peer_http::{self, PeerHttpCause};
 
 /// Marks the answer of a leader that does not know the client's token. A simple token expires at each member that
 /// does not see it in use. The client must then log in again; etcd's answer does not tell that.
@@ -31,25 +32,34 @@ pub fn refusal_text(error: Error) -> &'static str {
     }
 }
 
+/// A try that says nothing about the promotion. Another try may help.
+pub enum Unanswered {
+    /// No connection was made, so nothing has changed.
+    NotSent,
+    /// The leader may have got the request.
+    Sent,
+}
+
 /// Asks the leader at the peer URL `url` to promote the learner `id`. Passes the client's `token` on, and waits for at
-/// most `limit`. Returns `None` if the answer says nothing about the promotion: then another try may help.
+/// most `limit`.
 pub async fn ask_to_promote(
     rt: &Rt,
     url: &str,
     token: Option<&str>,
     id: MemberId,
     limit: Duration,
-) -> Option<Result<Vec<StoredMember>, Error>> {
+) -> Result<Result<Vec<StoredMember>, Error>, Unanswered> {
     let path = format!("/members/promote/{}", id.0);
     let token = token.and_then(|token| HeaderValue::from_str(token).ok());
     let headers: HeaderMap = token.map(|token| (AUTHORIZATION, token)).into_iter().collect();
     let answer = peer_http::call(rt, url, Method::POST, &path, headers, Bytes::new(), limit).await;
     let (status, body) = match answer {
-        Ok((_, headers, _)) if headers.contains_key(UNKNOWN_TOKEN) => return Some(Err(Error::InvalidAuthToken)),
+        Ok((_, headers, _)) if headers.contains_key(UNKNOWN_TOKEN) => return Ok(Err(Error::InvalidAuthToken)),
         Ok((status, _, body)) => (status, body),
         Err(error) => {
             tracing::warn!(error = %error, "the leader cannot be asked for a promotion; trying again");
-            return None;
+            let is_unsent = matches!(error.cause, PeerHttpCause::Call(CallError::Connect { .. }));
+            return Err(if is_unsent { Unanswered::NotSent } else { Unanswered::Sent });
         }
     };
     let understood = understand(status, &body);
@@ -61,7 +71,7 @@ pub async fn ask_to_promote(
             "the leader did not promote; trying again"
         );
     }
-    understood
+    understood.ok_or(Unanswered::Sent)
 }
 
 /// Reads the leader's answer. Returns `None` if it says nothing about the promotion.
