@@ -179,6 +179,7 @@ const CONDITIONS: &[&str] = &[
     "replay: unclaimed revisions",
     "revisions: calls",
     "rights: calls without a revision",
+    "rights: dates of revisions",
     "rights: keys of leases",
     "rights: writes",
     "secrets: tokens",

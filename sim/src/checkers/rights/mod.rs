@@ -122,10 +122,11 @@ impl RightsJudge<'_> {
     /// The member that answered knew all changes of users from before the returned time. `None` if the answer implies
     /// no such time.
     fn decided_after(&self, access: &Access, revision: i64) -> Option<SimTime> {
+        // The history has only the second revision of that number, which began after the answer.
+        let is_discarded = || self.evidence.losses.iter().any(|loss| loss.may_have_lost(access.start, revision));
         match self.truth {
             _ if !access.is_local && !self.may_revoke_nothing(access) => Some(access.start),
-            // A revision that began after the answer is the second of its number: a forced start has discarded the first.
-            Some(truth) if revision > 0 && truth.existence.begun(revision) <= access.end => {
+            Some(truth) if revision > 0 && judges!("rights: dates of revisions", !is_discarded()) => {
                 Some(truth.existence.begun(revision))
             }
             _ => access.caller.as_ref().and_then(|caller| self.login_began(caller)),
