@@ -370,6 +370,8 @@ pub const ALL: &[Bug] = bugs! {
         "only the first peer URL of a member is kept";
     "silent-members-have-no-version", "versions", "folklore":
         "the cluster's version is the lowest of those members that answer";
+    "first-version-refused-for-ever", EXPECT, "found here: seed 18020002309", with membership:
+        "a new member refuses the cluster's first version, which cannot rise without that member";
     "version-decided-on-an-old-state", "versions", "found here: seed 17991000390":
         "a former leader that has waited for a silent member sets the first version, over the one that was set meanwhile";
     "first-url-tried-for-ever", "liveness", "folklore", with membership:

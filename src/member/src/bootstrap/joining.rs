@@ -168,7 +168,7 @@ pub async fn is_compatible(
     let mut is_known = false;
     // A new cluster keeps its first version until all members have answered. If only this one is missing, that version
     // would never rise, so the members' own versions count.
-    let is_last = added.is_some() && answers.iter().all(Option::is_some);
+    let is_last = added.is_some() && answers.iter().all(Option::is_some) && !bug!("first-version-refused-for-ever");
     for (member, told) in others.iter().zip(answers).filter_map(|(member, told)| Some((member, told?))) {
         let version =
             if is_last && Version::parse(&told.cluster) == Some(OLDEST) { told.release } else { told.cluster };
