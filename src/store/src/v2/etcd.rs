@@ -296,6 +296,9 @@ impl HistoryJson {
                 }
             }
         }
+        // The database has one row for each index.
+        read.sort_by_key(|event| event.index);
+        read.dedup_by_key(|event| event.index);
         let mut history = V2History::restore(Vec::new(), from, 0);
         for event in read {
             let index = event.index;
