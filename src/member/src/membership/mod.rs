@@ -159,11 +159,8 @@ impl Reconfigurer {
         let deadline = rt.mono_now() + self.config.request_timeout();
         // A try without an answer may take effect, so a later refusal does not prove that nothing has changed.
         let mut is_unsure = false;
-        let outcome = |answer: Result<_, Error>, is_unsure| match answer {
-            Err(Error::MemberNotLearner | Error::LearnerNotReady | Error::MemberNotFound) if is_unsure => {
-                Err(Error::TimeoutDueToConnectionLost)
-            }
-            answer => answer,
+        let outcome = |answer: Result<_, Error>, is_unsure| {
+            answer.map_err(|error| if is_unsure { Error::TimeoutDueToConnectionLost } else { error })
         };
         loop {
             if self.stopping.is_asked() {
@@ -171,7 +168,7 @@ impl Reconfigurer {
             }
             let leader = self.status.leader();
             if rt.mono_now() >= deadline {
-                return Err(if leader.is_some() { Error::Timeout } else { Error::NoLeader });
+                return Err(if leader.is_some() || is_unsure { Error::Timeout } else { Error::NoLeader });
             }
             match leader {
                 // This member was elected while it looked for the leader.
