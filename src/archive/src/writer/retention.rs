@@ -5,6 +5,7 @@
 //! is not. Nothing goes unless a later snapshot of the same history is complete. A series stays as it is unless this member's
 //! history is proven to contain it. Times decide only how long a superseded state is kept.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -18,19 +19,19 @@ use crate::error::ArchiveError;
 use crate::names::{self, SeriesId, Stamp};
 
 const REMOVED_AT_ONCE: usize = 2;
-/// Parts without a manifest are given up at this age.
+/// Parts without a manifest are given up when this member has known them for so long.
 const UNFINISHED_FOR: Duration = Duration::from_secs(60 * 60);
 
 pub(super) async fn run(of: &Archiver) {
     let (mut failures, mut not_before, mut has_failed) = (0, of.rt.mono_now(), false);
-    let mut clock = CautiousClock::default();
+    let (mut clock, mut unfinished) = (CautiousClock::default(), Unfinished::default());
     loop {
         of.pause().await;
         let cutoff_ms = clock.cutoff_ms(of.rt.wall_now().unix_millis(), of.rt.mono_now(), of.settings.retention);
         let may_be_full = of.failures.load(Ordering::Relaxed) > failures && of.rt.mono_now() >= not_before;
         if of.is_writing.load(Ordering::Relaxed) && (of.wants_pruning.swap(false, Ordering::Relaxed) || may_be_full) {
             failures = of.failures.load(Ordering::Relaxed);
-            let pruned = prune(of, cutoff_ms).await;
+            let pruned = prune(of, cutoff_ms, &mut unfinished).await;
             let was_failing = std::mem::replace(&mut has_failed, pruned.is_err());
             pruned.unwrap_or_else(|error| of.failed(!was_failing, "retention", &error));
             not_before = of.rt.mono_now() + of.settings.check_interval();
@@ -57,6 +58,17 @@ impl CautiousClock {
     }
 }
 
+/// When each snapshot was first seen without its manifest. The time in its name is by another member's clock, and so does not
+/// prove that the writer has given up.
+#[derive(Default)]
+struct Unfinished(BTreeMap<Stamp, MonoTime>);
+
+impl Unfinished {
+    fn is_given_up(&mut self, snapshot: Stamp, now: MonoTime) -> bool {
+        now - *self.0.entry(snapshot).or_insert(now) > UNFINISHED_FOR
+    }
+}
+
 /// True if this member's log is proven to have the entries of `series` up to `last`.
 async fn is_contained(of: &Archiver, series: SeriesId, last: u64) -> Result<bool, ArchiveError> {
     let history = of.archive.history_up_to(series, last).await?;
@@ -64,7 +76,7 @@ async fn is_contained(of: &Archiver, series: SeriesId, last: u64) -> Result<bool
 }
 
 /// Prunes the series of this member's history, up to its own.
-async fn prune(of: &Archiver, cutoff_ms: u64) -> Result<(), ArchiveError> {
+async fn prune(of: &Archiver, cutoff_ms: u64, unfinished: &mut Unfinished) -> Result<(), ArchiveError> {
     let (archive, own) = (&of.archive, of.position().map(|position| position.series));
     // The last entry of which a later series has a complete snapshot from before the cutoff.
     let mut superseded_to = None;
@@ -105,7 +117,7 @@ async fn prune(of: &Archiver, cutoff_ms: u64) -> Result<(), ArchiveError> {
             continue;
         }
         superseded_to = superseded_to.max(shorten(archive, name.id, &snapshots, cutoff_ms).await?);
-        remove_unfinished(of, name.id, &snapshots).await?;
+        remove_unfinished(of, name.id, &snapshots, unfinished).await?;
         for head in archive.heads(name.id, 0).await?.iter().rev().skip(1).filter(|head| head.time_ms < cutoff_ms) {
             archive.delete(format!("{}/{head}", name.id.heads())).await?;
         }
@@ -137,9 +149,14 @@ async fn shorten(
 }
 
 /// Removes the parts that a member left behind when it ended during a snapshot.
-async fn remove_unfinished(of: &Archiver, series: SeriesId, snapshots: &[Stamp]) -> Result<(), ArchiveError> {
+async fn remove_unfinished(
+    of: &Archiver,
+    series: SeriesId,
+    snapshots: &[Stamp],
+    unfinished: &mut Unfinished,
+) -> Result<(), ArchiveError> {
     for (snapshot, number) in of.archive.parts(series, snapshots.first().map_or(0, |first| first.index)).await? {
-        let is_left = !snapshots.contains(&snapshot) && of.age_of(snapshot) > UNFINISHED_FOR;
+        let is_left = !snapshots.contains(&snapshot) && unfinished.is_given_up(snapshot, of.rt.mono_now());
         // The listing may have left out the manifest.
         if is_left && of.archive.manifest(series, snapshot).await.is_err_and(|error| error.is_damage()) {
             of.archive.delete(format!("{}/{}", series.parts(), snapshot.part(number))).await?;
@@ -180,6 +197,15 @@ async fn remove_in(archive: &Archive, folder: &str, from: u64, end: u64) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_in_its_name_does_not_give_up_a_snapshot() {
+        let (fingerprint, writer) = (crate::Fingerprint::default(), quorate_types::MemberId(1));
+        let snapshot = Stamp { index: 7, fingerprint, revision: 7, time_ms: 0, writer };
+        let (mut unfinished, now) = (Unfinished::default(), MonoTime::from_nanos(0) + 9 * UNFINISHED_FOR);
+        assert!(!unfinished.is_given_up(snapshot, now) && !unfinished.is_given_up(snapshot, now + UNFINISHED_FOR));
+        assert!(unfinished.is_given_up(snapshot, now + 2 * UNFINISHED_FOR));
+    }
 
     #[test]
     fn a_clock_that_jumps_ahead_shortens_no_retention() {
