@@ -207,15 +207,15 @@ impl Series {
 
     /// True if both series are of one log, as far as the archive can tell.
     pub async fn shares_log_with(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
-        let (Some(own_end), Some(other_end)) = (self.pieces.last(), other.pieces.last()) else { return Ok(false) };
+        // A series that has lost its pieces ends with its snapshot.
+        let end_of =
+            |series: &Series| series.pieces.last().map(|piece| piece.last).or(series.snapshots.last().copied());
+        let (Some(own_end), Some(other_end)) = (end_of(self), end_of(other)) else { return Ok(false) };
         if self.cluster != other.cluster || self.conflicts_with(other, archive).await? {
             return Ok(false);
         }
-        let (end, shorter, longer) = if own_end.last.index <= other_end.last.index {
-            (own_end.last, self, other)
-        } else {
-            (other_end.last, other, self)
-        };
+        let (end, shorter, longer) =
+            if own_end.index <= other_end.index { (own_end, self, other) } else { (other_end, other, self) };
         if let Some(name) = longer.pieces.iter().find(|piece| piece.last.index == end.index) {
             return Ok(name.last.fingerprint == end.fingerprint);
         }
@@ -225,7 +225,10 @@ impl Series {
                 Ok(piece.records.iter().any(|(record, found)| (record.index, *found) == (end.index, end.fingerprint)))
             }
             // There is a gap between them. A log that began anew would have lower indexes in the later series.
-            None => Ok(shorter.id < longer.id && end.revision <= longer.pieces[0].last.revision),
+            None => {
+                let first = longer.pieces.first().map(|piece| piece.last).or(longer.snapshots.first().copied());
+                Ok(shorter.id < longer.id && first.is_some_and(|first| end.revision <= first.revision))
+            }
         }
     }
 }

@@ -131,6 +131,18 @@ fn a_state_is_taken_only_from_a_series_that_no_other_log_competes_with() {
     });
 }
 
+#[test]
+fn a_series_without_pieces_is_compared_by_its_snapshot() {
+    with_archive(async |archive| {
+        let bare = async |log: Log, number| Series { pieces: Vec::new(), ..log.series(&archive, number, 5..=5).await };
+        let (same, forked) = (bare(LOG, 1).await, bare(Log { forks_at: 5 }, 2).await);
+        let (after_a_gap, around) = (LOG.series(&archive, 3, 20..=30).await, LOG.series(&archive, 4, 2..=10).await);
+        assert_eq!(choice(&archive, &[&same, &after_a_gap], Point::Latest, "").await, Ok(3));
+        assert_eq!(choice(&archive, &[&same, &around], Point::Latest, "").await, Ok(4));
+        assert_refused(choice(&archive, &[&forked, &around], Point::Latest, "").await, "two clusters");
+    });
+}
+
 /// The number of the series that has `point`, or the refusal.
 async fn choice(archive: &Archive, series: &[&Series], point: Point, named: &str) -> Result<u32, String> {
     let catalog = Catalog { series: series.iter().copied().cloned().collect() };
