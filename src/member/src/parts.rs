@@ -211,7 +211,7 @@ impl MemberParts {
             },
             eraser: Eraser { defragmenter: defragmenter.clone(), proposer: Arc::clone(&proposer), raft_commands },
             defragmenter,
-            prefix_limits: PrefixLimits::of(core),
+            prefix_limits: PrefixLimits::of(core, &linearizer),
             desired: watch::Sender::default(),
             // Until its file is read, a member agrees with nobody.
             intent: watch::Sender::new(Intent {

@@ -29,6 +29,7 @@ pub(crate) use self::count::run;
 use self::count::{LimitMetrics, Tally};
 use self::rules::Rule;
 pub use self::rules::{PrefixRules, PrefixRulesSource};
+use crate::calls::linearizer::Linearizer;
 use crate::parts::Core;
 
 /// A row takes less than this besides its key and its value.
@@ -53,13 +54,14 @@ pub enum NotAdmitted {
     Full(Vec<u8>),
     /// This prefix has used up its rate.
     TooFast(Vec<u8>),
-    /// The write has waited too long for the count, or the member stops.
+    /// The write has waited too long for the count, its user lacks the permission, or the member stops.
     Failed(Error),
 }
 
 /// The limits of one member.
 pub struct PrefixLimits {
     core: Core,
+    linearizer: Arc<Linearizer>,
     source: Arc<dyn PrefixRulesSource>,
     metrics: LimitMetrics,
     books: Mutex<Books>,
@@ -131,7 +133,7 @@ impl Drop for Admitted<'_> {
 
 impl PrefixLimits {
     /// `None` if the member's settings have no rules.
-    pub(crate) fn of(core: &Core) -> Option<Arc<Self>> {
+    pub(crate) fn of(core: &Core, linearizer: &Arc<Linearizer>) -> Option<Arc<Self>> {
         let source = core.config.prefix_rules.clone()?;
         let books = Books {
             tally: Tally::new(Arc::new(source.first())),
@@ -145,6 +147,7 @@ impl PrefixLimits {
         metrics.show_only(&books.tally);
         Some(Arc::new(Self {
             core: core.clone(),
+            linearizer: Arc::clone(linearizer),
             source,
             metrics,
             books: Mutex::new(books),
@@ -166,8 +169,14 @@ impl PrefixLimits {
         let mut costs = Costs::new();
         request.put.iter().for_each(|put| add_put(&mut costs, &rules, put));
         request.txn.iter().for_each(|txn| add_txn(&mut costs, &rules, txn));
-        if costs.is_empty() || self.lacks_permission(request) {
+        if costs.is_empty() {
             return Ok(Admitted { limits: self, held: Vec::new(), is_answered: false });
+        }
+        // A write without permission must not use up the rate of somebody else's prefix. Nor may it enter the log for free:
+        // authentication may be off when it is applied.
+        if self.check_permission(request).is_err() {
+            self.linearizer.linearize().await.map_err(NotAdmitted::Failed)?;
+            self.check_permission(request).map_err(NotAdmitted::Failed)?;
         }
         let Core { rt, config, stopping, .. } = &self.core;
         let passed = select! {
@@ -186,16 +195,15 @@ impl PrefixLimits {
         passed
     }
 
-    /// True if the store will refuse `request` for its user's permissions. Such a request must not use up the rate of
-    /// somebody else's prefix.
-    fn lacks_permission(&self, request: &InternalRaftRequest) -> bool {
+    /// Fails if the store would now refuse `request` for its user's permissions.
+    fn check_permission(&self, request: &InternalRaftRequest) -> Result<(), Error> {
         let auth = self.core.reader.auth();
         let Some(header) = request.header.as_ref().filter(|header| header.auth_revision <= auth.revision()) else {
-            return false;
+            return Ok(());
         };
         let user = AuthInfo { username: header.username.clone(), revision: header.auth_revision };
-        request.put.as_ref().is_some_and(|put| auth.check_write(&user, &put.key).is_err())
-            || request.txn.as_ref().is_some_and(|txn| auth.check_read_txn(&user, txn).is_err())
+        request.put.iter().try_for_each(|put| auth.check_write(&user, &put.key))?;
+        request.txn.iter().try_for_each(|txn| auth.check_read_txn(&user, txn))
     }
 
     async fn pass(&self, costs: &Costs) -> Result<Admitted<'_>, NotAdmitted> {
