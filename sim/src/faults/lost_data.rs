@@ -27,6 +27,9 @@ pub const BUGS: [&str; 3] = ["damage-waits-for-a-client", "empty-member-keeps-it
 /// The product refuses a fourth repair on one day.
 const MISHAPS_MAX: usize = 3;
 
+/// Members remember 128 terms, and elections go on during a repair.
+const TERMS_OF_AN_ERA: u64 = 64;
+
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often the fault looks whether the others have gone on without a member whose volume is to go back.
@@ -72,11 +75,13 @@ impl LostData {
     }
 }
 
-/// An image from another era needs an operator: it has another release, a removed member, or the history before a forced start.
-fn era_of(cluster: &Cluster, machine: &MemberMachine) -> (&'static str, usize, bool) {
+/// An image from another era needs an operator: it has another release, a removed member, the history before a forced start,
+/// or a term that its peers are about to forget.
+fn era_of(cluster: &Cluster, machine: &MemberMachine) -> (&'static str, usize, bool, u64) {
+    let term = cluster.members().iter().filter_map(|it| Some(it.member()?.raft_status().term.0)).max().unwrap_or(0);
     let removals =
         cluster.installed().iter().filter(|it| it.machine == machine.machine && it.release.is_none()).count();
-    (machine.release(), removals, cluster.was_forced())
+    (machine.release(), removals, cluster.was_forced(), term / TERMS_OF_AN_ERA)
 }
 
 /// Kills the member on `machine`. True if a majority of the others has applied something later than all its promises.
