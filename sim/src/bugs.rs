@@ -232,6 +232,8 @@ pub const ALL: &[Bug] = bugs! {
         "a converted sole voter takes its lagging learner for a later bootstrap, and does not start";
     "hashes-asked-one-by-one", EXPECT, "found here: seed 17997001110":
         "the initial corruption check waits for each silent peer in turn";
+    "leaderless-voters-count-as-full", EXPECT, "found here: seed 18031000999":
+        "a member with a full disk keeps its alarm while voters are cut off from the leader, although they could elect another";
     "unreached-voters-count-as-full", EXPECT, "found here: seed 17987001233":
         "a member with a full disk that reaches the leader but too few other voters raises the alarm, and a healthy quorum refuses writes";
     "restore-keeps-the-old-revision", EXPECT, "F-07":

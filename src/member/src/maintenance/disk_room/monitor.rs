@@ -186,19 +186,27 @@ impl DiskRoomMonitor {
             let is_promoted = self.status.was_asked_to_vote.load(Ordering::Relaxed);
             return Some(is_promoted && !bug!("learner-stays-aside-when-promoted"));
         }
-        let mut others = others::ask(&self.rt, self.own, members.clone(), self.config.peer_dial_timeout()).await;
-        if others == Others::TooFew
-            && !bug!("unreached-voters-count-as-full")
-            && Box::pin(others::ask_through(&self.rt, self.own, &members, &self.config)).await
-        {
-            others = Others::Majority;
-        }
+        let others = others::ask(&self.rt, self.own, members.clone(), self.config.peer_dial_timeout()).await;
         let (now, since) = (self.rt.mono_now(), state.leaderless_since.take());
-        if others != Others::Leaderless {
-            return Some(others == Others::TooFew);
+        match others {
+            Others::Majority => return Some(false),
+            Others::TooFew if bug!("unreached-voters-count-as-full") => return Some(true),
+            Others::TooFew => {}
+            Others::Leaderless => {
+                let since = *state.leaderless_since.insert(since.unwrap_or(now));
+                if now - since <= ELECTION_TIMEOUTS_MAX * self.config.election_timeout() {
+                    return None;
+                } else if bug!("leaderless-voters-count-as-full") {
+                    return Some(true);
+                }
+            }
         }
-        let since = *state.leaderless_since.insert(since.unwrap_or(now));
-        (now - since > ELECTION_TIMEOUTS_MAX * self.config.election_timeout()).then_some(true)
+        let is_spare = Box::pin(others::ask_through(&self.rt, self.own, &members, &self.config)).await;
+        if is_spare {
+            // If this member steps aside now, the others need their time for an election.
+            state.leaderless_since = None;
+        }
+        Some(!is_spare)
     }
 
     async fn raise(&self, room: &DiskRoom, state: &mut MonitorState, free_bytes: u64) -> io::Result<()> {

@@ -111,8 +111,8 @@ pub async fn answer_for(
     let asking = MemberId(asking);
     match ask(rt, asking, members, config.election_timeout() / 2).await {
         Others::Majority => MAJORITY_WITHOUT_YOU,
-        // A voter that is cut off from the asking leader gets a leader when that one hands over.
-        Others::Leaderless if status.leader() == Some(asking) => MAJORITY_WITHOUT_YOU,
+        // These voters are cut off from the leader, but not from this follower, which they could elect.
+        Others::Leaderless if !status.is_leader() => MAJORITY_WITHOUT_YOU,
         Others::Leaderless | Others::TooFew => own_answer,
     }
 }
