@@ -216,8 +216,9 @@ impl Series {
         }
         let (end, shorter, longer) =
             if own_end.index <= other_end.index { (own_end, self, other) } else { (other_end, other, self) };
-        if let Some(name) = longer.pieces.iter().find(|piece| piece.last.index == end.index) {
-            return Ok(name.last.fingerprint == end.fingerprint);
+        let mut stamps = longer.pieces.iter().map(|piece| &piece.last).chain(&longer.snapshots);
+        if let Some(stamp) = stamps.find(|stamp| stamp.index == end.index) {
+            return Ok(stamp.fingerprint == end.fingerprint);
         }
         match longer.pieces.iter().find(|piece| (piece.first..=piece.last.index).contains(&end.index)) {
             Some(name) => {
