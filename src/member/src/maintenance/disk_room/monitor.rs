@@ -201,12 +201,7 @@ impl DiskRoomMonitor {
                 }
             }
         }
-        let is_spare = Box::pin(others::ask_through(&self.rt, self.own, &members, &self.config)).await;
-        if is_spare {
-            // If this member steps aside now, the others need their time for an election.
-            state.leaderless_since = None;
-        }
-        Some(!is_spare)
+        Some(!Box::pin(others::ask_through(&self.rt, self.own, &members, &self.config)).await)
     }
 
     async fn raise(&self, room: &DiskRoom, state: &mut MonitorState, free_bytes: u64) -> io::Result<()> {
@@ -256,7 +251,7 @@ impl DiskRoomMonitor {
         }
     }
 
-    async fn step_aside(&self, state: &MonitorState, free_bytes: u64) {
+    async fn step_aside(&self, state: &mut MonitorState, free_bytes: u64) {
         if self.room() == Room::Spared {
             return;
         }
@@ -271,6 +266,8 @@ impl DiskRoomMonitor {
             "the disk is nearly full: this member steps aside until twice the reserve is free"
         );
         self.set_room(Room::Spared);
+        // The others may need an election now.
+        state.leaderless_since = None;
     }
 
     /// Only this task changes it.
