@@ -109,6 +109,10 @@ pub struct Node {
     changes: BTreeSet<u64>,
     /// The index of the last configuration change that the caller was given to apply; 0 if there was none.
     change_given_at: u64,
+    /// The last term that the caller was given to write.
+    term_given: u64,
+    /// The number of the work that writes that term, until that work is durable.
+    term_written_by: Option<u64>,
     /// The request to take over that this member repeats after its removal.
     takeover_request: Option<TakeoverRequest>,
     /// A copy of raft-rs's configuration that is quick to query.
@@ -194,6 +198,7 @@ impl Node {
             .map_err(|error| NodeError::Refused(error.to_string()))?;
         let mut node = Self {
             jitter_drawn_for: (raw.raft.term, raw.raft.state, raw.raft.leader_id),
+            term_given: raw.raft.term,
             raw,
             id: config.id,
             jitter,
@@ -204,6 +209,7 @@ impl Node {
             confirmed: (0, 0),
             changes,
             change_given_at: 0,
+            term_written_by: None,
             takeover_request: None,
             configuration: Configuration::default(),
             failover: None,
@@ -521,7 +527,10 @@ impl Node {
         if let Some(change) = ready.committed_entries().iter().rfind(|entry| is_change(entry)) {
             self.change_given_at = change.index;
         }
-        let work = ReadyWork {
+        if self.term_given != self.raw.raft.term {
+            (self.term_given, self.term_written_by) = (self.raw.raft.term, Some(ready.number()));
+        }
+        let mut work = ReadyWork {
             number: ready.number(),
             messages: from_raft(ready.take_messages(), self.raw.raft.raft_log.committed),
             messages_when_durable: from_raft(ready.take_persisted_messages(), self.raw.raft.raft_log.committed),
@@ -533,6 +542,11 @@ impl Node {
             committed: ready.take_committed_entries().into_iter().map(committed).collect(),
             reads,
         };
+        // A sole voter leads without a vote, and so before its term is durable. If it told a learner of that term and crashed,
+        // it would use the term again for other entries.
+        if self.term_written_by.is_some() {
+            work.messages_when_durable.append(&mut work.messages);
+        }
         // From now on the in-memory log answers raft-rs, even before the entries are on disk. raft-rs counts them as
         // written only after `on_persisted`.
         let log = self.raw.mut_store();
@@ -570,6 +584,7 @@ impl Node {
 
     /// Reports that every `ReadyWork` up to and including `number` is durable.
     pub fn on_persisted(&mut self, number: u64) {
+        self.term_written_by.take_if(|written_by| *written_by <= number);
         self.raw.on_persist_ready(number);
     }
 

@@ -231,6 +231,23 @@ fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
 }
 
 #[test]
+fn a_sole_voter_tells_no_learner_of_a_term_that_is_not_durable() {
+    let mut node = follower_among(vec![ME.0]);
+    let kind = raftpb::ConfChangeType::ConfChangeAddLearnerNode;
+    let change = raftpb::ConfChange { r#type: Some(kind.into()), node_id: Some(7), ..raftpb::ConfChange::default() };
+    node.apply_conf_change(&change).unwrap();
+    let tick = |node: &mut Node| {
+        (0..30).for_each(|_| node.tick());
+        node.take_work().unwrap()
+    };
+    let first = tick(&mut node);
+    assert_eq!(node.leads_in(), Some(Term(2)));
+    assert!(first.messages.is_empty() && !first.messages_when_durable.is_empty());
+    node.on_persisted(first.number);
+    assert!(!tick(&mut node).messages.is_empty());
+}
+
+#[test]
 fn a_candidate_that_applies_its_own_removal_gives_up() {
     const LEADER: u64 = 7;
     const VOTER: u64 = 8;
