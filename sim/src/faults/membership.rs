@@ -182,8 +182,7 @@ impl Operator {
 
     /// False if no downgrade is under way. As in etcd, it keeps members of the newer release from joining.
     async fn cancel_downgrade(&mut self) -> bool {
-        let mut members = self.stage.cluster.members().into_iter().filter_map(|machine| machine.member());
-        let is_under_way = members.any(|member| member.view().downgrade_target().is_some());
+        let is_under_way = is_downgrading(&self.stage.cluster);
         if is_under_way {
             self.ask(operate::downgrade(pb::downgrade_request::DowngradeAction::Cancel, "")).await;
         }
@@ -297,7 +296,10 @@ impl Operator {
             self.joining.push(machine.peer_url.clone());
             return cluster.enlist(machine, members.map(|of| vec![of.peer_url.clone()]).collect());
         }
-        let is_learner = self.dice.percent(learners) || !self.stage.budget.affords_voter(cluster, machine);
+        // As in etcd, a downgrade may keep the member from starting. A voter could then cost the quorum that a cancellation needs.
+        let may_be_refused = cluster.members().len() == 1 && is_downgrading(cluster);
+        let is_learner =
+            self.dice.percent(learners) || may_be_refused || !self.stage.budget.affords_voter(cluster, machine);
         self.note(TimelineCall::Add(MachineSelector::Machine(machine.machine), is_learner));
         let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
         // If the answer is lost, the next look at the list shows if the member was added.
@@ -495,6 +497,10 @@ impl Operator {
             }
         }
     }
+}
+
+fn is_downgrading(cluster: &Cluster) -> bool {
+    cluster.members().iter().filter_map(|machine| machine.member()).any(|it| it.view().downgrade_target().is_some())
 }
 
 fn maintenance(connection: Connection) -> MaintenanceClient<Connection> {
