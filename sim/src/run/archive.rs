@@ -124,11 +124,11 @@ impl ArchiveAuditor {
             if std::mem::replace(&mut earlier.requests, requests) == requests || lag > SMALL_LAG {
                 continue;
             }
+            // The member counts by its own clock, which may be slow.
+            let real = |time: Duration| time * 1_000_000 / (1_000_000 - machine.clock.errors().rate_ppm_max as u32);
             // A member cannot know of a recent loss. Then its claim is about the time before it had to notice.
-            let may_err = self.bucket.faithful_for() < lag + self.notice_time;
-            let age = lag + READ_EVERY * 2 + if may_err { self.notice_time } else { Duration::ZERO };
-            // The member has counted all that by its own clock, which may be slow.
-            let age = age * 1_000_000 / (1_000_000 - machine.clock.errors().rate_ppm_max as u32);
+            let may_err = self.bucket.faithful_for() < real(lag + self.notice_time);
+            let age = real(lag + READ_EVERY * 2 + if may_err { self.notice_time } else { Duration::ZERO });
             let Some(then) = earlier.entries.iter().rposition(|(time, ..)| at.since(*time) > age) else { continue };
             let (claimed, since) = (earlier.entries[then].1, &earlier.entries[then..]);
             // The entries that a process has found at its start never pass its backlog.
