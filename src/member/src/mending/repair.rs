@@ -59,10 +59,11 @@ impl WholeLog {
         })?;
         let newest: walpb::Snapshot = newest.ok_or_else(|| WalError::NotFound { dir: config.wal_path() })?;
         let mut voters = BTreeSet::from_iter(newest.conf_state.iter().flat_map(|state| state.voters.clone()));
-        for (_, change) in changes.iter().filter(|(index, _)| (newest.index() + 1..=commit).contains(index)) {
+        for (index, change) in changes.iter().filter(|(index, _)| *index > newest.index()) {
             match change.r#type() {
+                // The others may know that it is committed, and then they can help.
                 ConfChangeType::ConfChangeAddNode => drop(voters.insert(change.node_id())),
-                ConfChangeType::ConfChangeRemoveNode => drop(voters.remove(&change.node_id())),
+                ConfChangeType::ConfChangeRemoveNode if *index <= commit => drop(voters.remove(&change.node_id())),
                 _ => {}
             }
         }
