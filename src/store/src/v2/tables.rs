@@ -90,7 +90,12 @@ pub(crate) fn put_record(
     sum: Option<u64>,
     events: Option<u64>,
 ) -> Result<(), StoreError> {
-    let count = || Ok(transaction.open_table(EVENT)?.range(record.history_from..)?.count() as u64);
+    let count = || {
+        Ok(transaction
+            .open_table(EVENT)?
+            .range(record.history_from..)?
+            .try_fold(0, |count, row| row.map(|_| count + 1))?)
+    };
     let events = events.map_or_else(count, Ok);
     let events = events.map_err(|error: redb::Error| StoreError::database(file, "reading table v2_event", error))?;
     let sum = sum.map_or_else(|| transaction.open_table(NODE).and_then(|nodes| Ok(sum::of_table(&nodes)?)), Ok);
