@@ -14,7 +14,7 @@ use quorate_proto::raftpb::{self, ConfChangeType, EntryType};
 use quorate_proto::walpb;
 use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalError};
 use quorate_runtime::disk::{File, OpenMode, remove_all};
-use quorate_runtime::{Rt, clock, mark, witness};
+use quorate_runtime::{Rt, bug, clock, mark, witness};
 use quorate_store::{ImportOutcome, StoreError, import_snapshot};
 use quorate_types::history::History;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
@@ -61,6 +61,7 @@ impl WholeLog {
         let mut voters = BTreeSet::from_iter(newest.conf_state.iter().flat_map(|state| state.voters.clone()));
         for (index, change) in changes.iter().filter(|(index, _)| *index > newest.index()) {
             match change.r#type() {
+                _ if *index > commit && bug!("repair-waits-for-a-promotion") => {}
                 // The others may know that it is committed, and then they can help.
                 ConfChangeType::ConfChangeAddNode => drop(voters.insert(change.node_id())),
                 ConfChangeType::ConfChangeRemoveNode if *index <= commit => drop(voters.remove(&change.node_id())),
