@@ -58,17 +58,18 @@ impl WholeLog {
             }
         })?;
         let newest: walpb::Snapshot = newest.ok_or_else(|| WalError::NotFound { dir: config.wal_path() })?;
+        let id = ids.node_id();
         let mut voters = BTreeSet::from_iter(newest.conf_state.iter().flat_map(|state| state.voters.clone()));
         for (index, change) in changes.iter().filter(|(index, _)| *index > newest.index()) {
             match change.r#type() {
-                _ if *index > commit && bug!("repair-waits-for-a-promotion") => {}
+                // It may still be a learner, and a learner needs no majority of the others.
+                _ if *index > commit && (change.node_id() == id || bug!("repair-waits-for-a-promotion")) => {}
                 // The others may know that it is committed, and then they can help.
                 ConfChangeType::ConfChangeAddNode => drop(voters.insert(change.node_id())),
                 ConfChangeType::ConfChangeRemoveNode if *index <= commit => drop(voters.remove(&change.node_id())),
                 _ => {}
             }
         }
-        let id = ids.node_id();
         Ok(Self {
             id,
             cluster: ids.cluster_id(),
