@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use quorate_member::{Member, MemberConfig, NotAdmitted, PrefixRules, PrefixRulesSource};
-use quorate_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest};
+use quorate_proto::etcdserverpb::{
+    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest, DeleteRangeRequest,
+    InternalRaftRequest, PutRequest, RequestHeader,
+};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_store::UsageQuery;
+use quorate_types::Error;
 
 #[derive(Debug)]
 struct Fixed(&'static str);
@@ -103,6 +107,43 @@ fn the_books_follow_puts_deletions_restarts_and_compactions() {
         member.compacted(revision).await.unwrap();
         until_books_agree(&member).await;
         assert_eq!(put(&member, "/t/a/1", 25_000).await, None);
+        member.stop();
+        member.stopped().await;
+    });
+}
+
+#[test]
+fn a_put_without_permission_is_refused_before_it_enters_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = MemberConfig {
+        prefix_rules: Some(Arc::new(Fixed("/t/ puts-per-second=1"))),
+        ..MemberConfig::single("m1", dir.path(), "http://127.0.0.1:2380", "http://127.0.0.1:2379")
+    };
+    TokioRuntime::run(1, |rt| async move {
+        let member = Member::start(rt, config).await.unwrap();
+        let (none, root) = (InternalRaftRequest::default, || "root".to_owned());
+        for request in [
+            InternalRaftRequest {
+                auth_user_add: Some(AuthUserAddRequest { name: root(), ..Default::default() }),
+                ..none()
+            },
+            InternalRaftRequest {
+                auth_user_grant_role: Some(AuthUserGrantRoleRequest { user: root(), role: root() }),
+                ..none()
+            },
+            InternalRaftRequest { auth_enable: Some(AuthEnableRequest {}), ..none() },
+        ] {
+            member.propose(request).await.unwrap();
+        }
+        let put_as = |username| InternalRaftRequest {
+            header: Some(RequestHeader { username, auth_revision: member.auth().revision(), ..Default::default() }),
+            put: Some(PutRequest { key: "/t/a".into(), ..Default::default() }),
+            ..none()
+        };
+        let limits = member.prefix_limits().unwrap();
+        let refusal = limits.admit(&put_as("stranger".to_owned())).await.err();
+        assert!(matches!(refusal, Some(NotAdmitted::Failed(Error::PermissionDenied))), "{refusal:?}");
+        assert!(limits.admit(&put_as(root())).await.is_ok());
         member.stop();
         member.stopped().await;
     });
