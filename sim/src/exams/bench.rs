@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::verdict::{Verdict, demand, patiently, same, wait};
 use super::wire::Examiner;
+use crate::history::Recorder;
 use crate::preset;
 use crate::world::World;
 pub(super) use crate::world::cluster::PEER_PORT;
@@ -37,6 +38,8 @@ pub struct Bench {
     pub world: Arc<World>,
     pub cluster: Arc<Cluster>,
     pub dice: Dice,
+    /// The checkers take an exam's writes from the log. They must be told of leases whose ids are used again.
+    pub recorder: Recorder,
     /// The machine of the examiner.
     pub rt: Rt,
     pub hosts: Vec<Host>,
@@ -68,11 +71,11 @@ pub fn limits() -> Limits {
 impl Bench {
     /// Makes machines for `founders` and for one more member. None runs yet.
     pub fn new(world: &Arc<World>, founders: usize) -> Self {
-        Self::on(world, Cluster::new(world, founders as u64, 1, &limits()))
+        Self::on(world, Cluster::new(world, founders as u64, 1, &limits()), Recorder::new(world.trace.clone()))
     }
 
     /// Uses the machines of `cluster`, whose last one is spare.
-    pub fn on(world: &Arc<World>, cluster: Arc<Cluster>) -> Self {
+    pub fn on(world: &Arc<World>, cluster: Arc<Cluster>, recorder: Recorder) -> Self {
         // Exams measure times, so no packet is late. And requests arrive whole: a server that refuses half a request
         // resets the connection, and the reset may overtake the refusal.
         world.net.tune(|knobs| (knobs.latency.tail_per_million, knobs.partial_percent) = (0, 0));
@@ -88,7 +91,7 @@ impl Bench {
         };
         let (hosts, rt) =
             (cluster.machines.iter().enumerate().map(host).collect(), client_runtime(world, preset::CLIENT));
-        Self { world: Arc::clone(world), cluster, dice: world.dice("exam"), rt, hosts }
+        Self { world: Arc::clone(world), cluster, dice: world.dice("exam"), recorder, rt, hosts }
     }
 
     /// Which of `count` parts the exam plays. Its seeds take the parts in turn.

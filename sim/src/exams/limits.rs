@@ -1,8 +1,6 @@
 //! The exam `limits`: a client takes all descriptors, stops in the middle of a request, an answer or a stream, or
 //! takes only messages of the usual size. That may cost only this client.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
@@ -12,8 +10,8 @@ use tonic::Code;
 use super::bench::{Bench, METRICS_PORT, PEER_PORT};
 use super::verdict::{Refusal, Verdict, demand, same, took, wait};
 use super::wire::{Ask, Call, Door, Examiner, base64, encoded};
+use crate::world::clock;
 use crate::world::disk::Death;
-use crate::world::{World, clock};
 
 /// The memory for large requests, and also for large answers.
 const BUDGET_BYTES: usize = 100 << 10;
@@ -25,27 +23,24 @@ fn put(key: &str, bytes: usize) -> Bytes {
     encoded(&pb::PutRequest { key: key.to_owned().into(), value: vec![b'v'; bytes].into(), ..Default::default() })
 }
 
-pub async fn sit(world: &Arc<World>) -> Verdict {
-    match world.dice("limit").below(4) {
-        0 => take_all_descriptors(world).await,
-        1 => fall_behind(world).await,
-        _ => {
-            let mut bench = Bench::new(world, 1);
-            bench.configure(|settings| settings.member.inflight_bytes_max = BUDGET_BYTES);
-            bench.found().await?;
-            stop_in_a_request(&bench.examiner(0)).await?;
-            stop_in_an_answer(&bench.examiner(0)).await?;
-            Box::pin(stop_in_streams(&mut bench)).await
-        }
+pub async fn sit(mut bench: Bench) -> Verdict {
+    if bench.founders().len() > 1 {
+        return take_all_descriptors(bench).await;
+    } else if bench.world.dice("limit").below(3) == 0 {
+        return fall_behind(bench).await;
     }
+    bench.configure(|settings| settings.member.inflight_bytes_max = BUDGET_BYTES);
+    bench.found().await?;
+    stop_in_a_request(&bench.examiner(0)).await?;
+    stop_in_an_answer(&bench.examiner(0)).await?;
+    Box::pin(stop_in_streams(&mut bench)).await
 }
 
 /// Idle connections wait at the client port of a member. It must still open files, and serve peers and metrics.
-async fn take_all_descriptors(world: &Arc<World>) -> Verdict {
-    let mut bench = Bench::new(world, 3);
+async fn take_all_descriptors(mut bench: Bench) -> Verdict {
     let limit = bench.dice.between(151, 300) as usize;
     bench.configure(|settings| settings.member.wal_segment_bytes = 32 << 10);
-    bench.hosts.iter().for_each(|host| world.net.limit_descriptors(host.machine.machine, limit));
+    bench.hosts.iter().for_each(|host| bench.world.net.limit_descriptors(host.machine.machine, limit));
     bench.found().await?;
     let ranked = bench.by_rank().await?;
     let (examiner, mut crowd) = (bench.examiner(ranked[0]), Vec::new());
@@ -69,9 +64,8 @@ async fn take_all_descriptors(world: &Arc<World>) -> Verdict {
 }
 
 /// A watcher and a streamed range have more to get than fits into the largest message that clients take.
-async fn fall_behind(world: &Arc<World>) -> Verdict {
+async fn fall_behind(mut bench: Bench) -> Verdict {
     const KEYS: usize = 5;
-    let mut bench = Bench::new(world, 1);
     // Current events reach a stream in answers of any size. Here old ones do.
     bench.configure(|host| host.member.watch_limits.answer_bytes_max = 16 << 20);
     bench.found().await?;
@@ -111,6 +105,7 @@ async fn stop_in_a_request(examiner: &Examiner) -> Verdict {
     let (mut announced, _) = begin_a_put(examiner, 5).await?;
     let (_other, _) = begin_a_put(examiner, 5).await?;
     let mut plain = examiner.send(&Ask::new("POST /v3/kv/put").with("content-length", "900000")).await?;
+    examiner.allow_hang_up();
     wait(10).await;
     examiner.answer(Method::Put, put("a", LARGE_BYTES)).await?;
     took("a put beside announced requests", began, 0..=200)?;

@@ -49,16 +49,16 @@ pub type Exam = for<'a> fn(&'a Arc<World>, Log<'a>) -> LocalBoxFuture<'a, Result
 
 /// Every exam, with its name.
 pub static ALL: &[(&str, Exam)] = &[
-    ("rights", |world, _| Box::pin(v3::sit(world, v3::Topic::Rights))),
-    ("v2_keys", |world, _| Box::pin(v2::keys::sit(world))),
-    ("keys", |world, _| Box::pin(v3::sit(world, v3::Topic::Keys))),
+    ("rights", |world, log| Box::pin(alone(world, log, "rights"))),
+    ("v2_keys", |world, log| Box::pin(alone(world, log, "v2_keys"))),
+    ("keys", |world, log| Box::pin(alone(world, log, "keys"))),
     ("v2_users", |world, _| Box::pin(v2::users::sit(world))),
     ("pages", |world, _| Box::pin(pages::sit(world))),
     ("members", |world, log| Box::pin(alone(world, log, "members"))),
-    ("times", |world, _| Box::pin(times::sit(world))),
-    ("accounts", |world, _| Box::pin(v3::sit(world, v3::Topic::Accounts))),
+    ("times", |world, log| Box::pin(alone(world, log, "times"))),
+    ("accounts", |world, log| Box::pin(alone(world, log, "accounts"))),
     ("protocols", |world, _| Box::pin(protocols::sit(world))),
-    ("limits", |world, _| Box::pin(limits::sit(world))),
+    ("limits", |world, log| Box::pin(alone(world, log, "limits"))),
     ("outage", |world, log| Box::pin(alone(world, log, "outage"))),
     ("failover", |world, log| Box::pin(failover::sit(world, log))),
     ("corruption", |world, log| Box::pin(alone(world, log, "corruption"))),
@@ -74,23 +74,36 @@ pub static ALL: &[(&str, Exam)] = &[
 
 type OnBench = for<'a> fn(Bench, Log<'a>) -> LocalBoxFuture<'a, Verdict>;
 
-/// The exams that inject faults, beside `failover`, each with its number of founders. They leave a cluster that can heal.
-static WITH_FAULTS: &[(&str, usize, OnBench)] = &[
-    ("outage", 3, |bench, _| Box::pin(outage::sit(bench))),
-    ("corruption", 3, |bench, _| Box::pin(corruption::sit(bench))),
-    ("growth", 3, |bench, log| Box::pin(growth::sit(bench, log))),
-    ("damage", 1, |bench, log| Box::pin(damage::sit(bench, log))),
-    ("peers", 3, |bench, log| Box::pin(peers::sit(bench, log))),
-    ("mending", 3, |bench, log| Box::pin(mending::sit(bench, log))),
-    ("full_disk", 3, |bench, _| Box::pin(full_disk::sit(bench))),
-    ("members", 3, |bench, log| Box::pin(members::sit(bench, log))),
-    ("logs", 1, |bench, log| Box::pin(logs::sit(bench, log))),
-    ("crowds", 1, |bench, _| Box::pin(crowds::sit(bench))),
+/// The exams that inject faults, beside `failover`, each with the percentage of seeds that have three founders and not one.
+/// They leave a cluster that can heal.
+static WITH_FAULTS: &[(&str, u64, OnBench)] = &[
+    ("outage", 100, |bench, _| Box::pin(outage::sit(bench))),
+    ("corruption", 100, |bench, _| Box::pin(corruption::sit(bench))),
+    ("growth", 100, |bench, log| Box::pin(growth::sit(bench, log))),
+    ("damage", 0, |bench, log| Box::pin(damage::sit(bench, log))),
+    ("peers", 100, |bench, log| Box::pin(peers::sit(bench, log))),
+    ("mending", 100, |bench, log| Box::pin(mending::sit(bench, log))),
+    ("full_disk", 100, |bench, _| Box::pin(full_disk::sit(bench))),
+    ("members", 100, |bench, log| Box::pin(members::sit(bench, log))),
+    ("logs", 0, |bench, log| Box::pin(logs::sit(bench, log))),
+    ("crowds", 0, |bench, _| Box::pin(crowds::sit(bench))),
+    ("keys", 20, |bench, _| Box::pin(v3::sit(bench, v3::Topic::Keys))),
+    ("rights", 20, |bench, _| Box::pin(v3::sit(bench, v3::Topic::Rights))),
+    ("accounts", 20, |bench, _| Box::pin(v3::sit(bench, v3::Topic::Accounts))),
+    ("v2_keys", 20, |bench, _| Box::pin(v2::keys::sit(bench))),
+    ("times", 25, |bench, _| Box::pin(times::sit(bench))),
+    ("limits", 25, |bench, _| Box::pin(limits::sit(bench))),
 ];
 
+/// The number of founders of an exam that injects faults, and its script.
+fn with_faults(world: &World, name: &str) -> Option<(usize, OnBench)> {
+    let (_, percent, sit) = WITH_FAULTS.iter().find(|(known, ..)| *known == name)?;
+    Some((if world.dice("founders").percent(*percent) { 3 } else { 1 }, *sit))
+}
+
 async fn alone(world: &Arc<World>, log: Log<'_>, name: &str) -> Verdict {
-    let (_, founders, sit) = WITH_FAULTS.iter().find(|(known, ..)| *known == name).expect("it is in the list");
-    sit(Bench::new(world, *founders), log).await
+    let (founders, sit) = with_faults(world, name).expect("it is in the list");
+    sit(Bench::new(world, founders), log).await
 }
 
 /// The exam `name` as a preset. `None` if it injects no faults.
@@ -103,15 +116,16 @@ pub(crate) fn preset(world: &Arc<World>, name: &'static str) -> Option<(Setup, S
         };
         return Some((setup, Box::new(move |stage, log| Box::pin(script(stage, log)))));
     }
-    let (_, founders, sit) = WITH_FAULTS.iter().find(|(known, ..)| *known == name)?;
+    let (founders, sit) = with_faults(world, name)?;
     let script = async move |stage: Arc<Stage>, log: LogCollector| {
-        let verdict = sit(Bench::on(&stage.world, Arc::clone(&stage.cluster)), &|| log.lines()).await;
+        let bench = Bench::on(&stage.world, Arc::clone(&stage.cluster), stage.recorder.clone());
+        let verdict = sit(bench, &|| log.lines()).await;
         stage.cluster.supervise_all();
         judge(name, verdict, &log)
     };
     let setup =
-        Setup { spares: 1, starts: false, has_other_writers: true, ..Setup::new(*founders as u64, bench::limits()) };
-    Some((setup, Box::new(move |stage, log| Box::pin(script(stage, log)))))
+        Setup { spares: 1, starts: false, has_other_writers: true, ..Setup::new(founders as u64, bench::limits()) };
+    Some((setup, Box::new(move |stage, log| Box::pin(async move { script(stage, log).await }))))
 }
 
 /// Reports the wrong answer of an exam, or else its wrong warnings.

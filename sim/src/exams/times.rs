@@ -1,6 +1,5 @@
 //! The exam `times`: everything that happens after a certain time must happen then, neither sooner nor later.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::Method;
@@ -15,18 +14,17 @@ use tonic::Code;
 use super::bench::{Bench, PEER_PORT};
 use super::verdict::{Refusal, Verdict, demand, same, took, wait, within};
 use super::wire::{Door, Examiner, Http, base64, message};
+use crate::world::clock;
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
-use crate::world::{World, clock};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The leader looks for leases that have ended twice a second.
 const LEASE_LATE_MS_MAX: u128 = 700;
 
-pub async fn sit(world: &Arc<World>) -> Verdict {
-    let mut dice = world.dice("session");
-    let mut bench = Bench::new(world, if dice.percent(25) { 3 } else { 1 });
+pub async fn sit(mut bench: Bench) -> Verdict {
+    let mut dice = bench.world.dice("session");
     let has_checkpoints = dice.percent(50);
     bench.configure(|settings| {
         settings.api.watch_progress_interval = PROGRESS_INTERVAL;

@@ -2,7 +2,6 @@
 //! watchers must get exactly their events, and `/v2/stats/store` must have counted all of it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use quorate_proto::etcdserverpb::Request;
 use quorate_store::v2::{Action, ErrorCode};
@@ -13,7 +12,6 @@ use crate::exams::bench::Bench;
 use crate::exams::verdict::{Verdict, demand, same, wait, within};
 use crate::exams::wire::{Ask, Examiner, Http, Page};
 use crate::model::v2::{Change, EventDelivery, ModelNode, V2Model, gets};
-use crate::world::World;
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 
@@ -33,9 +31,8 @@ struct Session {
     counts: BTreeMap<String, u64>,
 }
 
-pub async fn sit(world: &Arc<World>) -> Verdict {
-    let mut dice = world.dice("session");
-    let bench = Bench::new(world, if dice.percent(20) { 3 } else { 1 });
+pub async fn sit(bench: Bench) -> Verdict {
+    let dice = bench.world.dice("session");
     bench.found().await?;
     let host = *bench.by_rank().await?.last().expect("there are founders");
     let cluster_id = format!("{:x}", bench.status(host).await?.header.unwrap_or_default().cluster_id);

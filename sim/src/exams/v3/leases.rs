@@ -11,6 +11,8 @@ use super::accounts::Identity;
 use crate::exams::verdict::{Verdict, demand, same};
 use crate::exams::wire::{encoded, message, same_answer};
 use crate::history::access::KeyRange;
+use crate::history::lease::LeaseRequest;
+use crate::preset::CLIENT;
 
 const IDS: [i64; 3] = [-3, 1, 2];
 
@@ -77,6 +79,7 @@ impl Session {
         if granted.is_ok() {
             self.leases.insert(id, ttl);
             self.keys.grant(id);
+            self.bench.recorder.begin(CLIENT, LeaseRequest::Grant(pb::LeaseGrantRequest { id, ttl }));
             self.count_success("LeaseGrant");
             self.examiner.ledger.add("etcd_debugging_lease_granted_total", 1);
             self.examiner.ledger.add("etcd_debugging_lease_ttl_total_sum", ttl as usize);
@@ -88,6 +91,7 @@ impl Session {
     async fn revoke(&mut self, who: Result<Identity, Error>, id: i64) -> Verdict {
         let allowed = who.and_then(|who| self.check_alarms(false).and_then(|()| self.check_attached(&who, true, id)));
         let revoked = allowed.and_then(|()| self.leases.remove(&id).ok_or(Error::LeaseNotFound)).map(|_| {
+            self.bench.recorder.begin(CLIENT, LeaseRequest::Revoke(pb::LeaseRevokeRequest { id }));
             let changes = self.keys.revoke(id);
             let deletes = changes.len();
             self.note(changes, 0, deletes);

@@ -25,10 +25,11 @@ use super::bench::Bench;
 use super::verdict::{Verdict, wait};
 use super::wire::{Door, Examiner};
 use crate::history::access::ROOT;
+use crate::history::auth::AuthRequest;
 use crate::model::Model;
+use crate::world::clock;
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
-use crate::world::{World, clock};
 
 /// The calls of an exam, without those that set it up.
 const STEPS: u64 = 160;
@@ -67,9 +68,8 @@ struct Session {
     watching: Option<Watching>,
 }
 
-pub async fn sit(world: &Arc<World>, topic: Topic) -> Verdict {
-    let mut dice = world.dice("session");
-    let mut bench = Bench::new(world, if dice.percent(20) { 3 } else { 1 });
+pub async fn sit(mut bench: Bench, topic: Topic) -> Verdict {
+    let mut dice = bench.world.dice("session");
     let (are_signed, is_v2_named) = (dice.percent(35), dice.percent(30));
     let flag = if are_signed { "jwt,sign-method=HS256,priv-key=key,ttl=10s" } else { "simple" };
     let tokens = quorate_jwt::token_kind(flag, TokenKind::Simple { ttl: TOKEN_TTL }, &|_| Ok(vec![7; 32]))?;
@@ -111,7 +111,9 @@ pub async fn sit(world: &Arc<World>, topic: Topic) -> Verdict {
     if topic != Topic::Keys {
         Box::pin(session.lose_the_right_to_streams()).await?;
     }
-    Ok(())
+    // The auditor of the run must be able to write, and has no login.
+    session.disarm().await?;
+    session.auth(AuthRequest::Disable).await
 }
 
 impl Session {

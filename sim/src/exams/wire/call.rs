@@ -15,8 +15,6 @@ use tonic::{Code, Status};
 
 use super::{Answer, Ask, Examiner, Http, Ledger, decoded, json};
 use crate::exams::verdict::{Refusal, Verdict, demand, patiently, same};
-use crate::preset;
-use crate::world::cluster::client_machine;
 use crate::world::dice::Dice;
 
 /// The way that a call takes. A method that the gateway lacks goes by gRPC.
@@ -103,7 +101,7 @@ impl Call {
             _ => Wire::Grpc(Box::new(Grpc::open(examiner, "POST", method.path()).await?)),
         };
         if !matches!(wire, Wire::Grpc(_)) {
-            examiner.world.net.allow_hang_up(client_machine(preset::CLIENT));
+            examiner.allow_hang_up();
         }
         let version = examiner.metadata.iter().find(|(name, _)| *name == "client-api-version");
         examiner.ledger.call_begins(method, version.map_or("unknown", |(_, version)| version));

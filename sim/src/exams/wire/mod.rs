@@ -22,8 +22,9 @@ pub use self::http::{Ask, Http, Page};
 pub use self::json::message;
 pub use self::ledger::{Ledger, Metrics};
 use super::verdict::{Refusal, Verdict, patiently, same};
+use crate::preset;
 use crate::world::World;
-use crate::world::cluster::CLIENT_PORT;
+use crate::world::cluster::{CLIENT_PORT, client_machine};
 
 /// The encoded answer to a call, or its status.
 pub type Answer = Result<Bytes, Refusal>;
@@ -48,6 +49,11 @@ pub struct Examiner {
 }
 
 impl Examiner {
+    /// Tells the checkers that the newest connection has an open request of HTTP/1, which a server can only hang up on.
+    pub fn allow_hang_up(&self) {
+        self.world.net.allow_hang_up(client_machine(preset::CLIENT));
+    }
+
     /// A client on the machine of `rt`, of the member at `ip`.
     pub fn new(world: &Arc<World>, rt: &Rt, ip: IpAddr) -> Self {
         Self {
