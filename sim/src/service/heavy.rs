@@ -2,19 +2,34 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{self as pb};
+use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 use super::plan::Heavy;
 use super::scene::{PODS, SMALL_KEYS, Scene, op, pod, prefix, small_key, wait};
+use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
+use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, WatchTicket};
+use crate::preset::CLIENT;
+use crate::workloads::link::join_pieces;
 use crate::world::clock::{self, by};
 use crate::world::dice::Dice;
 use crate::world::net::MachineId;
+
+/// Ends the record of a watch when its client gives up.
+struct OpenWatch<'a>(&'a Recorder, WatchTicket);
+
+impl Drop for OpenWatch<'_> {
+    fn drop(&mut self) {
+        self.0.end_watch(self.1);
+    }
+}
 
 /// Never returns.
 pub async fn ask(scene: &Scene, kind: Heavy, number: u64) {
@@ -35,6 +50,7 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
     let view = scene.cluster.machine(machine).member().ok_or_else(|| Status::unavailable("down"))?.view();
     let (revision, compacted) = (view.revision().0, view.compact_revision().0);
     drop(view);
+    let recorder = &scene.recorder;
     match kind {
         Heavy::List => drop(kv.range(list).await?),
         Heavy::SortedPage => {
@@ -42,8 +58,9 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
             kv.range(pb::RangeRequest { limit: 10, sort_order, sort_target, ..list }).await?;
         }
         Heavy::StreamedList => {
-            let mut pieces = kv.kv.range_stream(list).await?.into_inner();
-            while pieces.message().await?.is_some() {}
+            let ticket = recorder.begin(CLIENT, KvRequest::Range(list.clone()));
+            let whole = join_pieces(kv.kv.range_stream(list).await?.into_inner(), true).await?;
+            recorder.end(ticket, Outcome::Answered(KvAnswer::Range(whole)));
         }
         Heavy::ListInTxn => {
             let compare = vec![pb::Compare {
@@ -63,19 +80,30 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
         Heavy::WatchFromOldRevision => {
             let mut stream = WatchStream::open(&connection, false).await?;
             let start_revision = compacted.max(1);
-            stream.create(pb::WatchCreateRequest {
-                key,
-                range_end,
-                start_revision,
-                prev_kv: true,
-                ..Default::default()
-            });
-            while stream.next().await?.is_some() {}
+            let request =
+                pb::WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
+            let ticket = recorder.begin_watch(CLIENT, clock::now().as_nanos(), request.clone());
+            let _open = OpenWatch(recorder, ticket);
+            stream.create(request);
+            while let Some(response) = stream.next().await? {
+                recorder.watched(ticket, response);
+            }
         }
-        Heavy::Hash => drop(maintenance.hash_kv(pb::HashKvRequest::default()).await?),
+        Heavy::Hash => {
+            let asked = pb::HashKvRequest::default();
+            let ticket = recorder.begin(CLIENT, AddressedRequest { machine, request: OperatorRequest::HashKv(asked) });
+            let hash = maintenance.hash_kv(asked).await?.into_inner();
+            recorder.end(ticket, Outcome::Answered(OperatorAnswer::HashKv(hash)));
+        }
         Heavy::Snapshot => {
             let mut pieces = maintenance.snapshot(pb::SnapshotRequest::default()).await?.into_inner();
-            while pieces.message().await?.is_some() {}
+            let (mut sum, mut last) = (Sha256::new(), Bytes::new());
+            while let Some(piece) = pieces.message().await? {
+                sum.update(std::mem::replace(&mut last, piece.blob));
+            }
+            if sum.finalize()[..] != last {
+                scene.cluster.complain(format!("a snapshot of m{machine} does not end with its checksum"));
+            }
         }
         Heavy::Compaction => drop(kv.compact(pb::CompactionRequest { revision, physical: true }).await?),
     }

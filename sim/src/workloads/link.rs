@@ -228,23 +228,29 @@ impl MemberLink {
             Self::Direct(link) => return link.call(|api| Box::pin(handle(api, KvRequest::Range(range)))).await,
         };
         let is_of_now = range.revision <= 0;
-        let mut chunks = kv.range_stream(range).await?.into_inner();
-        let mut whole = pb::RangeResponse::default();
-        // As in etcd, a compaction may overtake a stream after its first piece. The revision that it had is never told.
-        let told = |status: Status, has_begun: bool| match status.message() == quorate_types::Error::Compacted.message()
-        {
-            true if is_of_now && has_begun => Status::aborted(OVERTAKEN),
-            _ => status,
-        };
-        while let Some(chunk) = chunks.message().await.map_err(|status| told(status, !whole.kvs.is_empty()))? {
-            let Some(chunk) = chunk.range_response else { continue };
-            whole.kvs.extend(chunk.kvs);
-            whole.header = chunk.header.or(whole.header);
-            whole.more |= chunk.more;
-            whole.count = whole.count.max(chunk.count);
-        }
-        Ok(KvAnswer::Range(whole))
+        join_pieces(kv.range_stream(range).await?.into_inner(), is_of_now).await.map(KvAnswer::Range)
     }
+}
+
+/// Joins the pieces of a RangeStream. `is_of_now` is true if the request names no revision.
+pub(crate) async fn join_pieces(
+    mut chunks: tonic::Streaming<pb::RangeStreamResponse>,
+    is_of_now: bool,
+) -> Result<pb::RangeResponse, Status> {
+    let mut whole = pb::RangeResponse::default();
+    // As in etcd, a compaction may overtake a stream after its first piece. The revision that it had is never told.
+    let told = |status: Status, has_begun: bool| match status.message() == quorate_types::Error::Compacted.message() {
+        true if is_of_now && has_begun => Status::aborted(OVERTAKEN),
+        _ => status,
+    };
+    while let Some(chunk) = chunks.message().await.map_err(|status| told(status, !whole.kvs.is_empty()))? {
+        let Some(chunk) = chunk.range_response else { continue };
+        whole.kvs.extend(chunk.kvs);
+        whole.header = chunk.header.or(whole.header);
+        whole.more |= chunk.more;
+        whole.count = whole.count.max(chunk.count);
+    }
+    Ok(whole)
 }
 
 impl DirectLink {

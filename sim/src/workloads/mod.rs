@@ -15,7 +15,7 @@ pub mod connection;
 mod elections;
 pub(crate) mod fields;
 mod leases;
-mod link;
+pub(crate) mod link;
 mod lists;
 mod locks;
 mod maintenance;
