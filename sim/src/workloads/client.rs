@@ -26,7 +26,7 @@ use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::link::{self, MemberLink};
 use crate::workloads::packed;
 use crate::workloads::users::{self, UserLogin};
-use crate::workloads::{v2, values};
+use crate::workloads::{fields, v2, values};
 use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, client_machine};
 use crate::world::dice::Dice;
@@ -519,6 +519,7 @@ impl SimClient {
     /// Sends a renewal of lease `id` on a stream, and records its beginning.
     pub fn begin_keep_alive(&mut self, stream: &KeepAliveStream, id: i64) -> Ticket<LeaseRequest> {
         let request = pb::LeaseKeepAliveRequest { id };
+        fields::note_streamed("LeaseKeepAliveRequest", &request);
         let ticket = self.recorder.begin(self.number, LeaseRequest::KeepAlive(request));
         stream.renew(id);
         ticket

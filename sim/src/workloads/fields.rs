@@ -6,20 +6,16 @@ use std::sync::LazyLock;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, Value};
 use quorate_runtime::mark;
 
-/// The request inside a watch stream that has options.
-pub(super) const WATCH: &str = "etcdserverpb.WatchCreateRequest";
-
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(quorate_proto::DESCRIPTORS).expect("the crate has made it itself"));
 
-/// The full names of all fields of etcd's unary requests and of watches, at any depth.
+/// The full names of all fields of etcd's requests, at any depth.
 pub(crate) static ALL: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let methods = POOL
         .services()
         .filter(|service| !service.package_name().starts_with("grpc"))
         .flat_map(|service| Vec::from_iter(service.methods()));
-    let requests = methods.filter(|method| !method.is_client_streaming()).map(|method| method.input());
-    let (mut open, mut names) = (Vec::from_iter(requests.chain(POOL.get_message_by_name(WATCH))), BTreeSet::new());
+    let (mut open, mut names) = (Vec::from_iter(methods.map(|method| method.input())), BTreeSet::new());
     while let Some(message) = open.pop() {
         let new = message.fields().filter(|field| names.insert(field.full_name().to_owned()));
         open.extend(new.filter_map(|field| field.kind().as_message().cloned()));
@@ -33,8 +29,9 @@ pub(super) fn request_of(path: &str) -> Option<MessageDescriptor> {
     POOL.get_service_by_name(service)?.methods().find(|method| method.name() == name).map(|method| method.input())
 }
 
-pub(super) fn named(name: &str) -> Option<MessageDescriptor> {
-    POOL.get_message_by_name(name)
+/// Marks the fields of a message that is sent on a stream. `name` is its type in the package `etcdserverpb`.
+pub(super) fn note_streamed(name: &str, message: &impl prost::Message) {
+    note(POOL.get_message_by_name(&format!("etcdserverpb.{name}")), &message.encode_to_vec()[..]);
 }
 
 /// Marks each field of an encoded message that does not have its default value.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::{BoxFuture, select};
 
@@ -102,7 +103,10 @@ impl Watch {
                     open.ask(client, request);
                 }
                 _ if client.dice.percent(20) => open.cancel(client),
-                _ if client.dice.percent(50) => open.stream.request_progress(),
+                _ if client.dice.percent(50) => {
+                    note_fields(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+                    open.stream.request_progress();
+                }
                 _ => {
                     let key = client.key();
                     client.put(key).await;
@@ -178,7 +182,7 @@ impl OpenStream {
     /// Requests a watch, and records it.
     pub(super) fn ask(&mut self, client: &SimClient, request: pb::WatchCreateRequest) {
         let ticket = client.recorder.begin_watch(client.number, self.number, request.clone());
-        fields::note(fields::named(fields::WATCH), &request.encode_to_vec()[..]);
+        note_fields(RequestUnion::CreateRequest(request.clone()));
         self.stream.create(request.clone());
         self.requested.push_back(RequestedWatch { ticket, request, cancelled_ids: Vec::new() });
     }
@@ -191,6 +195,7 @@ impl OpenStream {
             client.recorder.cancel_watch(watching.ticket);
         }
         self.requested.iter_mut().for_each(|requested| requested.cancelled_ids.push(id));
+        note_fields(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: id }));
         self.stream.cancel(id);
     }
 
@@ -268,4 +273,8 @@ impl OpenStream {
         }
         resumed
     }
+}
+
+fn note_fields(request: RequestUnion) {
+    fields::note_streamed("WatchRequest", &pb::WatchRequest { request_union: Some(request) });
 }
