@@ -13,7 +13,6 @@ use super::crash_in_call::{FuseOutcome, burn_down};
 use super::{Fault, Stage, draw_mean_secs, interval};
 use crate::actions::Action;
 use crate::world::dice::Dice;
-use crate::world::mishap::Mishap;
 use crate::world::tools::{Chore, Layout, Vintage};
 
 /// The name of this fault.
@@ -46,8 +45,7 @@ impl Fault for Tools {
                 let machine = dice.pick(&stage.cluster.members()).clone();
                 let number = machine.machine;
                 // The tools refuse damaged files, and rot may stay in bytes that no member reads.
-                let is_damaged = stage.budget.is_damaged(&stage.cluster, &machine)
-                    || machine.mishaps().iter().any(|mishap| [Mishap::DatabaseRots, Mishap::LogRots].contains(mishap));
+                let is_damaged = stage.budget.is_damaged(&stage.cluster, &machine) || machine.has_a_rotten_file();
                 if is_damaged || !stage.act(dice.pick(&[Action::Kill(number), Action::Crash(number)])) {
                     continue;
                 }

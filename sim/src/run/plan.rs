@@ -259,16 +259,15 @@ impl Plan {
             names.extend(std::iter::repeat_n(workloads::auth::NAME, users.between(1, 2) as usize));
         }
         let mut v2 = Dice::new(options.seed, "v2");
-        // Runs with a quota have no v2 clients. The quota is so small that clients must be able to free nearly all
-        // space, and v2 keys would stay.
-        if v2.percent(V2_PERCENT) && options.clients.is_none() && !has_quota {
+        if v2.percent(V2_PERCENT) && options.clients.is_none() {
             names.extend(std::iter::repeat_n(workloads::v2::NAME, v2.between(1, 3) as usize));
         }
         let mut tenants = Dice::new(options.seed, "tenants");
-        if tenants.percent(TENANTS_PERCENT) && options.clients.is_none() && !has_quota {
+        if tenants.percent(TENANTS_PERCENT) && options.clients.is_none() {
             names.extend(std::iter::repeat_n(workloads::tenants::NAME, tenants.between(1, 3) as usize));
         }
         let prefix_rules = workloads::tenants::Rules::of(names.iter().copied());
+        let has_lasting_keys = prefix_rules.is_some() || names.contains(&workloads::v2::NAME);
         let clients = named_clients(options.seed, names.into_iter().map(Some));
         let drawn = dice.between(25, 60);
         let calls_per_second = options.calls_per_second.unwrap_or(drawn).max(1);
@@ -277,8 +276,7 @@ impl Plan {
             timeout: Duration::from_millis(dice.between(800, 8000)),
             keys: dice.magnitude(3, 100),
             padding_bytes_max: *dice.pick(&[100, 2000, 40_000]),
-            // The quota of a run would not hold a single pod.
-            writes_pods: Dice::new(options.seed, "pods").percent(PODS_PERCENT) && !has_quota,
+            writes_pods: Dice::new(options.seed, "pods").percent(PODS_PERCENT),
         };
         let has_short_logs = Dice::new(options.seed, "short logs").percent(SHORT_LOGS_PERCENT);
         let mut faults: Vec<Box<dyn Fault>> = Vec::new();
@@ -335,8 +333,9 @@ impl Plan {
             client_options.padding_bytes_max = LARGE_VALUE_BYTES_MAX;
         }
         if has_quota {
-            limits.settings.quota_bytes =
-                Some(workloads::quota::draw_bytes(&mut dice) * if has_large_values { 8 } else { 1 });
+            // It must hold a few values, and the keys that the operator does not delete.
+            let is_large = has_large_values || client_options.writes_pods || has_lasting_keys;
+            limits.settings.quota_bytes = Some(workloads::quota::draw_bytes(&mut dice) * if is_large { 8 } else { 1 });
             // Otherwise a compaction may remove only five rows a second. Clients write more than that, so there would
             // not be room again in time.
             limits.settings.compaction_interval =

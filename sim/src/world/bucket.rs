@@ -24,6 +24,8 @@ use crate::world::dice::Dice;
 use crate::world::net::MachineId;
 use crate::world::{World, lock};
 
+const FAITHLESS_PERCENTS: [u64; 4] = [0, 0, 2, 5];
+
 /// A process by its machine and its number there.
 pub type ProcessId = (MachineId, u64);
 
@@ -97,7 +99,7 @@ impl SimBucket {
     pub fn new(world: &World) -> Arc<Self> {
         let mut dice = world.dice("bucket");
         let page_names = *dice.pick(&[3, 1000]);
-        let faithless_percent = *dice.pick(&[0, 0, 2, 5]);
+        let faithless_percent = *dice.pick(&FAITHLESS_PERCENTS);
         let state = State {
             dice,
             faithless_percent,
@@ -177,9 +179,10 @@ impl SimBucket {
         lock(&self.state).lacking.iter().any(is_needed)
     }
 
-    /// Lets the troubles begin again after [`Self::mend`]. The store stays faithful.
+    /// Lets the troubles begin again after [`Self::mend`].
     pub(crate) fn relapse(&self) {
-        lock(&self.state).until = clock::now();
+        let mut state = lock(&self.state);
+        (state.until, state.faithless_percent) = (clock::now(), *state.dice.pick(&FAITHLESS_PERCENTS));
     }
 
     /// All objects, by their paths.

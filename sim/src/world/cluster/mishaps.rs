@@ -167,6 +167,13 @@ impl MemberMachine {
         rot.is_some_and(|rot| self.commits() <= if rot.process == self.starts() { rot.commits + 1 } else { 0 })
     }
 
+    /// True if a bit was flipped in the present database, or in a present file of the log.
+    pub(crate) fn has_a_rotten_file(&self) -> bool {
+        let names = self.disk.names_in(&self.wal_path()).unwrap_or_default();
+        let mut paths = names.iter().map(|name| self.wal_path().join(name)).chain([self.database_path()]);
+        paths.any(|path| self.disk.has_rotted(&path))
+    }
+
     /// How often the running member has written its database.
     fn commits(&self) -> u64 {
         let families = self.member().map(|member| member.metrics().registry().gather()).unwrap_or_default();
