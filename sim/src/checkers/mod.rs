@@ -204,6 +204,9 @@ pub struct Evidence {
     pub crashes: Vec<SimTime>,
     /// True if a link between two machines was ever cut.
     pub links_were_cut: bool,
+    /// The times in which a cut link has held messages back.
+    #[doc(hidden)]
+    pub cuts: Vec<std::ops::Range<SimTime>>,
     /// When all faults had ended.
     pub healed_at: SimTime,
     /// The healed cluster must serve every client within this many nanoseconds.

@@ -203,12 +203,12 @@ fn plausible(status: &pb::StatusResponse) -> Result<(), String> {
 
 /// Checks that a status names the leader of its term. After a declared loss some leaders are unknown.
 fn leads(status: &pb::StatusResponse, leaders: &BTreeMap<u64, u64>, all_are_known: bool) -> Result<(), String> {
-    match leaders.get(&status.raft_term) {
-        _ if status.leader == 0 => Ok(()),
+    let leader = leaders.get(&status.raft_term);
+    match leader {
+        _ if status.leader == 0 || !judges!("operators: leaders", all_are_known || leader.is_some()) => Ok(()),
         Some(leader) if *leader == status.leader => Ok(()),
         Some(leader) => Err(format!("{leader:x} leads in that term")),
-        None if all_are_known => Err("no member has led in that term".to_owned()),
-        None => Ok(()),
+        None => Err("no member has led in that term".to_owned()),
     }
 }
 

@@ -48,8 +48,8 @@ pub(super) struct ArchiveAuditor {
     /// The store at a random moment of the run.
     midway: Mutex<Option<StoreCopy>>,
     lacking: OnceLock<i64>,
-    /// The revision that the healed cluster has shown as archived.
-    archived: OnceLock<i64>,
+    /// The revision that the healed cluster has shown as archived, and a series that had it.
+    archived: OnceLock<(i64, String)>,
     lags: Mutex<Vec<LagClaim>>,
     prunings: Mutex<Vec<Pruning>>,
     /// The time after which every member must know of a loss.
@@ -157,20 +157,22 @@ impl ArchiveAuditor {
         let revisions =
             self.cluster.members().into_iter().filter_map(|machine| Some(machine.member()?.view().revision().0));
         let Some(revision) = revisions.min().filter(|_| self.cluster.complaints().is_empty()) else { return };
-        let has_it = || {
+        let series_with_it = || {
             let written: Vec<_> = self.writers().flat_map(|(process, _)| self.bucket.series_of(process)).collect();
-            let restorable = self.bucket.restorable();
-            restorable.iter().any(|(series, range)| written.contains(series) && range.end().revision >= revision)
+            let mut restorable = self.bucket.restorable().into_iter();
+            restorable.rfind(|(series, range)| written.contains(series) && range.end().revision >= revision)
         };
         let shows_it = || {
             let members = self.cluster.members().into_iter().filter_map(|machine| machine.member());
             members.map(|member| figures(&member)[0]).all(|lag_secs| lag_secs < SMALL_LAG.as_secs_f64())
         };
         let waiting = async {
-            while !(has_it() && shows_it() && self.bucket.faithful_for() >= self.notice_time) {
-                clock::sleep(Duration::from_millis(500)).await;
+            loop {
+                match series_with_it().filter(|_| shows_it() && self.bucket.faithful_for() >= self.notice_time) {
+                    Some((series, _)) => return self.archived.get_or_init(|| (revision, series)),
+                    None => clock::sleep(Duration::from_millis(500)).await,
+                }
             }
-            self.archived.get_or_init(|| revision);
         };
         if by(clock::now().plus(CATCH_UP_LIMIT), waiting).await.is_none() && self.cluster.complaints().is_empty() {
             self.lacking.get_or_init(|| revision);
@@ -254,10 +256,16 @@ impl ArchiveAuditor {
             listings: differ.then(|| (shown(&paged), shown(catalog))),
             ..ArchiveClaims::default()
         };
-        // Revisions do not identify states of several logs, and the tools then ask for --series.
+        // Revisions do not identify states of several logs, and the tools then ask for --series. `judge_verify` covers the gaps
+        // within each series.
         let named: Vec<_> = catalog.series.iter().filter(|series| series.is_named()).collect();
         let has_one_log = !self.cluster.was_forced() && named.iter().all(|series| series.cluster == named[0].cluster);
         if !judges!("archive_claims: runs", has_one_log) {
+            if let Some((revision, series)) = self.archived.get()
+                && self.bucket.restorable().iter().any(|(id, _)| id == series)
+            {
+                claims.last = Some((*revision, Box::pin(last_revision(rt, series)).await));
+            }
             return claims;
         }
         let revisions = |(_, range): (String, RangeInclusive<Stamp>)| range.start().revision..=range.end().revision;
@@ -279,7 +287,7 @@ impl ArchiveAuditor {
                 claims.named.extend(lost.map(|(snapshot, end)| snapshot.revision..=end));
             }
         }
-        if let Some(revision) = self.archived.get() {
+        if let Some((revision, _)) = self.archived.get() {
             // A later series without a name needs the operator's choice.
             let is_open = |found: &Result<i64, String>| {
                 named.len() < catalog.series.len()

@@ -171,6 +171,7 @@ const CONDITIONS: &[&str] = &[
     "locks: calls",
     "member_health: processes",
     "members: entries",
+    "operators: leaders",
     "operators: statuses",
     "prefix_limits: refusals",
     "quorum_serves: runs",

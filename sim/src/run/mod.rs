@@ -274,7 +274,7 @@ async fn play(
     let client_numbers = numbered.map(|(_, number)| number).chain([auditor_number]).collect();
 
     // An alarm is taken back after a full disk, and after the removal of its member.
-    let keepers = cluster.members().into_iter().filter(|_| is_random);
+    let keepers = cluster.members().into_iter().filter(|_| options.scenario.is_none());
     let disk_limits = keepers.filter_map(|of| Some((of.member()?.id().0, cluster.fears_for_room(&of)))).collect();
 
     world.tell("the run ends, and stops all members");
@@ -345,7 +345,7 @@ async fn play(
         committed: witness::requests(),
         states: witness::held(),
         tellings,
-        kept: plan.limits.settings.auto_compaction,
+        kept: cluster.settings(&cluster.machines[0], &[]).auto_compaction,
         auto_compactions: log.auto_compactions().into_iter().filter(|by| by.at <= audited_at).collect(),
         compacted_before: if plan.is_restored { restored::COMPACTED } else { 0 },
         losses: recorder.losses(),
@@ -354,6 +354,7 @@ async fn play(
         taps: recorder.taps(),
         crashes: cluster.crashes(),
         links_were_cut: world.net.counters().cuts > 0,
+        cuts: world.net.past_cuts(),
         healed_at,
         recovery_limit_ns: RECOVERY_LIMIT.as_nanos() as u64,
         clients: client_numbers,

@@ -125,6 +125,8 @@ pub struct Cluster {
     /// Where founders find each other; `None` if their settings name them.
     discovery_url: OnceLock<String>,
     was_forced: AtomicBool,
+    /// The members that a forced start has removed without a call.
+    forced_out: Mutex<Vec<MemberId>>,
     /// True once an operator keeps `--initial-cluster` up to date.
     follows_changes: AtomicBool,
     complaints: Mutex<Vec<String>>,
@@ -347,6 +349,7 @@ impl Cluster {
             machines,
             bucket: limits.settings.archive.is_some().then(|| SimBucket::new(world)),
             was_forced: AtomicBool::new(false),
+            forced_out: Mutex::default(),
             follows_changes: AtomicBool::new(false),
             discovery_url: OnceLock::new(),
             complaints: Mutex::default(),

@@ -297,7 +297,8 @@ impl LeaseJudge<'_> {
         let refreshes = life.renewals.iter().chain([&grant]).map(|call| call.end);
         let perhaps = life.lost_renewals.iter().map(|call| call.end.plus_nanos(limit_ns));
         let refreshed = refreshes.chain(perhaps).fold(settled, SimTime::max);
-        let ttl_ns = life.ttl_ns(-(self.evidence.clocks.rate_ppm_max as i64));
+        let slow = self.evidence.clock_losses.iter().filter(|loss| refreshed <= loss.to);
+        let ttl_ns = life.ttl_ns(-(slow.map(|loss| loss.rate_ppm).max().unwrap_or(0) as i64));
         let due = refreshed.plus_nanos(ttl_ns).plus_nanos(limit_ns);
         let shown = life.intervals.iter().flat_map(|&(from, to)| &reads[from as usize..to as usize]);
         if let Some(read) = shown.flatten().find(|read| read.start > due) {

@@ -6,7 +6,7 @@ use super::*;
 use crate::checkers::doctored::*;
 use crate::checkers::{self, Violation};
 use crate::history::KvRequest;
-use crate::world::clock::{ClockErrors, ClockGain};
+use crate::world::clock::ClockGain;
 
 const ONE: i64 = LEASES[0];
 const OTHER: i64 = LEASES[1];
@@ -263,9 +263,13 @@ fn a_lease_that_outlives_its_ttl_on_a_healed_cluster_is_reported() {
     // A leader within 6 s, then 10 s to live, then 5 s to end the lease.
     assert_eq!(verdict(&judged(20_000)), Ok(()));
     assert!(verdict(&judged(21_500)).unwrap_err().contains("should have ended by 21.000000s"));
-    let slow = ClockErrors { rate_ppm_max: 200_000, leapt: false };
-    assert_eq!(verdict(&Evidence { clocks: slow, ..judged(23_000) }), Ok(()));
-    assert!(verdict(&Evidence { clocks: slow, ..judged(24_000) }).unwrap_err().contains("should have ended"));
+    let slow_until = |to, seen_ms| {
+        let clock_losses = vec![ClockGain { to, rate_ppm: 200_000, ..ClockGain::default() }];
+        verdict(&Evidence { clock_losses, ..judged(seen_ms) })
+    };
+    assert_eq!(slow_until(SimTime::NEVER, 23_000), Ok(()));
+    assert!(slow_until(SimTime::NEVER, 24_000).unwrap_err().contains("should have ended"));
+    assert!(slow_until(ms(1000), 23_000).unwrap_err().contains("should have ended"));
     // If the lease has no keys, TimeToLive shows that it still exists. A read of an old state does not.
     let mut history = DoctoredHistory::default();
     history.grant(ONE, 10).wait_ms(22_000).time_to_live(ONE, 1, 10, &[]);

@@ -192,7 +192,7 @@ fn keys_that_expire_early_or_late_are_reported() {
     (still.action, still.prev_node) = (Action::Get, None);
     late.call(V2Request::Do { request: quorum_read, ttl_secs: None }, V2Told::Event(Box::new(still)));
     assert_found(&late, "still exists after");
-    late.evidence.links_were_cut = true;
+    late.evidence.cuts.push(SimTime::default()..SimTime::NEVER);
     assert_found(&late, "still exists after");
 }
 

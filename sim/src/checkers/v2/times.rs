@@ -27,22 +27,28 @@ const STEADY_GAP: Duration = Duration::from_secs(1);
 
 /// Checks that keys do not expire too early, and in quiet runs or steady times also not too late.
 pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sightings) -> Result<(), String> {
-    let error = |time: Duration| time.mul_f64(2.0 * evidence.clocks.rate_ppm_max as f64 / 1e6) + TOLERANCE;
+    // The error of `time` by the clocks that ran wrong between `from` and `to`.
+    let error = |time: Duration, from: SimTime, to: SimTime| {
+        let clocks = evidence.clock_gains.iter().chain(&evidence.clock_losses);
+        let rates_ppm = clocks.filter(|wrong| wrong.from <= to && from <= wrong.to).map(|wrong| wrong.rate_ppm);
+        time.mul_f64(2.0 * rates_ppm.max().unwrap_or(0) as f64 / 1e6) + TOLERANCE
+    };
+    // A member's clock for v2 keys keeps what it has gained, so earlier leaps count too.
+    let leapt = |by: SimTime| -> Duration {
+        evidence.clock_gains.iter().filter(|gain| gain.from <= by).map(|gain| gain.leap).sum()
+    };
     let writes: std::collections::BTreeMap<u64, (&V2Call, Duration)> = evidence.v2.iter().filter_map(written).collect();
     for (index, change) in changes.iter().filter(|(_, change)| is_expiry(change)) {
         let before = change.before.as_ref().filter(|before| before.value.is_some());
         let Some((call, ttl)) = before.and_then(|before| writes.get(&before.modified)) else { continue };
         let Some(seen) = sightings.first(*index) else { continue };
         let lived = seen.since(call.start);
-        // A member's clock for v2 keys keeps what it has gained, so earlier leaps count too.
-        let leapt: Duration = evidence.clock_gains.iter().filter(|gain| gain.from <= seen).map(|gain| gain.leap).sum();
         let is_judged = judges!("v2: expiries", !has_just_started(evidence, call));
-        if is_judged && lived + leapt + error(*ttl) < *ttl {
+        if is_judged && lived + leapt(seen) + error(*ttl, call.start, seen) < *ttl {
             return Err(format!("{} has expired after {lived:?}: {}", change.key, call.describe()));
         }
     }
     let is_quiet = is_quiet(evidence);
-    let without_leader = if evidence.links_were_cut { ELECTS_WITHIN } else { Duration::ZERO };
     for (call, answer, index) in told(evidence).filter(|(call, _, _)| call.request.is_linearizable()) {
         let V2Told::Event(event) = &answer.told else { continue };
         let Event { node, prev_node, .. } = &**event;
@@ -55,14 +61,15 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
             // index when it gets another time to live.
             let change = changes.range(..=index).rev().find(|(_, change)| change.key == node.key);
             let Some((write, ttl)) = change.and_then(|(index, _)| writes.get(index)) else { continue };
+            let was_cut = evidence.cuts.iter().any(|cut| cut.start <= call.end && write.start <= cut.end);
+            let without_leader = if was_cut { ELECTS_WITHIN } else { Duration::ZERO };
             let (age, age_max) = (call.start.since(write.end), *ttl + TOLERANCE + without_leader);
             let is_judged = age <= age_max || {
                 // Clocks drift apart for as long as any key expires, and the keys' time may stand still in an outage.
                 let clocks = evidence.clock_gains.iter().chain(&evidence.clock_losses);
                 let drift: Duration = clocks.map(|error| error.drift(call.end)).sum();
-                let leapt: Duration = evidence.clock_gains.iter().map(|gain| gain.leap).sum();
                 let counted = if is_quiet { *ttl } else { call.start.since(SimTime::default()) };
-                let drift = drift.min(error(counted) - TOLERANCE + leapt);
+                let drift = drift.min(error(counted, SimTime::default(), call.end) - TOLERANCE + leapt(call.end));
                 let served = if is_quiet { age } else { age.min(call.start.since(steady_since(evidence, call))) };
                 served > age_max + drift
             };

@@ -32,7 +32,11 @@ pub(super) async fn live(
     flags: Vec<Setting>,
 ) {
     let mut settings = cluster.settings(&machine, &flags);
-    cluster.was_forced.fetch_or(settings.force_new_cluster, Ordering::Relaxed);
+    if settings.force_new_cluster {
+        cluster.was_forced.store(true, Ordering::Relaxed);
+        let others = cluster.machines.iter().filter(|other| other.machine != machine.machine);
+        lock(&cluster.forced_out).extend(others.filter_map(|other| other.last_member()));
+    }
     if let Some((archive, bucket)) = settings.archive.as_mut().zip(cluster.bucket.as_ref()) {
         archive.location = Location::Given(bucket.for_process((machine.machine, number)));
     }

@@ -206,8 +206,7 @@ impl Cluster {
     /// Handles a process that ended because its member was removed.
     pub(super) async fn removed(self: &Arc<Self>, machine: &Arc<MemberMachine>, number: u64, how: &str) {
         lock(&machine.state).knows_of_removal = true;
-        // A forced start removes members without a call.
-        let id = machine.last_member().filter(|_| machine.has_run() && !self.was_forced());
+        let id = machine.last_member().filter(|id| machine.has_run() && !lock(&self.forced_out).contains(id));
         lock(&self.stops_as_removed).extend(id.map(|id| (machine.peer_url.clone(), id.0, clock::now())));
         self.ended(machine, number, how, false).await;
     }

@@ -25,6 +25,7 @@ pub mod meter;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
@@ -106,6 +107,8 @@ struct NetState {
     names: BTreeMap<String, IpAddr>,
     /// The links that are cut, and since when.
     cut: BTreeMap<(MachineId, MachineId), SimTime>,
+    /// For each link that was mended: from its cut until its senders have tried again.
+    past_cuts: Vec<Range<SimTime>>,
     listeners: BTreeMap<ListenKey, Backlog>,
     connections: BTreeMap<u64, TcpConnection>,
     frames: frames::FrameTraffic,
@@ -160,6 +163,7 @@ impl SimNet {
                 machines: BTreeMap::new(),
                 names: BTreeMap::new(),
                 cut: BTreeMap::new(),
+                past_cuts: Vec::new(),
                 listeners: BTreeMap::new(),
                 connections: BTreeMap::new(),
                 frames: frames::FrameTraffic::default(),
@@ -220,6 +224,7 @@ impl SimNet {
         state.trace.note(TraceEvent::Fault, &[from, to], b"mend");
         // The longer the link was cut, the longer the sender waits before it tries again.
         let pause_ns = (clock::now().since(since).as_nanos() as u64).clamp(RETRANSMIT_NS, 5_000_000_000);
+        state.past_cuts.push(since..clock::now().plus_nanos(pause_ns));
         for connection in state.connections.values_mut() {
             if let Some(end) = connection.end_towards(from, to) {
                 let resume = clock::now().plus_nanos(state.dice.below(pause_ns));
@@ -229,6 +234,10 @@ impl SimNet {
         let resume = clock::now().plus_nanos(state.dice.below(pause_ns));
         state.release_frames(from, to, resume);
         self.mended.notify_waiters();
+    }
+
+    pub(crate) fn past_cuts(&self) -> Vec<Range<SimTime>> {
+        self.state().past_cuts.clone()
     }
 
     /// Mends all links.
