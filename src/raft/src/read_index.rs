@@ -135,10 +135,7 @@ impl<W> ReadQueue<W> {
         if bug!("late-reader-joins-the-round") {
             waiters.append(&mut self.gathering);
         }
-        quorate_runtime::assert_in_tests!(
-            self.confirmed.back().is_none_or(|(last, _)| *last <= index),
-            "read indexes only rise"
-        );
+        // Questions can overtake each other, so a later one may get a lower index. Its reads then wait with the earlier ones.
         self.confirmed.push_back((index, waiters));
         self.confirmed.back_mut().map(|(_, waiters)| waiters.as_mut_slice())
     }
@@ -185,6 +182,18 @@ mod tests {
         queue.ask(2, T0);
         assert!(queue.on_confirmed(2, LogIndex(5)).is_some());
         assert_eq!(queue.take_ready(LogIndex(5)), ["c"]);
+    }
+
+    #[test]
+    fn a_later_question_may_get_a_lower_index() {
+        let mut queue = ReadQueue::default();
+        for (context, read) in [(1, "a"), (2, "b")] {
+            queue.push(read);
+            queue.ask(context, T0);
+        }
+        assert!(queue.on_confirmed(1, LogIndex(6)).is_some() && queue.on_confirmed(2, LogIndex(5)).is_some());
+        assert!(!queue.take_ready(LogIndex(5)).contains(&"a"));
+        assert_eq!(queue.take_ready(LogIndex(6)), ["a", "b"]);
     }
 
     #[test]
