@@ -132,6 +132,12 @@ pub(super) async fn live(
         _ if member.starts_again() && machine.is_harmed() => {
             cluster.ended(&machine, number, "starts again, to mend itself", true).await;
         }
+        // Such a process does not repair itself, so the operator starts it without the flag (docs/mending.md).
+        StopReason::Failed(reason)
+            if member.config().force_new_cluster && member.damage().is_some() && machine.is_harmed() =>
+        {
+            cluster.ended(&machine, number, reason, true).await;
+        }
         StopReason::Failed(reason) if reason.contains("invalid downgrade") && upgrades(&cluster, &machine) => {
             cluster.ended(&machine, number, reason, true).await;
         }
