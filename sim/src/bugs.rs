@@ -548,6 +548,8 @@ pub const ALL: &[Bug] = bugs! {
         "a member goes on after its data directory was removed";
     "repair-waits-for-a-promotion", EXPECT, "found here: by seed 18033001044":
         "a damaged member counts a third voter only if its own log has the commit, and so never asks for a repair";
+    "own-follower-taken-for-a-rival", "member_health", "found here: by seed 18041001595":
+        "a member that has returned from etcd takes its removed learner for another cluster, and stops";
     "damage-waits-for-a-client", "member_health", "found here: on real processes":
         "a member reads damage in the background, and goes on as if it were sound";
     "empty-member-keeps-its-id", "raft_safety", "F-14":

@@ -44,6 +44,7 @@ pub fn standing(parts: &MemberParts) -> Running {
         id: core.own.0,
         history: core.history.lock().encode(),
         serves_with: core.reader.view().members().iter().filter(|_| serves).map(|member| member.id.0).collect(),
+        leader: core.status.leader().map_or(0, |leader| leader.0),
         is_damaged: core.stopping.damage().is_some(),
         intent: parts.intent.borrow().clone(),
     }

@@ -48,6 +48,8 @@ pub struct Running {
     pub history: String,
     /// The members of its cluster, if it is ready and has a leader.
     pub serves_with: Vec<u64>,
+    /// The leader in which it believes; 0 if it has none, or its release does not tell.
+    pub leader: u64,
     pub is_damaged: bool,
     pub intent: Intent,
 }
