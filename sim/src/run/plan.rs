@@ -194,7 +194,7 @@ const LARGE_VALUES_PERCENT: u64 = 8;
 /// The size of the largest values in runs with large values.
 const LARGE_VALUE_BYTES_MAX: u64 = 600_000;
 
-/// The percentage of runs without a quota whose clients write values like pods. That is a third of all runs.
+/// The percentage of runs whose clients write values like pods.
 const PODS_PERCENT: u64 = 42;
 
 /// The percentage of runs with authentication, beside those that look like production. So it is for TLS and the archive.

@@ -14,22 +14,14 @@ use tonic::Status;
 
 use super::plan::Heavy;
 use super::scene::{PODS, SMALL_KEYS, Scene, op, pod, prefix, small_key, wait};
+use super::streams::WatchEnd;
 use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
-use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, WatchTicket};
+use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::preset::CLIENT;
 use crate::workloads::link::join_pieces;
 use crate::world::clock::{self, by};
 use crate::world::dice::Dice;
 use crate::world::net::MachineId;
-
-/// Ends the record of a watch when its client gives up.
-struct OpenWatch<'a>(&'a Recorder, WatchTicket);
-
-impl Drop for OpenWatch<'_> {
-    fn drop(&mut self) {
-        self.0.end_watch(self.1);
-    }
-}
 
 /// Never returns.
 pub async fn ask(scene: &Scene, kind: Heavy, number: u64) {
@@ -83,7 +75,7 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
             let request =
                 pb::WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
             let ticket = recorder.begin_watch(CLIENT, clock::now().as_nanos(), request.clone());
-            let _open = OpenWatch(recorder, ticket);
+            let _ending = WatchEnd(recorder, ticket);
             stream.create(request);
             while let Some(response) = stream.next().await? {
                 recorder.watched(ticket, response);

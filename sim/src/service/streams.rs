@@ -59,7 +59,7 @@ async fn follow_once(scene: &Scene, machine: MachineId) -> Option<()> {
 }
 
 /// Records the end of a watch, also if its client is dropped.
-struct WatchEnd<'a>(&'a Recorder, WatchTicket);
+pub struct WatchEnd<'a>(pub &'a Recorder, pub WatchTicket);
 
 impl Drop for WatchEnd<'_> {
     fn drop(&mut self) {
