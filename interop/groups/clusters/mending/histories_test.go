@@ -88,6 +88,24 @@ func TestLateVolumesKeepTheirData(t *testing.T) {
 	}
 }
 
+// A learner believes in its leader for ever, and the new bootstrap has that leader's ID.
+func TestSoleVoterWithoutItsVolumeYieldsToItsLearner(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, nil, q)
+	c.Start()
+	voter := c.Members[0]
+	putKeys(t, c, voter, "real/")
+	awaitLine(t, c, c.JoinAsLearner(q), time.Time{}, "ready to serve client requests")
+	c.Must(voter.Kill())
+	c.Must(unmount(voter))
+	c.Must(voter.Spawn())
+	c.Must(voter.AwaitEnd(time.Minute))
+	says(t, "the voter", voter.LogTail(), "serves another history")
+	c.Must(mount(voter))
+	c.Must(voter.Spawn())
+	hasKeys(t, c, "real/", voter)
+}
+
 func TestNoBootstrapBesideAnArchiveUntilTheVolumesAppear(t *testing.T) {
 	c := filled(t, "--auto-join", "--archive="+t.TempDir())
 	awaitLine(t, c, c.Leader(), time.Time{}, "wrote a snapshot to the archive")

@@ -89,9 +89,14 @@ fn change_if_new(core: &Core, change: impl FnOnce(&mut History)) {
 /// A process at one of `urls` that serves another history, and takes this member for one of its cluster. Returns the
 /// reason, with true if it is a stranger: no member here, and of another bootstrap.
 pub async fn rival(core: &Core, urls: &[String]) -> Option<(bool, String)> {
-    // One that still believes in this member as its leader commits nothing.
-    let has_own_leader = |running: &Running| running.leader != core.own.0 || bug!("own-follower-taken-for-a-rival");
-    let is_rival = |running: &Running| running.serves_with.contains(&core.own.0) && has_own_leader(running);
+    // A removed member may still believe in this one as its leader. Being followed alone proves nothing: a new bootstrap
+    // with the same flags has the same id.
+    let is_left_over = |running: &Running| {
+        running.leader == core.own.0
+            && core.reader.view().removed().iter().any(|id| id.0 == running.id)
+            && !bug!("own-follower-taken-for-a-rival")
+    };
+    let is_rival = |running: &Running| running.serves_with.contains(&core.own.0) && !is_left_over(running);
     let answers = wire::running(&core.rt, urls, core.config.election_timeout()).await;
     answers.into_iter().filter(|(_, running)| is_rival(running)).find_map(|(url, running)| {
         let (own, theirs) = (core.history.get(), running.history()?);
