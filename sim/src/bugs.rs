@@ -120,7 +120,7 @@ pub const ALL: &[Bug] = bugs! {
         "a follower confirms entries, and gives its vote, before they are durable";
     "log-marked-past-the-database", "member_health", "F-36", with membership:
         "the log is released up to the applied index instead of the database's durable index";
-    "applied-index-behind-the-rows", "equal_hashes", "F-31":
+    "applied-index-behind-the-rows", "durable_acks", "F-31":
         "the applied index that is stored with the rows is one too low, so that a restart applies an entry again";
     "read-contexts-begin-anew", "raft_safety", "F-20":
         "questions for a read index are numbered from one in each run, so that a late answer to the last run fits one of this";
