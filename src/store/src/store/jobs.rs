@@ -135,7 +135,9 @@ impl Store {
     }
 
     fn flush_due_at(&self) -> Option<MonoTime> {
-        if !self.may_begin_job() || self.applied.0 == self.durable.applied_index {
+        // Otherwise this seeded bug would flush without end.
+        let lag = u64::from(bug!("applied-index-behind-the-rows"));
+        if !self.may_begin_job() || self.applied.0.0 == self.durable.applied_index.0 + lag {
             return None;
         }
         // A flush that waits for room would keep the trim from making it.
