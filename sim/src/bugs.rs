@@ -334,7 +334,7 @@ pub const ALL: &[Bug] = bugs! {
         "a write beyond the quota is refused, but no alarm tells the operator";
     "no-space-stops-nobody", "alarms", "folklore":
         "writes are applied although the NOSPACE alarm stands";
-    "defragmentation-frees-nothing", "liveness", "folklore":
+    "defragmentation-frees-nothing", EXAM, "folklore":
         "the defragmented database counts towards the quota like the one before";
     "one-revision-less-is-kept", "auto_compaction", "folklore":
         "automatic compaction keeps one revision less than it should";
@@ -550,6 +550,8 @@ pub const ALL: &[Bug] = bugs! {
         "a damaged member counts a third voter only if its own log has the commit, and so never asks for a repair";
     "own-follower-taken-for-a-rival", "member_health", "found here: by seed 18041001595":
         "a member that has returned from etcd takes its removed learner for another cluster, and stops";
+    "failed-snapshot-not-reported", EXPECT, "folklore":
+        "Raft is not told that the transfer of a snapshot has failed, and waits for its end";
     "damage-waits-for-a-client", "member_health", "found here: on real processes":
         "a member reads damage in the background, and goes on as if it were sound";
     "empty-member-keeps-its-id", "raft_safety", "F-14":

@@ -43,7 +43,7 @@ fn exams_find_their_seeded_bugs() {
         // A seed plays only one of the seven parts of `crowds`.
         let (names, seeds): (&[_], _) = match OF_CROWDS.contains(&bug.name) {
             true => (&["crowds"], 800),
-            false => (&["limits", "outage", "top", "corruption"], 200),
+            false => (&["limits", "outage", "top", "corruption", "growth"], 200),
         };
         let has_bugs = |seed: &u64| names.contains(&exams::of_seed(*seed).0);
         let is_caught = |seed| !examine(&Options { bug: Some(bug.name), ..Options::new(seed) }).is_good();

@@ -29,8 +29,12 @@ use crate::{TokioRuntime, dns};
 
 /// Number of connections that the kernel queues until they are accepted. The kernel lowers it to net.core.somaxconn.
 const BACKLOG: i32 = 4096;
-/// Idle time before a peer is probed, and the time between probes.
-const KEEPALIVE: Duration = Duration::from_secs(30);
+/// Idle time before the other end of an accepted connection is probed, and the time between probes.
+const PROBE_ACCEPTED: Duration = Duration::from_secs(30);
+/// The same for a dialed connection. Whoever waits for an answer learns only by a probe that the other machine has restarted.
+const PROBE_DIALED: Duration = Duration::from_secs(5);
+/// A connection whose probes are not answered ends after this time.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// Shortest and longest wait after an accept that failed for lack of descriptors or memory.
 const ACCEPT_WAIT_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +55,7 @@ impl Net for TokioRuntime {
             let stream: BoxStream = match address {
                 Address::Tcp(address) => {
                     let stream = connect_from(self.source, address).await?;
-                    set_options(&SockRef::from(&stream))?;
+                    set_options(&SockRef::from(&stream), PROBE_DIALED)?;
                     Box::new(stream)
                 }
                 Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
@@ -112,9 +116,11 @@ async fn connect_from(source: Option<IpAddr>, address: SocketAddr) -> io::Result
     socket.connect(address).await
 }
 
-fn set_options(socket: &SockRef<'_>) -> io::Result<()> {
+fn set_options(socket: &SockRef<'_>, probe_every: Duration) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))
+    let probes = (SILENCE_MAX.as_secs() / probe_every.as_secs() - 1) as u32;
+    socket
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(probe_every).with_interval(probe_every).with_retries(probes))
 }
 
 /// The growing wait between accepts that fail because the process or the machine lacks descriptors or memory. The
@@ -230,7 +236,7 @@ impl Incoming for TcpIncoming {
     }
 
     fn into_stream(self: Box<Self>) -> io::Result<BoxStream> {
-        set_options(&SockRef::from(&self.socket))?;
+        set_options(&SockRef::from(&self.socket), PROBE_ACCEPTED)?;
         Ok(Box::new(JoinedWrites(TcpStream::from_std(self.socket)?)))
     }
 }

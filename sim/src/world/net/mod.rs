@@ -147,9 +147,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time until the first retransmission. Each further one takes twice as long.
 const RETRANSMIT_NS: u64 = 200_000_000;
 
-/// How often the kernel asks whether the other end of a silent connection still exists. The production runtime sets the
-/// same interval.
-const KEEPALIVE_NS: u64 = 30_000_000_000;
+/// How often the kernel at `end` of a silent connection asks whether the other end still exists. The production runtime
+/// sets the same intervals.
+fn keepalive_ns(end: End) -> u64 {
+    match end {
+        End::Opener => 5_000_000_000,
+        End::Accepter => 30_000_000_000,
+    }
+}
 
 impl SimNet {
     /// Makes a network without machines.
@@ -311,7 +316,8 @@ impl SimNet {
         for connection in state.connections.values_mut() {
             for end in connection.ends_on(machine) {
                 if connection.is_silent(end) {
-                    let asks = if connection.has_unheard_bytes(end) { 2 * RETRANSMIT_NS } else { KEEPALIVE_NS };
+                    let asks =
+                        if connection.has_unheard_bytes(end) { 2 * RETRANSMIT_NS } else { keepalive_ns(end.other()) };
                     let travel_ns = state.dice.below(asks);
                     let arrives = news_arrive(&state.cut, machine, connection.machine_of(end.other()), travel_ns);
                     connection.reset_end(end.other(), arrives);

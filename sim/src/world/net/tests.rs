@@ -222,7 +222,7 @@ fn a_killed_process_is_noticed_and_a_machine_without_power_is_not() {
         world.net.power_returned(2);
         let since = clock::now();
         assert_eq!(left.read_u8().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-        assert!(clock::now().since(since) <= Duration::from_secs(30));
+        assert!(clock::now().since(since) <= Duration::from_secs(5));
     });
 }
 
