@@ -289,6 +289,13 @@ impl Operator {
         Arc::clone(self.dice.pick(&all))
     }
 
+    /// After the faults, the operator has a deadline. It then asks only members that serve, as etcd's clients do.
+    fn pick_endpoint(&mut self) -> Arc<MemberMachine> {
+        let members = self.stage.cluster.members();
+        let serving = Vec::from_iter(members.iter().filter(|machine| machine.server().is_some()).cloned());
+        Arc::clone(self.dice.pick(if self.stage.is_over() && !serving.is_empty() { &serving } else { &members }))
+    }
+
     async fn add(&mut self, machine: &Arc<MemberMachine>, learners: u64) {
         let cluster = &self.stage.cluster;
         if cluster.joins_by_itself() && self.dice.percent(50) {
@@ -404,8 +411,7 @@ impl Operator {
     /// Sends `request` to a random member, and records the outcome. `None` if the member refused or did not answer in
     /// time.
     pub(super) async fn ask(&mut self, request: OperatorRequest) -> Option<OperatorAnswer> {
-        let members = self.stage.cluster.members();
-        let machine = Arc::clone(self.dice.pick(&members));
+        let (members, machine) = (self.stage.cluster.members(), self.pick_endpoint());
         let is_change = !matches!(request, OperatorRequest::List(_));
         let answer = self.ask_at(&machine, request).await?;
         if is_change && self.dice.percent(self.crashes) {
@@ -449,8 +455,7 @@ impl Operator {
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let members = self.stage.cluster.members();
-        let machine = Arc::clone(self.dice.pick(&members));
+        let machine = self.pick_endpoint();
         let result = self.call_at(&machine, ask).await;
         self.heard(result.map(tonic::Response::into_inner)).await
     }

@@ -1,6 +1,6 @@
 //! Judges before healing, as TigerBeetle's liveness mode does. Only a quorum is healed, the *core*. The faults of the other
-//! members stay, and each gets one more. Each member of the core that the leader reaches must then serve. A watch at any member whose process runs
-//! must get the next write, or end.
+//! members stay, except for a busy processor, and each gets one more. Each member of the core that the leader reaches must
+//! then serve. A watch at any member whose process runs must get the next write, or end.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -83,9 +83,9 @@ impl SimRuntime {
 }
 
 /// Draws how long other work occupies the processor now.
-fn busy_for(dice: &Mutex<Dice>, busy_percent: u64) -> Duration {
+fn busy_for(wakes: &WakeOrder, dice: &Mutex<Dice>, busy_percent: u64) -> Duration {
     // A processor that is never busy draws nothing, so that runs without this fault keep their random numbers.
-    if busy_percent == 0 {
+    if busy_percent == 0 || wakes.is_idle() {
         return Duration::ZERO;
     }
     let mut dice = lock(dice);
@@ -127,7 +127,7 @@ impl Spawn for SimRuntime {
     }
 
     fn yield_now(&self) -> BoxFuture<'static, ()> {
-        let busy = busy_for(&self.dice, self.busy_percent);
+        let busy = busy_for(&self.wakes, &self.dice, self.busy_percent);
         Box::pin(async move {
             if busy.is_zero() {
                 yield_once().await;
@@ -139,8 +139,9 @@ impl Spawn for SimRuntime {
 
     fn worker(&self, _name: &str) -> Arc<dyn Worker> {
         let queue = Arc::new(JobQueue::default());
-        let (dice, busy_percent) = (Arc::clone(&self.dice), self.busy_percent);
-        self.start(Box::pin(work(Arc::clone(&queue), Arc::clone(self.disk.machine_disk()), dice, busy_percent)));
+        let (wakes, dice, busy_percent) = (Arc::clone(&self.wakes), Arc::clone(&self.dice), self.busy_percent);
+        let other_work = move || busy_for(&wakes, &dice, busy_percent);
+        self.start(Box::pin(work(Arc::clone(&queue), Arc::clone(self.disk.machine_disk()), other_work)));
         Arc::new(SimWorker { queue, disk: Arc::clone(self.disk.machine_disk()) })
     }
 }
@@ -211,7 +212,7 @@ async fn sleep_at_the_speed_of(disk: &SimDisk, mut left: Duration) {
     clock::sleep(left).await;
 }
 
-async fn work(queue: Arc<JobQueue>, disk: Arc<SimDisk>, dice: Arc<Mutex<Dice>>, busy_percent: u64) {
+async fn work(queue: Arc<JobQueue>, disk: Arc<SimDisk>, other_work: impl Fn() -> Duration) {
     let queue = DropJobs(queue);
     loop {
         let next = poll_fn(|context| {
@@ -230,7 +231,7 @@ async fn work(queue: Arc<JobQueue>, disk: Arc<SimDisk>, dice: Arc<Mutex<Dice>>, 
         disk.begin_job();
         quorate_runtime::work::take();
         let report = job();
-        let takes = disk.end_job() + quorate_runtime::work::take() + busy_for(&dice, busy_percent);
+        let takes = disk.end_job() + quorate_runtime::work::take() + other_work();
         sleep_at_the_speed_of(&disk, takes).await;
         report();
     }

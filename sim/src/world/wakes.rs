@@ -149,9 +149,13 @@ impl WakeOrder {
         lock(&self.state).busy = Some(StallOdds { dice, per_million: percent * STALLS_PER_MILLION });
     }
 
-    /// From now on no task waits for its turn. Jobs of workers still take as long as before.
+    /// From now on processors have no other work.
     pub fn be_idle(&self) {
         lock(&self.state).busy = None;
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        lock(&self.state).busy.is_none()
     }
 
     /// Draws how long the task has to wait for its turn. `None` if it need not wait.
