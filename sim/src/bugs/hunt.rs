@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::Bug;
 use crate::checkers::Violation;
 use crate::exams::volumes::LAST_COPY;
-use crate::run::{EXPECT, NO_PANIC, Options, OtherWorld, PROGRESS, Report, outages, service, soak};
+use crate::run::{EXAM, EXPECT, NO_PANIC, Options, OtherWorld, PROGRESS, Report, examine, outages, service, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::world::lock;
 
@@ -46,6 +46,7 @@ fn options_for(bug: &Bug) -> Options {
     let world = outages::CHECKS.contains(&bug.checker).then(|| outages::world(true, |_| {}));
     let world = world.or_else(|| crate::service::CHECKS.contains(&bug.checker).then(service::world));
     let world = world.or_else(|| (bug.checker == LAST_COPY).then(crate::run::volumes::world));
+    let world = world.or_else(|| (bug.checker == EXAM).then(|| OtherWorld(Arc::new(examine))));
     let loses_data = crate::faults::lost_data::BUGS.contains(&bug.name);
     Options { bug: Some(bug.name), membership: bug.membership, loses_data, world, ..Options::new(0) }
 }
