@@ -59,7 +59,7 @@ impl Workload for Elections {
                 if client.dice.percent(self.observes) {
                     self.observe(client, name).await;
                 } else if client.dice.percent(20) {
-                    client.elect(ElectionRequest::Leader(LeaderRequest { name }), client.options.timeout).await;
+                    poll(client, name).await;
                 } else {
                     lease = self.run_for(client, name, lease).await;
                 }
@@ -89,7 +89,9 @@ impl Elections {
         let forgets = client.dice.percent(self.forgets);
         for part in 1..=client.dice.between(1, self.values_max) {
             let value = client.value(&mark, part);
-            proclaim(client, &leader, value).await;
+            // An earlier tenure with the same lease had the same key, and a lower revision.
+            let rev = leader.rev - i64::from(client.dice.percent(10));
+            proclaim(client, &LeaderKey { rev, ..leader.clone() }, value).await;
             if client.dice.percent(20) {
                 let name = name.clone();
                 client.elect(ElectionRequest::Leader(LeaderRequest { name }), client.options.timeout).await;
@@ -126,6 +128,17 @@ impl Elections {
 
     fn patience(&self, client: &mut SimClient) -> Duration {
         Duration::from_millis(client.dice.between(100, self.patience_max_ms))
+    }
+}
+
+/// Asks for the leader many times. Other turns take seconds, so single calls would seldom meet a member that lags.
+async fn poll(client: &mut SimClient, name: Bytes) {
+    for _ in 0..client.dice.between(1, 40) {
+        if !client.goes_on() {
+            return;
+        }
+        client.elect(ElectionRequest::Leader(LeaderRequest { name: name.clone() }), client.options.timeout).await;
+        client.think().await;
     }
 }
 

@@ -96,6 +96,7 @@ impl Locks {
         if forgets {
             if client.dice.percent(30) {
                 client.lease(LeaseRequest::Revoke(pb::LeaseRevokeRequest { id: lease })).await;
+                write_as_owner(client, &owned.key).await;
             }
             return None;
         }

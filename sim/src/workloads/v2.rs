@@ -77,8 +77,10 @@ impl V2 {
             2 | 3 => {
                 if let Some(node) = known {
                     request.path.clone_from(&node.key);
-                    request.prev_index = node.modified_index;
+                    // Another client seldom changes the key in time, so some comparisons are made to fail.
+                    request.prev_index = node.modified_index.saturating_sub(u64::from(dice.percent(20)));
                     request.prev_value = node.value.clone().filter(|_| dice.percent(50)).unwrap_or_default();
+                    request.prev_value.extend(dice.percent(20).then_some('x'));
                 }
                 if dice.percent(30) {
                     request.method = "DELETE".to_owned();
