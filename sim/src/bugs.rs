@@ -504,6 +504,8 @@ pub const ALL: &[Bug] = bugs! {
         "the counts of a row that makes room for another one are lost";
     "v2-slow-watcher-misses-events", "v2", "F-56":
         "a v2 watcher that reads too slowly misses events, and its stream goes on";
+    "v2-date-read-after-a-wait", "v2", "found here: by seed 18051001663":
+        "a write's time to live follows a wall clock that is set while the write waits";
     "v2-swap-without-comparison", "v2", "folklore":
         "a compare-and-swap does not compare";
     "v2-directory-deleted-without-content", "v2", "folklore":

@@ -13,6 +13,7 @@ mod readers;
 use std::sync::Arc;
 
 use quorate_proto::etcdserverpb::Request;
+use quorate_runtime::clock::{MonoTime, WallTime};
 use quorate_runtime::{Rt, bug};
 use quorate_store::StoreReader;
 use quorate_store::v2::{self, ErrorCode, V2Answer, V2ReadError, V2Watcher};
@@ -72,6 +73,7 @@ impl V2Handler {
             }
             return Ok(self.get(&request.path, request.recursive)?);
         }
+        let called = (self.rt.wall_now(), self.rt.mono_now());
         if self.reader.v2_may_refuse(&request) {
             if !bug!("v2-write-refused-without-quorum") {
                 self.linearize().await?;
@@ -83,7 +85,7 @@ impl V2Handler {
             if request.expiration != 0 && !bug!("v2-write-timed-by-an-old-entry") {
                 self.learn_time().await?;
             }
-            match self.proposer.propose_v2(self.timed(request.clone())).await {
+            match self.proposer.propose_v2(self.timed(request.clone(), called)).await {
                 // The cluster's time may have begun to run while this member did not hear of it.
                 Err(Error::LeaderChanged) => self.linearize().await?,
                 answer => break answer?,
@@ -119,13 +121,19 @@ impl V2Handler {
         Ok(())
     }
 
-    /// Gives a write the cluster's time.
-    fn timed(&self, mut request: Request) -> Request {
+    /// Gives a write the cluster's time. `called` is what the clocks showed when it came.
+    fn timed(&self, mut request: Request, called: (WallTime, MonoTime)) -> Request {
         let (now, date) = (self.clock.now(&self.rt), self.rt.wall_now().unix_nanos());
         if request.expiration != 0 {
             // Converts the caller's date into the cluster's time, so that setting a wall clock cannot change the time
-            // to live.
-            let left = i128::from(request.expiration) - i128::from(date);
+            // to live. The wall clock may have been set while the write waited.
+            let waited = self.rt.mono_now().since(called.1).as_nanos().cast_signed();
+            let present = if bug!("v2-date-read-after-a-wait") {
+                date.into()
+            } else {
+                i128::from(called.0.unix_nanos()) + waited
+            };
+            let left = i128::from(request.expiration) - present;
             let expiration = (i128::from(now) + left).clamp(1, i64::MAX.into());
             request.expiration = i64::try_from(expiration).expect("it was limited");
         }
