@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_archive::names::Stamp;
 use quorate_archive::{Archive, Catalog, Flaw, Location, Point, Series};
 use quorate_member::Member;
@@ -193,7 +192,7 @@ impl ArchiveAuditor {
             Box::pin(self.examine_copy(&rt, &midway, false, &mut evidence)).await;
         }
         let catalog = Box::pin(self.examine_copy(&rt, &now, true, &mut evidence)).await;
-        ArchiveEvidence { claims: Box::pin(self.claims(&rt, &catalog, &now.objects)).await, ..evidence }
+        ArchiveEvidence { claims: Box::pin(self.claims(&rt, &catalog, &now)).await, ..evidence }
     }
 
     /// Verifies the newest series, and restores noted states. `is_last` is false for a copy that members were still writing.
@@ -244,13 +243,13 @@ impl ArchiveAuditor {
         catalog
     }
 
-    /// Compares what the tools say of `catalog` with what the store has. It was read from `objects`.
-    async fn claims(&self, rt: &Rt, catalog: &Catalog, objects: &BTreeMap<String, Bytes>) -> ArchiveClaims {
+    /// Compares what the tools say of `catalog` with what the store has. It was read from `copy`.
+    async fn claims(&self, rt: &Rt, catalog: &Catalog, copy: &StoreCopy) -> ArchiveClaims {
         let store = Location::Given(self.bucket.for_process((client_machine(TOOL_MACHINE), 0)));
         let paged = Catalog::read(&Archive::open(rt, &store).expect("it needs no keys")).await.expect("a mended store");
         let shown = |of: &Catalog| format!("{:?}", of.series.iter().map(Series::stretches).collect::<Vec<_>>());
         // A call of a stopped member may have had its effect meanwhile.
-        let differ = shown(&paged) != shown(catalog) && *objects == self.bucket.objects();
+        let differ = shown(&paged) != shown(catalog) && copy.objects == self.bucket.objects();
         let mut claims = ArchiveClaims {
             lags: std::mem::take(&mut *lock(&self.lags)),
             listings: differ.then(|| (shown(&paged), shown(catalog))),
@@ -262,14 +261,14 @@ impl ArchiveAuditor {
         let has_one_log = !self.cluster.was_forced() && named.iter().all(|series| series.cluster == named[0].cluster);
         if !judges!("archive_claims: runs", has_one_log) {
             if let Some((revision, series)) = self.archived.get()
-                && self.bucket.restorable().iter().any(|(id, _)| id == series)
+                && copy.restorable.iter().any(|(id, _)| id == series)
             {
                 claims.last = Some((*revision, Box::pin(last_revision(rt, series)).await));
             }
             return claims;
         }
         let revisions = |(_, range): (String, RangeInclusive<Stamp>)| range.start().revision..=range.end().revision;
-        claims.restorable = self.bucket.restorable().into_iter().map(revisions).collect();
+        claims.restorable = copy.restorable.iter().cloned().map(revisions).collect();
         for flaw in catalog.flaws(None) {
             if let Flaw::Gap { before, after, .. } = flaw {
                 claims.named.push(before.revision + 1..=after.revision - 1);
