@@ -163,6 +163,11 @@ impl Subscriber for LogCollector {
         }
         if line.message == REMOVAL {
             state.removals.entry(line.peer_id).or_insert_with(|| (clock::now(), line.peer_urls));
+        } else if line.message == "forcing restart member" {
+            // No line tells of a member that is added and removed within the entries that this start replays.
+            for (id, (_, urls)) in state.additions.clone().into_iter().filter(|(id, _)| *id != line.own_id) {
+                state.removals.entry(id).or_insert((clock::now(), urls));
+            }
         } else if ["added member", "recovered/added member from store"].contains(&line.message.as_str()) {
             state.additions.entry(line.peer_id).or_insert_with(|| (clock::now(), line.peer_urls));
         }
@@ -194,6 +199,7 @@ struct LoggedEvent {
     /// The member that is added or removed.
     peer_id: String,
     peer_urls: String,
+    own_id: String,
 }
 
 impl Visit for LoggedEvent {
@@ -215,6 +221,7 @@ impl Visit for LoggedEvent {
                 REMOVED_URLS | "added_peer_peer_urls" | "recovered_remote_peer_urls" => {
                     self.peer_urls = format!("{value:?}")
                 }
+                "local_member_id" => self.own_id = format!("{value:?}"),
                 "to" | "cluster_version" => self.to = Minor::of(&format!("{value:?}")),
                 _ => {}
             }
