@@ -113,6 +113,8 @@ impl Scene {
             let patience = Duration::from_millis(dice.between(500, 6000 + 3000 * interruptions));
             match by(clock::now().plus(patience), Box::pin(attempt())).await {
                 Some(Err(UndeleteError::Call(status))) if status.code() == Code::Unavailable => {}
+                // A member whose disk fails says so before it stops.
+                Some(Err(UndeleteError::Call(status))) if status.message().contains("injected by the simulator") => {}
                 Some(outcome) => break outcome,
                 None => interruptions += 1,
             }
