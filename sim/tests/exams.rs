@@ -1,6 +1,6 @@
 //! The exams repeat to the bit, and find the seeded bugs that only they can find. `chaos.rs` plays them with its seeds.
 
-use quorate_sim::run::{EXAM, Options, examine};
+use quorate_sim::run::{EXAM, Options, examine, outages, recovery, run, service, volumes};
 use quorate_sim::{bugs, exams};
 
 const OF_CROWDS: &[&str] = &[
@@ -23,6 +23,17 @@ fn the_same_seed_gives_the_same_exam() {
         let [first, second] = [(); 2].map(|()| examine(&Options::new(seed)));
         assert!(first.is_good(), "{first}");
         assert_eq!(first.hash, second.hash, "the exam {}", exams::of_seed(seed).0);
+    }
+}
+
+#[test]
+fn the_same_seed_gives_the_same_preset() {
+    let worlds = [recovery::world(), service::world(), volumes::world(), outages::world(true, |_| {})];
+    for (number, world) in worlds.into_iter().enumerate() {
+        for seed in 0..3 {
+            let [first, second] = [(); 2].map(|()| run(&Options { world: Some(world.clone()), ..Options::new(seed) }));
+            assert_eq!(first.hash, second.hash, "seed {seed} of world {number}");
+        }
     }
 }
 

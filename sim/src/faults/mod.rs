@@ -24,12 +24,13 @@ pub mod tools;
 pub mod versions;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use madsim::task::JoinHandle;
 use quorate_runtime::BoxFuture;
-use quorate_runtime::sync::watch;
+use quorate_runtime::sync::Notify;
 
 use crate::actions::Action;
 use crate::history::Recorder;
@@ -57,8 +58,9 @@ pub struct Stage {
     pub(crate) budget: budget::Budget,
     /// The members whose faults are not repaired when the stage ends.
     minority: OnceLock<Vec<MachineId>>,
-    /// Set on the stage of a preset: true once its clients may begin.
-    are_clients_in: OnceLock<watch::Sender<bool>>,
+    /// Set on the stage of a preset: true once its clients may begin. A `watch` channel would wake them in an order
+    /// that the seed does not decide.
+    are_clients_in: OnceLock<(AtomicBool, Notify)>,
     ends: Mutex<SimTime>,
     strikes: Mutex<Vec<(SimTime, &'static str)>>,
 }
@@ -89,7 +91,7 @@ impl Stage {
 
     /// Makes this the stage of a preset.
     pub(crate) fn hold_clients(&self) {
-        self.are_clients_in.get_or_init(watch::Sender::default);
+        self.are_clients_in.get_or_init(Default::default);
     }
 
     pub(crate) fn is_preset(&self) -> bool {
@@ -97,12 +99,15 @@ impl Stage {
     }
 
     pub(crate) fn let_clients_in(&self) {
-        self.are_clients_in.get().inspect(|are_in| _ = are_in.send_replace(true));
+        if let Some((are_in, changed)) = self.are_clients_in.get() {
+            are_in.store(true, Ordering::Relaxed);
+            changed.notify_waiters();
+        }
     }
 
     pub(crate) async fn until_clients_are_in(&self) {
-        if let Some(are_in) = self.are_clients_in.get() {
-            _ = are_in.subscribe().wait_for(|are_in| *are_in).await;
+        if let Some((_, changed)) = self.are_clients_in.get().filter(|(are_in, _)| !are_in.load(Ordering::Relaxed)) {
+            changed.notified().await;
         }
     }
 

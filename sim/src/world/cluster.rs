@@ -29,11 +29,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::Shared;
 use madsim::runtime::NodeHandle;
 use quorate_api::Api;
 use quorate_member::{ClusterState, Member, MemberConfig, StopReason};
 use quorate_runtime::Rt;
-use quorate_runtime::sync::{oneshot, watch};
+use quorate_runtime::sync::oneshot;
 use quorate_server::ServerConfig;
 use quorate_store::View;
 use quorate_types::MemberId;
@@ -240,7 +241,7 @@ struct MemberProcess {
     /// Dropping it is SIGTERM.
     signal: Option<oneshot::Sender<()>>,
     /// Why the server has stopped, once it has.
-    end: Option<watch::Receiver<Option<StopReason>>>,
+    end: Option<Shared<oneshot::Receiver<StopReason>>>,
     /// The services for clients, once the process serves them.
     server: Option<MemberServices>,
     paused_since: Option<SimTime>,

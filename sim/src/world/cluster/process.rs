@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::FutureExt as _;
 use quorate_archive::Location;
 use quorate_member::{ClusterState, StartError, StopReason};
 use quorate_raft::transport::Carrier;
-use quorate_runtime::sync::{oneshot, watch};
+use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, witness};
 use quorate_server::discovery::Discovery;
 use quorate_server::{Listening, ServerConfig, StartFailure};
@@ -98,7 +99,7 @@ pub(super) async fn live(
         cluster.complain(format!("{} has repaired its database, although nothing has harmed its files", machine.name));
     }
     let (member, api) = (server.member().clone(), Arc::clone(server.handlers()));
-    let ((signal, signalled), (tell_end, end)) = (oneshot::channel(), watch::channel(None));
+    let ((signal, signalled), (tell_end, end)) = (oneshot::channel(), oneshot::channel());
     let installed =
         Installed { at: clock::now(), machine: machine.machine, release: Some(member.config().server_version) };
     // A scenario may start a process that is allowed to fail, to play an operator's mistake. The release of such a
@@ -112,7 +113,7 @@ pub(super) async fn live(
             lock(&cluster.installed).push(installed);
         }
         if let Some(process) = &mut state.process {
-            (process.member, process.signal, process.end) = (Some(member.clone()), Some(signal), Some(end));
+            (process.member, process.signal, process.end) = (Some(member.clone()), Some(signal), Some(end.shared()));
         }
     }
     if let Some(frames) = frames {
@@ -145,7 +146,7 @@ pub(super) async fn live(
         StopReason::Removed => cluster.removed(&machine, number, REMOVED).await,
         StopReason::Asked => {}
     }
-    tell_end.send_replace(Some(reason));
+    _ = tell_end.send(reason);
 }
 
 /// Reports a start that has failed.

@@ -147,15 +147,14 @@ impl Cluster {
             Some(process) => (process.number, process.signal.take(), process.end.clone()),
             None => return StopOutcome::Other,
         };
-        let Some(mut end) = end else {
+        let Some(end) = end else {
             self.kill(machine, Death::Kill);
             return StopOutcome::Other;
         };
         drop(signal);
-        let ending = async { end.wait_for(Option::is_some).await.ok()?.clone() };
         let end = quorate_runtime::select! {
             biased;
-            reason = ending => if reason == Some(StopReason::Asked) && !machine.is_excused() {
+            reason = end => if reason == Ok(StopReason::Asked) && !machine.is_excused() {
                 StopOutcome::Clean
             } else {
                 StopOutcome::Other
