@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use quorate_member::V2Error;
 use quorate_proto::etcdserverpb::Request;
+use quorate_runtime::clock::WallTime;
 use quorate_store::v2::{ErrorCode, Event, GUARD_PATH};
 use tonic::Status;
 
@@ -71,11 +72,17 @@ pub fn may_create(request: &Request) -> bool {
     request.method == "POST" || (request.method == "PUT" && !needs_key && !compares)
 }
 
-/// Puts a request into the log, together with the marker if it may create the first key.
-pub async fn apply(api: &Api, request: Request) -> Result<Event, V2Error> {
+/// Puts a request into the log, together with the marker if it may create the first key. Its time to live was turned
+/// into a date at `parsed_at`.
+pub async fn apply(api: &Api, mut request: Request, parsed_at: WallTime) -> Result<Event, V2Error> {
     let (may_create, had_logins) = (may_create(&request), api.member.auth().is_enabled());
     if may_create && had_logins && !api.v2_was_open.load(Ordering::Relaxed) && !has_keys(api) {
         mark(api).await?;
+    }
+    // The member wants a date by its present wall clock, which may have been set while the request waited.
+    if request.expiration != 0 {
+        let since = api.rt.wall_now().unix_nanos().wrapping_sub(parsed_at.unix_nanos());
+        request.expiration = request.expiration.wrapping_add(since.cast_signed());
     }
     let event = api.member.v2_do(request).await?;
     // Authentication was switched on meanwhile, perhaps before there was a key.

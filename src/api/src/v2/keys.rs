@@ -106,7 +106,8 @@ async fn try_answer(
     caller.sent_bytes = text.len();
     let form = RequestParameters::read(&head.parts, &text).map_err(wrong)?;
     let method = &head.parts.method;
-    let KeyRequest { request, no_value_on_success } = key_request::parse(method, path, &form, api.rt.wall_now())?;
+    let parsed_at = api.rt.wall_now();
+    let KeyRequest { request, no_value_on_success } = key_request::parse(method, path, &form, parsed_at)?;
     drop((form, text));
     let Some(v2_user) = access::user_for_key(api, head, path, request.recursive).await else {
         return Err(invalid(ErrorCode::Unauthorized, "Insufficient credentials"));
@@ -132,7 +133,7 @@ async fn try_answer(
     if !is_local {
         let applied = async {
             refuse_costly_directories(api, &request).await?;
-            Ok::<_, KeyError>(guard::apply(api, through_the_log(request)).await?)
+            Ok::<_, KeyError>(guard::apply(api, through_the_log(request), parsed_at).await?)
         };
         let event = Box::pin(applied).await?;
         return Ok(show(api, &event, no_value_on_success));

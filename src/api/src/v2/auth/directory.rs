@@ -254,7 +254,7 @@ impl Directory<'_> {
             prev_exist: Some(is_there),
             ..Request::default()
         };
-        guard::apply(self.0, request).await.map(drop)
+        guard::apply(self.0, request, self.0.rt.wall_now()).await.map(drop)
     }
 
     /// Creates the directories and the key `enabled`, which every other write needs. Once is enough, because no client
