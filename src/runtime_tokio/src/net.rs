@@ -31,7 +31,8 @@ use crate::{TokioRuntime, dns};
 const BACKLOG: i32 = 4096;
 /// Idle time before the other end of an accepted connection is probed, and the time between probes.
 const PROBE_ACCEPTED: Duration = Duration::from_secs(30);
-/// The same for a dialed connection. Whoever waits for an answer learns only by a probe that the other machine has restarted.
+/// Idle time before the other end of a dialed connection is probed, and the time between probes. It is short because a
+/// caller that waits for an answer learns only by a probe that the other machine has restarted.
 const PROBE_DIALED: Duration = Duration::from_secs(5);
 /// A connection whose probes are not answered ends after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
