@@ -210,11 +210,14 @@ impl ArchiveAuditor {
         let noted = lock(&self.noted).clone();
         let (mut restorable, in_store) = (Vec::new(), &copy.restorable);
         for (process, index, state) in &noted {
-            let written = self.bucket.series_of(*process);
+            // After a forced start, another process may continue the series with other entries than this one has applied.
+            let is_own = |id: &str| {
+                self.bucket.last_written(*process, id).is_some_and(|last| last >= *index || !self.cluster.was_forced())
+            };
             // A restore to a revision goes on to its last entry, and the store may lack a later one of those.
             let has_it = |(id, range): &&(String, RangeInclusive<Stamp>)| {
                 let is_complete = state.revision < range.end().revision || (is_last && !copy.lacks_an_object_of(id));
-                written.contains(id) && (range.start().index..=range.end().index).contains(index) && is_complete
+                is_own(id) && (range.start().index..=range.end().index).contains(index) && is_complete
             };
             restorable.extend(in_store.iter().find(has_it).map(|(id, _)| (id, *index, state)));
         }

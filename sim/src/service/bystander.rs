@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use quorate_client::{Connection, KeepAliveStream};
+use quorate_client::Connection;
 use quorate_proto::etcdserverpb as pb;
 use tonic::Status;
 
+use super::calls::RecordedRenewals;
 use super::scene::{Scene, wait};
 use super::{BYSTANDER, LEASE_TIMES};
 use crate::world::clock::{self, SimTime, by};
@@ -49,9 +50,9 @@ pub async fn call(scene: &Scene, machine: MachineId) {
             held = Some((leases.lease_grant(pb::LeaseGrantRequest { ttl, id: 0 }).await?.into_inner().id, began));
             return Ok(());
         };
-        let mut stream = KeepAliveStream::open(connection).await?;
+        let mut stream = RecordedRenewals::open(connection, &scene.recorder).await?;
         stream.renew(id);
-        let answer = stream.next().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
+        let answer = stream.next().await?;
         held = (answer.ttl > 0).then_some((id, began));
         if held.is_none() && !scene.was_sick(machine, renewed_at, clock::now()) {
             scene.violate(LEASE_TIMES, format!("the living holder at m{machine} has lost its lease of {ttl} s"));
@@ -79,12 +80,12 @@ pub async fn hold(scene: &Scene, machine: MachineId) {
     let holding = async {
         let mut leases = scene.client(&connection);
         let granted = leases.lease_grant(pb::LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 }).await.ok()?;
-        let mut stream = KeepAliveStream::open(&connection).await.ok()?;
+        let mut stream = RecordedRenewals::open(&connection, &scene.recorder).await.ok()?;
         loop {
             let ends_at = clock::now().plus(TTL);
             wait(1000).await;
             stream.renew(granted.get_ref().id);
-            by(ends_at, stream.next()).await?.ok()?.filter(|answer| answer.ttl > 0)?;
+            by(ends_at, stream.next()).await?.ok().filter(|answer| answer.ttl > 0)?;
         }
     };
     let _: Option<()> = holding.await;

@@ -1,14 +1,16 @@
 //! Clients of the KV service and the lease service whose calls are recorded for the checkers. Unlike the client of a
 //! workload they have no timeout and never change their member, and their clones call at the same time.
 
-use quorate_client::Connection;
+use std::collections::VecDeque;
+
+use quorate_client::{Connection, KeepAliveStream};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use tonic::{IntoRequest, Response, Status};
 
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
-use crate::history::{KvAnswer, KvRequest, Outcome, Recorder};
+use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Ticket};
 use crate::preset;
 
 #[derive(Clone)]
@@ -52,5 +54,33 @@ impl RecordedClient {
         lease_grant(Grant, LeaseGrantRequest) -> LeaseGrantResponse;
         lease_revoke(Revoke, LeaseRevokeRequest) -> LeaseRevokeResponse;
         lease_time_to_live(TimeToLive, LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse;
+    }
+}
+
+/// A keep-alive stream whose renewals are recorded.
+pub struct RecordedRenewals {
+    stream: KeepAliveStream,
+    recorder: Recorder,
+    /// The renewals without an answer. Answers come in their order.
+    open: VecDeque<Ticket<LeaseRequest>>,
+}
+
+impl RecordedRenewals {
+    pub async fn open(connection: &Connection, recorder: &Recorder) -> Result<Self, Status> {
+        let stream = KeepAliveStream::open(connection).await?;
+        Ok(Self { stream, recorder: recorder.clone(), open: VecDeque::new() })
+    }
+
+    pub fn renew(&mut self, id: i64) {
+        let request = LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id });
+        self.open.push_back(self.recorder.begin(preset::CLIENT, request));
+        self.stream.renew(id);
+    }
+
+    pub async fn next(&mut self) -> Result<pb::LeaseKeepAliveResponse, Status> {
+        let answer = self.stream.next().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
+        let ticket = self.open.pop_front().expect("an answer follows a renewal");
+        self.recorder.end(ticket, Outcome::Answered(LeaseAnswer::KeepAlive(answer)));
+        Ok(answer)
     }
 }

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_client::{Connection, KeepAliveStream};
+use quorate_client::Connection;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::LeaseId;
 
+use super::calls::RecordedRenewals;
 use super::overload::slow_txn;
 use super::scene::{SMALL_KEYS, Scene, steady, wait};
 use super::{BYSTANDER, LEASE_TIMES, bystander};
@@ -35,13 +36,13 @@ pub async fn renew_a_fleet(scene: &Scene) {
     let ids = FIRST_ID..FIRST_ID + FLEET;
     join_all(ids.clone().map(|id| grant(scene, &connection, id, 600))).await;
     let renewing = async {
-        let mut stream = KeepAliveStream::open(&connection).await.ok()?;
+        let mut stream = RecordedRenewals::open(&connection, &scene.recorder).await.ok()?;
         // The first renewal tells the follower what its leader can do.
         for ids in [FIRST_ID..FIRST_ID + 1, ids] {
             let began = clock::now();
             ids.clone().for_each(|id| stream.renew(id));
             for id in ids {
-                stream.next().await.ok()?.filter(|answer| (answer.id, answer.ttl) == (id, 600))?;
+                stream.next().await.ok().filter(|answer| (answer.id, answer.ttl) == (id, 600))?;
             }
             let took = clock::now().since(began);
             if took > bystander::bound(scene, began) {

@@ -233,6 +233,12 @@ impl SimClient {
         self.stage.pause(pause).await;
     }
 
+    /// True if a running member has v2 keys.
+    pub(super) fn sees_v2_keys(&self) -> bool {
+        let mut members = self.stage.cluster.members().into_iter().filter_map(|machine| machine.member());
+        members.any(|member| member.view().v2_key_count() > Some(0))
+    }
+
     /// Draws a key of the shared key space.
     pub fn key(&mut self) -> Bytes {
         key_name(self.dice.below(self.options.keys))

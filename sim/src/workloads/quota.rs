@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_runtime::BoxFuture;
 
 use super::client::within;
-use super::{SimClient, Workload, tap};
+use super::{SimClient, Workload, tap, v2};
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
 use crate::world::dice::Dice;
@@ -74,17 +74,21 @@ impl Workload for Quota {
 /// Makes room whenever a NOSPACE alarm stands. Never returns; the run drops the future when it needs no more room.
 pub async fn keep_room(client: &mut SimClient) {
     loop {
-        make_room(client).await;
+        // v2 keys count towards the quota, too.
+        if make_room(client).await && client.sees_v2_keys() && client.dice.percent(30) {
+            v2::delete_all(client).await;
+        }
         clock::sleep(LOOK_INTERVAL).await;
     }
 }
 
 /// If a NOSPACE alarm stands, makes room and takes the alarm back. Steps that fail are not retried.
-async fn make_room(client: &mut SimClient) {
-    let Outcome::Answered(list) = client.alarm(pb::AlarmRequest::default()).await else { return };
+/// Returns true if it has seen such an alarm.
+async fn make_room(client: &mut SimClient) -> bool {
+    let Outcome::Answered(list) = client.alarm(pb::AlarmRequest::default()).await else { return false };
     let no_space: Vec<_> = list.alarms.into_iter().filter(|alarm| alarm.alarm == AlarmType::Nospace as i32).collect();
     if no_space.is_empty() {
-        return;
+        return false;
     }
     // The newest values alone may exceed the quota, so the client sometimes deletes keys, too.
     if client.dice.percent(30) {
@@ -106,4 +110,5 @@ async fn make_room(client: &mut SimClient) {
     for pb::AlarmMember { member_id, alarm } in no_space {
         client.alarm(pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm }).await;
     }
+    true
 }

@@ -27,6 +27,9 @@ use crate::world::net::{MachineId, SimNet};
 /// The name of the workload.
 pub const NAME: &str = "v2";
 
+/// The most names in a directory, beside as many hidden ones.
+const NAMES_MAX: u64 = 4;
+
 /// The pause of a slow watcher before it reads each event.
 const SLOW: Duration = Duration::from_secs(3);
 
@@ -50,7 +53,7 @@ impl V2 {
             watches: dice.between(3, 15),
             expires: *dice.pick(&[0, 20, 60]),
             ttl_max_secs: dice.between(1, 12),
-            names: dice.between(1, 4),
+            names: dice.between(1, NAMES_MAX),
         }
     }
 
@@ -142,6 +145,14 @@ impl Workload for V2 {
                 client.think().await;
             }
         })
+    }
+}
+
+/// Deletes all keys of the workload, name by name, because the root cannot be deleted.
+pub(super) async fn delete_all(client: &mut SimClient) {
+    for path in (0..NAMES_MAX).flat_map(|name| [format!("/1/n{name}"), format!("/1/_n{name}")]) {
+        let request = Request { method: "DELETE".to_owned(), path, recursive: true, ..Request::default() };
+        client.v2(V2Request::Do { request, ttl_secs: None }, client.options.timeout).await;
     }
 }
 

@@ -78,8 +78,8 @@ struct State {
     until: SimTime,
     /// For each series, the highest name that was removed from it.
     removed: BTreeMap<String, String>,
-    /// The processes that have written pieces, each with the series.
-    writers: BTreeSet<(ProcessId, String)>,
+    /// The processes that have written pieces, each with the series and its last entry there.
+    writers: BTreeMap<(ProcessId, String), u64>,
     /// For each process, the name of a new series that it has put without success.
     unanswered: BTreeMap<ProcessId, String>,
     /// Such names that were given up for another one, although no later series had begun.
@@ -116,7 +116,7 @@ impl SimBucket {
             troubled: None,
             until: SimTime::default(),
             removed: BTreeMap::new(),
-            writers: BTreeSet::new(),
+            writers: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             abandoned: Vec::new(),
         };
@@ -199,10 +199,15 @@ impl SimBucket {
     pub fn series_of(&self, process: ProcessId) -> Vec<String> {
         lock(&self.state)
             .writers
-            .iter()
+            .keys()
             .filter(|(writer, _)| *writer == process)
             .map(|(_, series)| series.clone())
             .collect()
+    }
+
+    /// The last entry that `process` has written to `series`.
+    pub(crate) fn last_written(&self, process: ProcessId, series: &str) -> Option<u64> {
+        lock(&self.state).writers.get(&(process, series.to_owned())).copied()
     }
 }
 
@@ -252,7 +257,7 @@ impl State {
     /// Notes that `process` puts `path`. Returns true if that is the name of a series without pieces.
     fn note_new_name(&mut self, process: ProcessId, path: &str) -> bool {
         let name_of = |path: &str| SeriesName::parse(path.strip_prefix(names::SERIES)?.strip_prefix('/')?);
-        let is_new = |name: SeriesName| self.writers.iter().all(|(_, series)| *series != name.id.to_string());
+        let is_new = |name: SeriesName| self.writers.keys().all(|(_, series)| *series != name.id.to_string());
         if !name_of(path).is_some_and(is_new) {
             return false;
         }
@@ -355,8 +360,9 @@ impl ObjectStore for BucketClient {
         let (process, bucket) = (self.process, Arc::clone(&self.bucket));
         let is_new_name = lock(&bucket.state).note_new_name(process, &path);
         let answer = self.call(move |state| {
-            if let Some([series, "changes", _]) = split(&path) {
-                state.writers.insert((process, series.to_owned()));
+            if let Some([series, "changes", name]) = split(&path) {
+                let last = state.writers.entry((process, series.to_owned())).or_default();
+                *last = PieceName::parse(name).map_or(0, |piece| piece.last.index).max(*last);
             }
             match state.betray(&path) {
                 Some(Duration::ZERO) => state.store(path, object),
