@@ -1,6 +1,6 @@
 //! Plays an etcd in the place of a stopped member, for the line `run etcd 3.7 as m3 for 5s`.
 //!
-//! It opens the streams of the leader and answers heartbeats, so the leader sends it entries. It acknowledges none of them.
+//! It opens the streams of each member and answers heartbeats, so the leader sends it entries. It acknowledges none of them.
 //! An entry at which that release of etcd would panic becomes a complaint. It also forwards requests that etcd accepts
 //! from its clients and Quorate does not. They change no key.
 
@@ -29,13 +29,13 @@ pub(super) struct EtcdPeer {
     /// Its release is 3.`minor`.
     pub minor: u64,
     pub id: MemberId,
-    pub leader: Member,
+    pub member: Member,
 }
 
 impl EtcdPeer {
-    /// Runs until the leader refuses or ends the streams.
-    pub async fn run(&self) {
-        for data in odd_requests() {
+    /// Runs until the member refuses or ends the streams. If `forwards`, it first sends the odd requests.
+    pub async fn run(&self, forwards: bool) {
+        for data in odd_requests().into_iter().filter(|_| forwards) {
             let entries = vec![Entry { data: Some(data.into()), ..Entry::default() }];
             self.post(MessageType::MsgProp, Message { entries, ..Message::default() }).await;
         }
@@ -48,30 +48,30 @@ impl EtcdPeer {
             .uri(path)
             .header("user-agent", "Go-http-client/1.1")
             .header("x-server-from", self.id.to_string())
-            .header("x-raft-to", self.leader.id().to_string())
+            .header("x-raft-to", self.member.id().to_string())
             .header("x-server-version", format!("3.{}.0", self.minor))
             .header("x-min-cluster-version", "3.0.0")
-            .header("x-etcd-cluster-id", self.leader.cluster_id().to_string());
+            .header("x-etcd-cluster-id", self.member.cluster_id().to_string());
         request.body(Full::from(body)).expect("the headers are valid")
     }
 
     async fn post(&self, kind: MessageType, message: Message) {
-        let (from, to) = (Some(self.id.0), Some(self.leader.id().0));
+        let (from, to) = (Some(self.id.0), Some(self.member.id().0));
         let message = Message { r#type: Some(kind as i32), from, to, ..message };
-        self.leader.transport().handle(self.request(Method::POST, "/raft", message.encode_to_vec())).await;
+        self.member.transport().handle(self.request(Method::POST, "/raft", message.encode_to_vec())).await;
     }
 
     async fn read(&self, kind: StreamKind) {
         let path = format!("/raft/stream/{}/{}", kind.name(), self.id);
-        let answer = self.leader.transport().handle(self.request(Method::GET, &path, Vec::new())).await;
+        let answer = self.member.transport().handle(self.request(Method::GET, &path, Vec::new())).await;
         if answer.status() != StatusCode::OK {
             return;
         }
         let (mut body, mut decoder) =
-            (answer.into_body(), Decoder::new(kind, self.id, self.leader.id(), Limits::default()));
+            (answer.into_body(), Decoder::new(kind, self.id, self.member.id(), Limits::default()));
         while let Some(Ok(piece)) = body.frame().await {
             decoder.push(piece.into_data().expect("a stream has no trailers"));
-            while let Some(frame) = decoder.next_frame().expect("the leader's frames are valid") {
+            while let Some(frame) = decoder.next_frame().expect("the member's frames are valid") {
                 let Frame::Message(message) = frame else { continue };
                 if message.r#type() == MessageType::MsgHeartbeat {
                     self.post(MessageType::MsgHeartbeatResp, Message { term: message.term, ..Message::default() })

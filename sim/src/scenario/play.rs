@@ -326,18 +326,22 @@ impl Player {
     async fn run_etcd(&mut self, minor: u64, who: &MachineSelector, time: Duration) -> LineResult {
         let (stopped, leader) = (self.one(who).await?, self.some_leader().await?);
         let cluster = Arc::clone(&self.stage.cluster);
-        let (stopped, leader) = (cluster.machine(stopped), cluster.machine(leader));
+        let stopped = cluster.machine(stopped);
         let id = stopped.last_member().filter(|_| !stopped.is_running()).ok_or("that is no stopped member")?;
-        let (leader, server) = leader.member().zip(leader.server()).ok_or("the leader does not serve")?;
-        let etcd = EtcdPeer { cluster, minor, id, leader };
-        // On the leader's runtime, because it calls the leader's handler directly.
-        server.rt.spawn(Box::pin(async move {
-            quorate_runtime::select! {
-                biased;
-                () = etcd.run() => {}
-                () = clock::sleep(time) => {}
-            }
-        }));
+        cluster.machine(leader).server().ok_or("the leader does not serve")?;
+        for machine in cluster.members() {
+            let Some((member, server)) = machine.member().zip(machine.server()) else { continue };
+            let etcd = EtcdPeer { cluster: Arc::clone(&cluster), minor, id, member };
+            let forwards = machine.machine == leader;
+            // On the member's runtime, because it calls the member's handler directly.
+            server.rt.spawn(Box::pin(async move {
+                quorate_runtime::select! {
+                    biased;
+                    () = etcd.run(forwards) => {}
+                    () = clock::sleep(time) => {}
+                }
+            }));
+        }
         Ok(())
     }
 
