@@ -42,8 +42,8 @@ pub(super) struct ArchiveAuditor {
     world: Arc<World>,
     cluster: Arc<Cluster>,
     bucket: Arc<SimBucket>,
-    /// States by their process and their last entry.
-    noted: Mutex<Vec<(ProcessId, u64, ArchivedState)>>,
+    /// States by their process, their last entry, and the number of forced starts before them.
+    noted: Mutex<Vec<(ProcessId, u64, u64, ArchivedState)>>,
     /// The store at a random moment of the run.
     midway: Mutex<Option<StoreCopy>>,
     lacking: OnceLock<i64>,
@@ -92,7 +92,8 @@ impl ArchiveAuditor {
                     *lock(&noting.midway) = Some(noting.bucket.copy());
                 }
                 if let Some((process, view)) = noting.writers().max_by_key(|(_, view)| view.applied()) {
-                    lock(&noting.noted).extend(state_of(&view).map(|state| (process, view.applied().0.0, state)));
+                    let (index, forced_starts) = (view.applied().0.0, noting.cluster.forced_starts());
+                    lock(&noting.noted).extend(state_of(&view).map(|state| (process, index, forced_starts, state)));
                 }
             }
         });
@@ -209,11 +210,11 @@ impl ArchiveAuditor {
         }
         let noted = lock(&self.noted).clone();
         let (mut restorable, in_store) = (Vec::new(), &copy.restorable);
-        for (process, index, state) in &noted {
+        for (process, index, forced_starts, state) in &noted {
             // After a forced start, another process may continue the series with other entries than this one has applied.
-            let is_own = |id: &str| {
-                self.bucket.last_written(*process, id).is_some_and(|last| last >= *index || !self.cluster.was_forced())
-            };
+            let may_be_lost = *forced_starts < self.cluster.forced_starts();
+            let is_own =
+                |id: &str| self.bucket.last_written(*process, id).is_some_and(|last| last >= *index || !may_be_lost);
             // A restore to a revision goes on to its last entry, and the store may lack a later one of those.
             let has_it = |(id, range): &&(String, RangeInclusive<Stamp>)| {
                 let is_complete = state.revision < range.end().revision || (is_last && !copy.lacks_an_object_of(id));

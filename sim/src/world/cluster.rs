@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -125,7 +125,7 @@ pub struct Cluster {
     pub bucket: Option<Arc<SimBucket>>,
     /// Where founders find each other; `None` if their settings name them.
     discovery_url: OnceLock<String>,
-    was_forced: AtomicBool,
+    forced_starts: AtomicU64,
     /// The members that a forced start has removed without a call.
     forced_out: Mutex<Vec<MemberId>>,
     /// True once an operator keeps `--initial-cluster` up to date.
@@ -349,7 +349,7 @@ impl Cluster {
             world: Arc::clone(world),
             machines,
             bucket: limits.settings.archive.is_some().then(|| SimBucket::new(world)),
-            was_forced: AtomicBool::new(false),
+            forced_starts: AtomicU64::new(0),
             forced_out: Mutex::default(),
             follows_changes: AtomicBool::new(false),
             discovery_url: OnceLock::new(),
@@ -546,7 +546,12 @@ impl Cluster {
 
     /// True if a process was started with `--force-new-cluster`.
     pub fn was_forced(&self) -> bool {
-        self.was_forced.load(Ordering::Relaxed)
+        self.forced_starts() > 0
+    }
+
+    /// The number of starts with `--force-new-cluster` so far.
+    pub(crate) fn forced_starts(&self) -> u64 {
+        self.forced_starts.load(Ordering::Relaxed)
     }
 
     /// Returns every recorded change of a machine's release, with its time.

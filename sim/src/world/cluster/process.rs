@@ -34,7 +34,7 @@ pub(super) async fn live(
 ) {
     let mut settings = cluster.settings(&machine, &flags);
     if settings.force_new_cluster {
-        cluster.was_forced.store(true, Ordering::Relaxed);
+        cluster.forced_starts.fetch_add(1, Ordering::Relaxed);
         let others = cluster.machines.iter().filter(|other| other.machine != machine.machine);
         lock(&cluster.forced_out).extend(others.filter_map(|other| other.last_member()));
     }
