@@ -449,7 +449,7 @@ pub const ALL: &[Bug] = bugs! {
     "v2-time-waits-for-a-batch", "v2", "found here: seed 48 of a scenario":
         "the time that a new leader tells waits for a batch, and a later write of a v2 key overtakes it";
     "v2-write-timed-by-an-old-entry", "v2", "found here: seed 35 of a scenario":
-        "a member computes when a v2 key expires before the new leader has told the time";
+        "a member computes when a v2 key expires before it has caught up, or the new leader has told the time";
     "certificates-read-for-each-handshake", EXPECT, "found here: seed 457 with membership changes":
         "each handshake queues its own read of the certificate files, and waits for it without a limit";
     "handshakes-wait-for-a-hanging-disk", EXPECT, "found here: seed 17989000351":

@@ -18,6 +18,7 @@ mod scenarios;
 mod shrinking;
 mod stalled_disk;
 mod tools;
+mod v2_times;
 
 /// How many of its `seeds` a test plays: the share that `SIM_SEEDS` is of the 200 seeds of `chaos.rs`.
 #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]

@@ -106,13 +106,16 @@ impl V2Handler {
     async fn learn_time(&self) -> Result<(), Error> {
         let raft = self.status.raft();
         // A member that has just caught up cannot tell how old the last entry is, even if it is of this term.
-        let may_be_old = !self.clock.is_current() && self.status.leads_in().is_none();
-        if may_be_old || raft.leader.is_none() || self.reader.view().applied().1 < raft.term {
+        let may_be_old = || !self.clock.is_current() && self.status.leads_in().is_none();
+        if may_be_old() || raft.leader.is_none() || self.reader.view().applied().1 < raft.term {
             self.linearize().await?;
+        } else {
+            // It may lack entries that have stopped the time. But if it cannot apply them, a refresh must still go on.
+            let _ = quorate_runtime::clock::timeout(&*self.rt, 2 * expiry::INTERVAL, self.linearize()).await;
         }
         // A leader tells no time while it doubts that all members can read it. No key expires meanwhile.
         let told = async {
-            if may_be_old {
+            if may_be_old() {
                 self.clock.become_current().await;
             }
             self.clock.told_in(self.status.raft().term).await;
