@@ -120,7 +120,7 @@ impl Fault for LostData {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (cluster, mut images, mut last) = (&stage.cluster, BTreeMap::new(), None);
+            let (cluster, mut images, mut last) = (&stage.cluster, BTreeMap::<_, (_, Vec<_>)>::new(), None);
             loop {
                 let again = last.take().filter(|_| dice.percent(self.again));
                 let pause = again.as_ref().map_or(self.every, |_| Duration::from_millis(dice.magnitude(10, 3000)));
@@ -135,7 +135,15 @@ impl Fault for LostData {
                 }
                 use Mishap::{DatabaseRots, DatabaseVanishes, ImageIsPutBack, ImageIsTaken, LogRots, VolumeIsLost};
                 let era = era_of(cluster, &machine);
-                let image = if images.get(&machine.machine) == Some(&era) { ImageIsPutBack } else { ImageIsTaken };
+                let others = cluster.members().into_iter().map(|other| other.machine);
+                let peers = Vec::from_iter(others.filter(|other| *other != machine.machine));
+                // An image whose peers have all left has nobody to ask, and needs an operator, too.
+                let image = match images.get(&machine.machine) {
+                    Some((then, known)) if *then == era && peers.iter().any(|peer| known.contains(peer)) => {
+                        ImageIsPutBack
+                    }
+                    _ => ImageIsTaken,
+                };
                 let kinds = [DatabaseRots, DatabaseRots, DatabaseVanishes, LogRots, VolumeIsLost, image, image, image];
                 let count = match cluster.joins_by_itself() {
                     true if stage.budget.is_sound(cluster, &machine) => kinds.len(),
@@ -147,7 +155,7 @@ impl Fault for LostData {
                     continue;
                 }
                 if mishap == ImageIsTaken {
-                    images.insert(machine.machine, era);
+                    images.insert(machine.machine, (era, peers));
                 }
                 last = Some(machine);
             }

@@ -440,6 +440,10 @@ async fn play_long_enough(options: &Options, stage: &Stage, recorder: &Recorder)
         if enough || played >= wanted * OVERTIME as u32 || !stage.cluster.complaints().is_empty() {
             return;
         }
+        // On busy processors a snapshot in tiny chunks may outlast every leader, and then nothing is ever answered.
+        if played >= wanted * OVERTIME as u32 / 2 {
+            stage.world.wakes.be_idle();
+        }
     }
 }
 
