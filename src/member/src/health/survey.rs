@@ -1,13 +1,15 @@
 //! Asks the other voters how fit they are to lead, while this leader has a trouble. The question is that for their room
 //! (`disk_room::others`), whose answer has a second header.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_runtime::select;
 use quorate_store::Member as StoredMember;
+use quorate_types::MemberId;
 
 use super::Fitness;
 use crate::maintenance::disk_room::others::{self, NO_ROOM, ROOM_HEADER};
@@ -38,11 +40,18 @@ fn fitness_in(headers: &HeaderMap, unknown_lag: Duration) -> Fitness {
 pub async fn run(parts: Arc<MemberParts>) {
     let core = &parts.core;
     let surveys = async {
+        // Each voter has its own question, so that a silent one does not delay the next question to the others.
+        let (mut questions, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
-            core.status.health.wants_survey.notified().await;
-            let members = core.reader.view().members().to_vec();
-            let voters = members.iter().filter(|member| !member.is_learner && member.id != core.own);
-            join_all(voters.map(|voter| ask(core, voter))).await;
+            select! {
+                biased;
+                Some(id) = questions.next() => asked.retain(|other| *other != id),
+                () = core.status.health.wants_survey.notified() => {
+                    let members = core.reader.view().members().to_vec();
+                    let voters = members.into_iter().filter(|member| !member.is_learner && member.id != core.own);
+                    questions.extend(voters.filter(|voter| asked.insert(voter.id)).map(|voter| ask(core, voter)));
+                }
+            }
         }
     };
     select! {
@@ -52,14 +61,16 @@ pub async fn run(parts: Arc<MemberParts>) {
     }
 }
 
-async fn ask(core: &Core, voter: &StoredMember) {
+/// Notes what `voter` answers, and returns its id.
+async fn ask(core: &Core, voter: StoredMember) -> MemberId {
     let (asked_at, election) = (core.rt.mono_now(), core.config.election_timeout());
-    let answer = others::headers_of(&core.rt, voter, core.config.peer_dial_timeout() + election).await;
+    let answer = others::headers_of(&core.rt, &voter, core.config.peer_dial_timeout() + election).await;
     let peers = &mut core.status.health.findings().peers;
     match answer {
         Some(headers) => peers.insert(voter.id, (asked_at, fitness_in(&headers, election))),
         None => peers.remove(&voter.id),
     };
+    voter.id
 }
 
 #[cfg(test)]
