@@ -549,7 +549,7 @@ pub const ALL: &[Bug] = bugs! {
     "removed-files-unnoticed", EXPECT, "folklore":
         "a member goes on after its data directory was removed";
     "admitted-voters-wait-for-their-quorum", EXPECT, "found here: by seed 18060001122":
-        "a voter that has missed its admission gets it again only from a majority, although that needs this voter";
+        "two members are admitted as voters at once, and the quorum then needs one that has not got its answer";
     "repair-waits-for-a-promotion", EXPECT, "found here: by seed 18033001044":
         "a damaged member counts a third voter only if its own log has the commit, and so never asks for a repair";
     "own-follower-taken-for-a-rival", "member_health", "found here: by seed 18041001595":

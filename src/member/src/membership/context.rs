@@ -2,9 +2,11 @@
 //! change that it proposes.
 //!
 //! These bytes are in the log of every member, and members of etcd read them. So they are the same as etcd's: the order
-//! of the fields, the fields that are left out, `null` for Go's nil list, and Go's escapes.
+//! of the fields, the fields that are left out, `null` for Go's nil list, and Go's escapes. Only `--auto-join` adds a field.
 //!
 //! Source: etcd `server/etcdserver/api/membership`.
+
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_store::Member as StoredMember;
@@ -24,11 +26,20 @@ pub struct ConfChangeContext<'a> {
     /// True if the change promotes a learner. Otherwise the field is left out.
     #[serde(rename = "isPromote", skip_serializing_if = "std::ops::Not::not")]
     is_promote: bool,
+    /// See [`expected_voters`]. This field is not etcd's, and members ignore it when they apply the change.
+    #[serde(rename = "ifVoters", skip_serializing_if = "Option::is_none")]
+    pub if_voters: Option<RangeInclusive<usize>>,
+}
+
+/// The number of voters that the leader must have to take the change with this `context`, if it names one.
+pub fn expected_voters(context: &[u8]) -> Option<RangeInclusive<usize>> {
+    let mut fields: serde_json::Value = serde_json::from_slice(context).ok()?;
+    serde_json::from_value(fields.get_mut("ifVoters")?.take()).ok()
 }
 
 impl<'a> ConfChangeContext<'a> {
     fn naming(id: MemberId) -> Self {
-        Self { id: id.0, peer_urls: None, is_learner: false, name: "", is_promote: false }
+        Self { id: id.0, peer_urls: None, is_learner: false, name: "", is_promote: false, if_voters: None }
     }
 
     /// The context of a change that adds `member`.
@@ -102,6 +113,15 @@ mod tests {
         let update = ConfChangeContext::update(id, &urls);
         assert_eq!(text(&update), r#"{"id":13969042179719793776,"peerURLs":["http://127.0.0.1:31103"]}"#);
         assert_eq!(text(&ConfChangeContext::update(MemberId(1), &[])), r#"{"id":1,"peerURLs":null}"#);
+    }
+
+    #[test]
+    fn only_a_change_that_names_its_voters_expects_any() {
+        let mut context = ConfChangeContext::naming(MemberId(1));
+        assert_eq!((expected_voters(&context.encode()), expected_voters(b"")), (None, None));
+        context.if_voters = Some(0..=2);
+        assert_eq!(text(&context), r#"{"id":1,"peerURLs":null,"ifVoters":{"start":0,"end":2}}"#);
+        assert_eq!(expected_voters(&context.encode()), Some(0..=2));
     }
 
     #[test]

@@ -17,12 +17,13 @@
 //!
 //! Source: etcd `server/etcdserver/server.go`.
 
-mod context;
+pub mod context;
 pub mod follow;
 pub mod promotion;
 pub mod report;
 mod rules;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,16 @@ const APPLY_LIMIT: Duration = Duration::from_secs(1);
 /// Pause between two checks of the applied index.
 const APPLY_LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
+/// What a new member becomes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Seat {
+    Learner,
+    Voter,
+    /// A voter, but only if the cluster still has this many when the leader takes the change. Two members that each
+    /// keep the quorum as it is would raise it together.
+    VoterBeside(RangeInclusive<usize>),
+}
+
 /// Changes the cluster's members.
 pub struct Reconfigurer {
     pub rt: Rt,
@@ -85,7 +96,8 @@ impl Reconfigurer {
         peer_urls: Vec<String>,
         is_learner: bool,
     ) -> Result<(StoredMember, Vec<StoredMember>), Error> {
-        self.add_as(ids::added_member_id(&peer_urls, self.rt.wall_now()), peer_urls, is_learner, false).await
+        let seat = if is_learner { Seat::Learner } else { Seat::Voter };
+        self.add_as(ids::added_member_id(&peer_urls, self.rt.wall_now()), peer_urls, seat, false).await
     }
 
     /// Adds a member like [`Reconfigurer::add`], with the given id. A member that `replaces` one whose removal has just
@@ -94,9 +106,10 @@ impl Reconfigurer {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-        is_learner: bool,
+        seat: Seat,
         replaces: bool,
     ) -> Result<(StoredMember, Vec<StoredMember>), Error> {
+        let is_learner = seat == Seat::Learner;
         let member = StoredMember { id, peer_urls, is_learner, name: String::new(), client_urls: Vec::new() };
         if self.config.strict_reconfig_check && !replaces {
             rules::may_add(&self.health(), &member)?;
@@ -105,7 +118,11 @@ impl Reconfigurer {
             true => ConfChangeType::ConfChangeAddLearnerNode,
             false => ConfChangeType::ConfChangeAddNode,
         };
-        let members = self.configure(change_type, id, Some(ConfChangeContext::of(&member).encode())).await?;
+        let mut context = ConfChangeContext::of(&member);
+        if let Seat::VoterBeside(voters) = seat {
+            context.if_voters = Some(voters);
+        }
+        let members = self.configure(change_type, id, Some(context.encode())).await?;
         Ok((member, members))
     }
 

@@ -5,10 +5,11 @@
 
 use quorate_runtime::{bug, mark};
 use quorate_store::Member as StoredMember;
-use quorate_types::{MemberId, Url};
+use quorate_types::Url;
 
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use crate::ids;
+use crate::membership::Seat;
 use crate::parts::MemberParts;
 
 /// Answers the request in `body`.
@@ -24,8 +25,7 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
     };
     let is_here = |member: &&StoredMember| member.peer_urls.iter().any(|url| peer_urls.contains(url));
     let members = core.reader.view().members().to_vec();
-    let id = ids::founding_member_id(peer_urls, &format!("volume {volume}"));
-    if let Some(added) = members.iter().find(is_here).filter(|added| is_awaited(parts, &members, added, id)) {
+    if let Some(added) = members.iter().find(is_here).filter(|added| is_awaited(parts, &members, added)) {
         return Ok(admission(added.id.0, members.clone()));
     }
     if !config.auto_join {
@@ -49,7 +49,7 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
     parts.linearizer.linearize().await.map_err(Refusal::no_majority)?;
     // The members are read before the call back. So none of them can be what that process has become since.
     let view = core.reader.view();
-    let members = view.members().to_vec();
+    let (members, id) = (view.members().to_vec(), ids::founding_member_id(peer_urls, &format!("volume {volume}")));
     match members.iter().find(|member| member.id == id) {
         Some(added) if added.name.is_empty() => return Ok(admission(id.0, members)),
         None if !view.removed().contains(&id) => drop(view),
@@ -66,8 +66,9 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
     }
     let learners = others.iter().filter(|member| member.is_learner).count();
     let as_learner = learners < config.max_learners;
-    // It joins as a voter only if the quorum is then no larger than it is now. Two at once can raise it: see `is_awaited`.
-    let keeps_quorum = (others.len() - learners) % 2 == 0 || old.first().is_some_and(|old| !old.is_learner);
+    // It joins as a voter only if the quorum is then no larger than it is now.
+    let (voters, was_voter) = (others.len() - learners, old.first().is_some_and(|old| !old.is_learner));
+    let keeps_quorum = voters % 2 == 0 || was_voter;
     if !(as_learner || (request.wants_vote && keeps_quorum)) {
         return Err(Refusal::NotNow("the cluster has as many learners as --max-learners allows".to_owned()));
     }
@@ -86,24 +87,20 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
         core.metrics.mending.count("member_removed");
         tracing::warn!(name, removed_member_id = %old.id, "removed a member that has lost its log, as it has asked");
     }
-    let (_, members) = parts.members.add_as(id, peer_urls.clone(), as_learner, !old.is_empty()).await?;
+    // Other voters may be replaced at the same time, and be missing for a moment.
+    let beside = if was_voter { 0 } else { voters }..=voters;
+    let seat = if as_learner { Seat::Learner } else { Seat::VoterBeside(beside) };
+    let (_, members) = parts.members.add_as(id, peer_urls.clone(), seat, !old.is_empty()).await?;
     core.metrics.mending.count("member_admitted");
     tracing::info!(name, added_member_id = %id, ?peer_urls, as_learner, "added a learner, as it has asked");
     Ok(admission(id.0, members))
 }
 
-/// True if the voter `added` has never served, and there is no quorum without such voters. Then no majority can confirm its id.
-///
-/// It may take the id that follows from its volume, `its_id`: voters that were admitted at once may have missed their answers.
-/// A second voter keeps any id, even if it has lost a log: each vote and each commit has needed this member too.
-fn is_awaited(parts: &MemberParts, members: &[StoredMember], added: &StoredMember, its_id: MemberId) -> bool {
+/// True if an operator has added `added` as the second voter, and it has never served. There is no quorum without it, so it
+/// keeps its id. That is safe even if it has lost a log: each vote and each commit has needed this member too.
+fn is_awaited(parts: &MemberParts, members: &[StoredMember], added: &StoredMember) -> bool {
     let (core, status) = (&parts.core, parts.core.status.raft());
-    let voters = || members.iter().filter(|member| !member.is_learner);
-    let is_second = voters().all(|voter| [core.own, added.id].contains(&voter.id));
-    let lack_a_quorum = voters().filter(|voter| !voter.name.is_empty()).count() <= voters().count() / 2;
-    // A volume that has gone back has its number again, and this member's view may be old.
-    let is_unheard = status.leader.is_none() && !core.status.promises.borrow().contains_key(&added.id.0);
-    let is_admitted =
-        added.id == its_id && lack_a_quorum && is_unheard && !bug!("admitted-voters-wait-for-their-quorum");
-    status.applied >= status.committed && !added.is_learner && added.name.is_empty() && (is_second || is_admitted)
+    let mut other_voters = members.iter().filter(|member| !member.is_learner && member.id != added.id);
+    let is_current = status.applied >= status.committed;
+    is_current && !added.is_learner && added.name.is_empty() && other_voters.all(|voter| voter.id == core.own)
 }

@@ -20,6 +20,7 @@ use quorate_runtime::{bug, mark, tunable};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
 use crate::leases::ahead;
+use crate::membership::context::expected_voters;
 use crate::messages::{Proposal, ProposalBody, ProposalWaiter};
 
 /// The most requests, and the most bytes, that are proposed as one batch. A batch takes one write and one sync.
@@ -75,13 +76,19 @@ pub enum ProposedChange {
 impl HeldChange {
     /// True if the change removes the member `id`.
     pub fn removes(&self, id: MemberId) -> bool {
-        let removes = |change: &raftpb::ConfChange| {
-            change.r#type() == raftpb::ConfChangeType::ConfChangeRemoveNode && change.node_id() == id.0
-        };
+        self.is(|change| change.r#type() == raftpb::ConfChangeType::ConfChangeRemoveNode && change.node_id() == id.0)
+    }
+
+    /// True if the change was checked against another number of `voters`, and holds only for that.
+    pub fn is_outdated(&self, voters: usize) -> bool {
+        self.is(|change| expected_voters(change.context()).is_some_and(|expected| !expected.contains(&voters)))
+    }
+
+    fn is(&self, holds: impl Fn(&raftpb::ConfChange) -> bool) -> bool {
         match &self.change {
-            ProposedChange::Ours(change, _) => removes(change),
+            ProposedChange::Ours(change, _) => holds(change),
             ProposedChange::Forwarded(message) => {
-                message.entries.iter().filter_map(conf_change).any(|change| removes(&change))
+                message.entries.iter().filter_map(conf_change).any(|change| holds(&change))
             }
         }
     }
@@ -229,6 +236,14 @@ impl HeldProposals {
         Some(change)
     }
 
+    /// Drops the next membership change. Returns how many callers got `error`: one at another member only times out.
+    pub fn refuse_change(&mut self, error: Error) -> usize {
+        match self.take_change() {
+            Some(ProposedChange::Ours(_, waiter)) => fail(waiter, error),
+            _ => 0,
+        }
+    }
+
     /// Removes the next message from another member, for the caller to propose it. Small messages that are bound to the
     /// same term are joined, because Raft sends an append for each.
     pub fn take_forwarded(&mut self) -> Option<raftpb::Message> {
@@ -261,9 +276,7 @@ impl HeldProposals {
             count += fail(waiter, Error::ContextDeadlineExceeded);
         }
         while self.changes.front().is_some_and(|held| held.deadline <= now) {
-            if let Some(ProposedChange::Ours(_, waiter)) = self.take_change() {
-                count += fail(waiter, Error::Timeout);
-            }
+            count += self.refuse_change(Error::Timeout);
         }
         while self.forwarded.front().is_some_and(|(deadline, _)| *deadline <= now) {
             self.pop_forwarded();

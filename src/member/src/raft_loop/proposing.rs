@@ -6,7 +6,7 @@ use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{bug, mark};
-use quorate_types::Term;
+use quorate_types::{Error, Term};
 
 use super::RaftLoop;
 use super::held::{self, ProposedChange};
@@ -104,6 +104,14 @@ impl RaftLoop {
         {
             if hand_over_first(&mut self.node, self.context.own, next) {
                 return;
+            }
+            if self.node.leads_in().is_some()
+                && next.is_outdated(self.node.voters().len())
+                && !bug!("admitted-voters-wait-for-their-quorum")
+            {
+                tracing::warn!("rejecting member add request; the voters have changed since it was checked");
+                self.held.refuse_change(Error::MemberNotEnoughStarted);
+                continue;
             }
             match self.held.take_change() {
                 Some(ProposedChange::Ours(change, waiter)) => {
