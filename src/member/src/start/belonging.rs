@@ -83,8 +83,10 @@ async fn beside_a_later_bootstrap(core: &Core, hasher: &Hasher) -> Option<String
 }
 
 /// False if a peer reaches the end of `own` soon. After the loss of a leader, one member may know of a commit before all others.
+/// Also false if no peer has a leader in the end: the second of two voters cannot learn of a commit without the first.
 async fn stay_behind(core: &Core, urls: &[String], own: &History) -> bool {
     let (pause, until) = (core.config.election_timeout() / 2, core.rt.mono_now() + core.config.request_timeout());
+    let mut lack_a_leader = false;
     while core.rt.mono_now() < until && !bug!("late-peers-taken-for-another-history") {
         core.rt.sleep(pause).await;
         let running = wire::running(&core.rt, urls, pause).await;
@@ -92,8 +94,9 @@ async fn stay_behind(core: &Core, urls: &[String], own: &History) -> bool {
         if running.iter().filter_map(|(_, its)| its.history()).any(has_caught_up) {
             return false;
         }
+        lack_a_leader = running.len() == urls.len() && running.iter().all(|(_, its)| its.serves_with.is_empty());
     }
-    true
+    !lack_a_leader
 }
 
 async fn elsewhere(core: &Core, members: &[StoredMember]) -> Option<String> {
