@@ -151,11 +151,13 @@ impl Fault for LostData {
                     false => 3,
                 };
                 let mishap = *dice.pick(&kinds[..count]);
+                // A converted directory learns its history from the peers. An image from before that proves nothing.
+                let may_lack_a_history = cluster.has_converted() && machine.server().is_none();
                 if !self.strike(stage, &machine, mishap, &mut dice).await {
                     continue;
                 }
                 if mishap == ImageIsTaken {
-                    images.insert(machine.machine, (era, peers));
+                    images.insert(machine.machine, (era, if may_lack_a_history { Vec::new() } else { peers }));
                 }
                 last = Some(machine);
             }

@@ -298,8 +298,7 @@ impl ArchiveAuditor {
             };
             let mut found = Box::pin(last_revision(rt, "")).await;
             // etcd's files lose the identity of the history. So after a way through etcd, the operator names the series.
-            let was_converted = self.cluster.comparisons().iter().any(|done| done.chore.starts_with("convert"));
-            if was_converted
+            if self.cluster.has_converted()
                 && found.as_ref().is_err_and(|error| error.contains("choose one with --series"))
                 && let Some(newest) = named.iter().max_by_key(|series| series.span().map(|(_, end)| end.index))
             {

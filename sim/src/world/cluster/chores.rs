@@ -17,6 +17,11 @@ impl Cluster {
         lock(&self.comparisons).clone()
     }
 
+    /// True if a member's directory was converted, which leaves its history behind.
+    pub fn has_converted(&self) -> bool {
+        lock(&self.comparisons).iter().any(|done| done.chore.starts_with("convert"))
+    }
+
     /// Does the chores of `machine`. After an error the next process goes on with them.
     pub(super) fn do_chores(
         &self,
