@@ -226,6 +226,8 @@ pub const ALL: &[Bug] = bugs! {
         "the hash that a peer's compaction of an empty key space has left is compared with the hash of a request";
     "late-compaction-taken-for-corruption", EXPECT, "found here: in review":
         "a member that has not applied the compaction of an empty key space yet is accused by the check at compactions";
+    "leaderless-peer-taken-for-another-history", "member_health", "found here: seed 18071000948":
+        "a converted member takes its only peer for a later bootstrap, although that cannot catch up without it";
     "late-peers-taken-for-another-history", "member_health", "found here: seed 17987001221":
         "a converted member that knows of a commit before all its peers takes them for a later bootstrap, and does not start";
     "learner-taken-for-a-later-bootstrap", "member_health", "found here: seed 17997000902", with membership:

@@ -96,7 +96,7 @@ async fn stay_behind(core: &Core, urls: &[String], own: &History) -> bool {
         }
         lack_a_leader = running.len() == urls.len() && running.iter().all(|(_, its)| its.serves_with.is_empty());
     }
-    !lack_a_leader
+    !lack_a_leader || bug!("leaderless-peer-taken-for-another-history")
 }
 
 async fn elsewhere(core: &Core, members: &[StoredMember]) -> Option<String> {
