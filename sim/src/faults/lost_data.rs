@@ -1,9 +1,9 @@
 //! The fault `lost_data`: bits rot, databases vanish, volumes are lost or rolled back, also while a repair is under way.
 //! Without `--auto-join` only databases are struck, because a member can repair no more than that.
 //!
-//! Its budget: a majority stays sound, and a machine has at most three mishaps. A volume goes back only when a majority
-//! of the others has everything that its member had confirmed. Nothing that was acknowledged may be lost, no id may
-//! forget a promise, and in the end all members must be sound voters.
+//! Its budget: a majority stays sound, and a machine is struck at most three times. A volume goes back at any moment, but a
+//! member that misses this may not vote while a majority needs its promises. Nothing that was acknowledged may be lost, no id
+//! may forget a promise, and in the end all members must be sound voters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use quorate_runtime::{BoxFuture, witness};
 
 use super::{Fault, Stage, draw_mean_secs, interval};
 use crate::actions::Action;
+use crate::checkers::judges;
 use crate::world::clock;
 use crate::world::cluster::{Cluster, MemberMachine};
 use crate::world::dice::Dice;
@@ -32,9 +33,6 @@ const TERMS_OF_AN_ERA: u64 = 64;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often the fault looks whether the others have gone on without a member whose volume is to go back.
-const LOOKS_FOR_THE_OTHERS: u32 = 50;
-
 /// Damages the files of a minority.
 pub struct LostData {
     every: Duration,
@@ -50,10 +48,8 @@ impl LostData {
     }
 
     /// False if nothing has happened.
-    async fn strike(&self, stage: &Stage, machine: &MemberMachine, mishap: Mishap, dice: &mut Dice) -> bool {
-        let (cluster, era) = (&stage.cluster, era_of(&stage.cluster, machine));
-        let is_still_free = || era == era_of(cluster, machine) && stage.budget.can_spare(cluster, machine.machine);
-        let may = mishap != Mishap::ImageIsPutBack || (others_go_on(stage, machine).await && is_still_free());
+    async fn strike(&self, stage: &Arc<Stage>, machine: &Arc<MemberMachine>, mishap: Mishap, dice: &mut Dice) -> bool {
+        let may = mishap != Mishap::ImageIsPutBack || guard_promises(stage, machine);
         let has_struck = may && stage.act(&Action::Mishap(machine.machine, mishap));
         let mut cuts = Vec::new();
         if has_struck && mishap != Mishap::ImageIsTaken {
@@ -84,23 +80,29 @@ fn era_of(cluster: &Cluster, machine: &MemberMachine) -> (&'static str, usize, b
     (machine.release(), removals, cluster.was_forced(), term / TERMS_OF_AN_ERA)
 }
 
-/// Kills the member on `machine`. True if a majority of the others has applied something later than all its promises.
-async fn others_go_on(stage: &Stage, machine: &MemberMachine) -> bool {
-    let Some(member) = machine.member() else { return false };
-    let (status, (term, confirmed)) = (member.raft_status(), witness::promised(member.id().0));
-    let (term, index, starts) = (term.max(status.term.0), confirmed.max(status.committed.0), machine.starts());
-    stage.act(&Action::Kill(machine.machine));
-    let members = stage.cluster.members();
-    for _ in 0..LOOKS_FOR_THE_OTHERS {
-        if !stage.pause(LOOK_INTERVAL).await || machine.starts() != starts {
-            return false;
-        }
+/// Watches over the member on `machine`, whose volume is about to go back. False if it does not run.
+///
+/// Peers that are down or cut off cannot tell a member of its rollback (docs/mending.md). Its vote could then lose writes in any
+/// Raft cluster. So if it starts with its id before a majority has applied something later than its promises, its volume is emptied.
+fn guard_promises(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> bool {
+    let Some((id, status)) = machine.member().map(|member| (member.id(), member.raft_status())) else { return false };
+    let (term, confirmed) = witness::promised(id.0);
+    let (term, index) = (term.max(status.term.0), confirmed.max(status.committed.0));
+    let (node, stage, machine) = (stage.world.new_node("guard of promises"), Arc::clone(stage), Arc::clone(machine));
+    let next_start = machine.hold_next_start();
+    node.spawn(async move {
+        let Ok((started, _held)) = next_start.await else { return };
+        let members = stage.cluster.members();
         let applied = members.iter().filter_map(|other| Some(other.member()?.view().applied()));
-        if applied.filter(|applied| applied.0.0 > index && applied.1.0 >= term).count() > members.len() / 2 {
-            return true;
+        let later = applied.filter(|applied| applied.0.0 > index && applied.1.0 >= term).count();
+        let has_missed_it = !machine.is_spare() && started == id;
+        if !judges!("durable_acks: rollbacks", !has_missed_it || later > members.len() / 2) {
+            stage.act(&Action::Mishap(machine.machine, Mishap::VolumeIsLost));
+            // After its end the stage starts no member of a minority.
+            _ = stage.act(&Action::Start(machine.machine)) || stage.cluster.start(&machine);
         }
-    }
-    false
+    });
+    true
 }
 
 /// Waits without a limit until all members are sound, and the cluster has no others.
@@ -152,7 +154,7 @@ impl Fault for LostData {
                 };
                 let mishap = *dice.pick(&kinds[..count]);
                 // A converted directory learns its history from the peers. An image from before that proves nothing.
-                let may_lack_a_history = cluster.has_converted() && machine.server().is_none();
+                let may_lack_a_history = machine.lacks_its_history();
                 if !self.strike(stage, &machine, mishap, &mut dice).await {
                     continue;
                 }

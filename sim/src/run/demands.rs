@@ -161,6 +161,7 @@ const CONDITIONS: &[&str] = &[
     "carried_over: chores",
     "connections: ends",
     "durable_acks: keys",
+    "durable_acks: rollbacks",
     "elections: calls",
     "equal_hashes: members",
     "equal_states: states",

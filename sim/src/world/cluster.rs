@@ -199,6 +199,10 @@ struct MachineState {
     release: &'static str,
     /// True once the member that is meant to run here has been started successfully.
     has_run: bool,
+    /// True once the directory was converted to etcd and back.
+    was_converted: bool,
+    /// Gets the id of the next member that starts. That member waits until the other part is dropped.
+    holder: Option<oneshot::Sender<(MemberId, oneshot::Sender<()>)>>,
     /// An image of the volume, and the member that it holds.
     image: Option<(VolumeImage, Option<MemberId>)>,
     mishaps: Vec<Struck>,
@@ -333,6 +337,8 @@ impl Cluster {
                     forced: ForcedStart::No,
                     release: limits.settings.server_version,
                     has_run: false,
+                    was_converted: false,
+                    holder: None,
                     image: None,
                     mishaps: Vec::new(),
                     is_harmed: false,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
+use quorate_types::history::History;
 
 use super::{Cluster, MemberMachine};
 use crate::world::lock;
@@ -40,6 +41,7 @@ impl Cluster {
             let is_done = next.go_on(&rt, config, &mut lock(&self.comparisons)).map_err(|error| error.to_string())?;
             let result = if is_done { "done" } else { "not possible" };
             self.world.tell(format!("{result}: {}", next.chore.of(&machine.name)));
+            lock(&machine.state).was_converted |= is_done && matches!(next.chore, Chore::Convert(..));
             chores.pop_front();
         }
         Ok(())
@@ -50,6 +52,13 @@ impl MemberMachine {
     /// Lets the next process do `chore` before it starts the member.
     pub fn add_chore(&self, chore: Chore) {
         lock(&self.chores).push_back(ChoreUnderWay::new(chore));
+    }
+
+    /// True if the directory was converted, and no history with an id has been saved in it since (docs/format.md).
+    pub(crate) fn lacks_its_history(&self) -> bool {
+        let saved = self.disk.content_of(&self.limits.settings.member_dir().join("quorate.history"));
+        let has_id = |word| History::decode(word).is_some_and(|history| history.id() != 0);
+        lock(&self.state).was_converted && !String::from_utf8_lossy(&saved).split_whitespace().any(has_id)
     }
 
     /// True until all chores are done.

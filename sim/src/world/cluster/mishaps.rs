@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use quorate_member::offline::StoppedMember;
 use quorate_runtime::disk::Disk as _;
+use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, witness};
+use quorate_types::MemberId;
 
 use super::{Cluster, MemberMachine, Struck};
 use crate::world::clock::{self, SimTime};
@@ -113,6 +115,13 @@ impl Cluster {
 }
 
 impl MemberMachine {
+    /// Tells the id of the next member that starts here. It gets no message from a peer until the other part is dropped.
+    pub(crate) fn hold_next_start(&self) -> oneshot::Receiver<(MemberId, oneshot::Sender<()>)> {
+        let (holder, started) = oneshot::channel();
+        lock(&self.state).holder = Some(holder);
+        started
+    }
+
     /// Notes that the member has overcome all mishaps so far.
     pub(crate) fn note_sound(&self) {
         // Rot in a page that no read uses shows only when redb checks its file after a crash.

@@ -89,6 +89,12 @@ pub(super) async fn live(
         Ok(server) => server,
         Err(failure) => return refused(&cluster, &machine, number, failure).await,
     };
+    let holder = lock(&machine.state).holder.take();
+    if let Some(holder) = holder {
+        let (held, released) = oneshot::channel();
+        _ = holder.send((server.member().id(), held));
+        _ = released.await;
+    }
     net.set_starting(machine.machine, false);
     let has_repaired = witness::take_repair(server.member().id().0);
     if joins_by_itself || has_repaired {
