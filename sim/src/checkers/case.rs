@@ -38,6 +38,9 @@ impl<'a> Case<'a> {
 
 impl<'a> Truth<'a> {
     fn new(evidence: &'a Evidence) -> Result<Self, String> {
+        if evidence.lacks_revisions {
+            return Err("revisions were skipped".to_owned());
+        }
         let replay = Replay::new(evidence)?;
         let existence = RevisionTimes::of(&replay, evidence);
         Ok(Self { replay, existence, compactions: evidence.compactions().collect() })

@@ -45,7 +45,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest};
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::witness::{StateReport, V2Applied};
+use quorate_runtime::witness::{self, StateReport, V2Applied};
 
 pub use self::archive::{ArchiveEvidence, ArchivedState, Pruning, Restore};
 pub use self::archive_claims::{ArchiveClaims, LagClaim};
@@ -119,6 +119,9 @@ pub struct Evidence {
     pub learners_promote_themselves: bool,
     /// True if each revision that no answer claims is taken from [`Self::committed`].
     pub is_untapped: bool,
+    /// True if the revisions cannot be replayed, because some were skipped.
+    #[doc(hidden)]
+    pub lacks_revisions: bool,
     /// The newest revision that the tap had no time to read. Unread revisions up to it come from the committed entries.
     pub untapped_until: i64,
     #[doc(hidden)]
@@ -391,9 +394,10 @@ pub fn judge(evidence: &Evidence) -> Vec<Violation> {
     judge_by(all(), evidence)
 }
 
-/// The violations in what members have reported to `quorate_runtime::witness`.
-pub(crate) fn judge_reports(evidence: &Evidence) -> Vec<Violation> {
-    judge_by(vec![Box::new(raft_safety::RaftSafetyChecker), Box::new(equal_states::EqualStatesChecker)], evidence)
+/// The violations in what members have reported to `quorate_runtime::witness`, which then forgets these reports.
+pub(crate) fn judge_reports() -> Vec<Violation> {
+    let reported = Evidence { states: witness::held(), contradictions: witness::take(), ..Evidence::default() };
+    judge_by(vec![Box::new(raft_safety::RaftSafetyChecker), Box::new(equal_states::EqualStatesChecker)], &reported)
 }
 
 fn judge_by(checkers: Vec<Box<dyn Checker>>, evidence: &Evidence) -> Vec<Violation> {

@@ -14,8 +14,9 @@ use serde_json::json;
 
 use super::verdict::{Verdict, demand, patiently, same, wait};
 use super::wire::Examiner;
+use crate::faults::Stage;
 use crate::history::Recorder;
-use crate::preset;
+use crate::preset::{self, Setup};
 use crate::world::World;
 pub(super) use crate::world::cluster::PEER_PORT;
 use crate::world::cluster::{
@@ -68,14 +69,23 @@ pub fn limits() -> Limits {
     Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings }
 }
 
+/// The plan of a preset whose script starts `founders` and one more member by hand.
+pub(crate) fn setup(founders: usize) -> Setup {
+    Setup { spares: 1, starts: false, has_other_writers: true, ..Setup::new(founders as u64, limits()) }
+}
+
 impl Bench {
     /// Makes machines for `founders` and for one more member. None runs yet.
     pub fn new(world: &Arc<World>, founders: usize) -> Self {
-        Self::on(world, Cluster::new(world, founders as u64, 1, &limits()), Recorder::new(world.trace.clone()))
+        Self::of(world, Cluster::new(world, founders as u64, 1, &limits()), Recorder::new(world.trace.clone()))
     }
 
-    /// Uses the machines of `cluster`, whose last one is spare.
-    pub fn on(world: &Arc<World>, cluster: Arc<Cluster>, recorder: Recorder) -> Self {
+    /// Uses the machines of a run whose plan is a [`setup`].
+    pub fn on(stage: &Stage) -> Self {
+        Self::of(&stage.world, Arc::clone(&stage.cluster), stage.recorder.clone())
+    }
+
+    fn of(world: &Arc<World>, cluster: Arc<Cluster>, recorder: Recorder) -> Self {
         // Exams measure times, so no packet is late. And requests arrive whole: a server that refuses half a request
         // resets the connection, and the reset may overtake the refusal.
         world.net.tune(|knobs| (knobs.latency.tail_per_million, knobs.partial_percent) = (0, 0));

@@ -5,6 +5,7 @@
 //!
 //! An exam that injects faults is played as a preset of the run: afterwards its cluster heals, and meets all checkers.
 
+mod any_request;
 mod bench;
 mod corruption;
 mod crowds;
@@ -118,14 +119,21 @@ pub(crate) fn preset(world: &Arc<World>, name: &'static str) -> Option<(Setup, S
     }
     let (founders, sit) = with_faults(world, name)?;
     let script = async move |stage: Arc<Stage>, log: LogCollector| {
-        let bench = Bench::on(&stage.world, Arc::clone(&stage.cluster), stage.recorder.clone());
+        let bench = Bench::on(&stage);
+        let examiners = Vec::from_iter(bench.founders().map(|host| bench.examiner(host)));
         let verdict = sit(bench, &|| log.lines()).await;
         stage.cluster.supervise_all();
-        judge(name, verdict, &log)
+        let mut found = judge(name, verdict, &log);
+        // These requests cause any warning, so they come after the log is judged.
+        if found.is_empty() && ["keys", "v2_keys"].contains(&name) {
+            let failure = Box::pin(any_request::sit(&stage, &examiners)).await.err();
+            found.extend(
+                failure.map(|what| Violation { checker: EXAM, what: format!("after the exam {name}, {what}") }),
+            );
+        }
+        found
     };
-    let setup =
-        Setup { spares: 1, starts: false, has_other_writers: true, ..Setup::new(founders as u64, bench::limits()) };
-    Some((setup, Box::new(move |stage, log| Box::pin(async move { script(stage, log).await }))))
+    Some((bench::setup(founders), Box::new(move |stage, log| Box::pin(async move { script(stage, log).await }))))
 }
 
 /// Reports the wrong answer of an exam, or else its wrong warnings.

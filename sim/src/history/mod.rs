@@ -239,6 +239,7 @@ pub struct RecordedHistory {
     newest_revision: i64,
     taps: BTreeMap<i64, RevisionDiff>,
     untapped_until: i64,
+    has_given_up_revisions: bool,
 }
 
 impl RecordedHistory {
@@ -469,6 +470,15 @@ impl Recorder {
     pub(crate) fn leave_untapped(&self, revision: i64) {
         let mut state = lock(&self.state);
         state.untapped_until = state.untapped_until.max(revision);
+    }
+
+    /// Records that the model cannot follow the revisions, for example because a restore has raised them by a billion.
+    pub(crate) fn give_up_revisions(&self) {
+        lock(&self.state).has_given_up_revisions = true;
+    }
+
+    pub(crate) fn has_given_up_revisions(&self) -> bool {
+        lock(&self.state).has_given_up_revisions
     }
 
     pub(crate) fn untapped_until(&self) -> i64 {

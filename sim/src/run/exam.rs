@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_runtime::witness;
-
 use super::observer::Observer;
 use super::{Options, Report, play, recovery, service, thread};
-use crate::checkers::{self, Evidence};
-use crate::exams;
+use crate::{checkers, exams};
 
 pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Report {
     let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
@@ -54,8 +51,7 @@ pub fn examine(options: &Options) -> Report {
         }
         let wrong = exams::judge(name, exam(&world, &|| log.lines()).await, log);
         // These checkers need no recorded calls, and no cluster that serves at the end.
-        let reported = Evidence { states: witness::held(), contradictions: witness::take(), ..Evidence::default() };
-        Report::of(&world, [wrong, checkers::judge_reports(&reported)].concat()).await
+        Report::of(&world, [wrong, checkers::judge_reports()].concat()).await
     });
     // A soak demands its marks of random runs.
     Report { marks: Default::default(), ..played }

@@ -332,6 +332,7 @@ async fn play(
         clock_losses: cluster.machines.iter().flat_map(|machine| machine.clock.losses()).collect(),
         stops_as_removed: if is_random { cluster.stops_as_removed() } else { Vec::new() },
         learners_promote_themselves: !is_random || plan.limits.settings.auto_promote,
+        lacks_revisions: recorder.has_given_up_revisions(),
         is_untapped: stage.is_preset(),
         untapped_until: recorder.untapped_until(),
         rollbacks: cluster.rollbacks(),

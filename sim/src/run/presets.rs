@@ -12,10 +12,6 @@ fn run(options: &Options, command: &str, draw: impl FnOnce(&Arc<World>) -> (Setu
         let preset = draw(&world);
         Box::pin(play(options, Some(preset), world, log, deeds, None)).await
     });
-    repeated_by(command, options, played)
-}
-
-fn repeated_by(command: &str, options: &Options, played: Report) -> Report {
     let bug = options.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
     let replay_command = format!("{} {command} --from {} --seeds 1{bug}", report::program(), options.seed);
     Report { replay_command, ..played }
@@ -68,19 +64,13 @@ pub mod outages {
     }
 }
 
-/// Volumes runs. Several histories arise in them, so they have a checker of their own.
+/// Volumes runs, in which an operator's mishaps strike any number of members.
 #[doc(hidden)]
 pub mod volumes {
-    use crate::checkers::Violation;
-    use crate::exams::volumes::{self, LAST_COPY};
-    use crate::run::{Options, OtherWorld, Report, thread};
+    use crate::run::{Options, OtherWorld, Report};
 
     pub(crate) fn run(options: &Options) -> Report {
-        let played = thread::run(options, async |_, world, _, _| {
-            let failure = Box::pin(volumes::play(&world)).await.err();
-            Report::of(&world, Vec::from_iter(failure.map(|what| Violation { checker: LAST_COPY, what }))).await
-        });
-        super::repeated_by("volumes", options, played)
+        super::run(options, "volumes", |_| crate::exams::volumes::preset())
     }
 
     /// A world in which each seed plays only its volumes run.

@@ -35,7 +35,7 @@ pub(super) fn note_streamed(name: &str, message: &impl prost::Message) {
 }
 
 /// Marks each field of an encoded message that does not have its default value.
-pub(super) fn note(kind: Option<MessageDescriptor>, encoded: impl bytes::Buf) {
+pub(crate) fn note(kind: Option<MessageDescriptor>, encoded: impl bytes::Buf) {
     fn walk(value: &Value) {
         value.as_list().into_iter().flatten().for_each(walk);
         for (field, value) in value.as_message().into_iter().flat_map(DynamicMessage::fields) {

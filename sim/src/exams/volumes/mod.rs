@@ -1,22 +1,28 @@
 //! Volumes runs: an operator's mishaps strike any number of members while the automation is on. Volumes come late, are
 //! lost, swapped, cloned or rolled back, members are forced or restored, and a second cluster runs nearby.
 //!
-//! Several histories arise here, which the checkers of other runs would report. `ledger` demands that no step of the product
-//! removes the last copy of a write, and that two histories never serve as one cluster. After a harmless mishap the cluster
-//! must heal by itself, and after any other by the commands of docs/data-safety.md.
+//! Several histories arise here (`histories`). `ledger` demands that no step of the product removes the last copy of a write,
+//! and that two histories never serve as one cluster. After a harmless mishap the cluster must heal by itself, and after any
+//! other by the commands of docs/data-safety.md. Then it meets all checkers.
 
+mod histories;
 mod ledger;
 mod platform;
 mod site;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use quorate_member::ids::founding_member_id;
 use quorate_runtime::disk::OpenMode;
 
 use self::site::{HEALS_SECS, HOSTS, NEARBY, Site};
-use super::bench::{PEER_PORT, url};
-use super::verdict::{Verdict, demand};
-use crate::world::{World, mishap};
+use super::bench::{self, Bench, PEER_PORT, url};
+use super::verdict::{Verdict, demand, wait};
+use crate::checkers::Violation;
+use crate::faults::Stage;
+use crate::preset::{Script, Setup};
+use crate::world::mishap;
 
 /// The name under which a volumes run reports a violation.
 pub const LAST_COPY: &str = "last_copy";
@@ -32,6 +38,8 @@ enum Mishap {
     Lost,
     Swapped,
     RolledBack,
+    /// Two members go back by one election, and use its term again while their connections to the third one are open.
+    TermUsedTwice,
     DatabasesVanish,
     /// The database of an earlier cluster with the same flags is copied onto a member's.
     OtherDatabase,
@@ -42,13 +50,28 @@ enum Mishap {
     RestoredApart,
 }
 
-/// Plays the volumes run of the world's seed.
-pub async fn play(world: &Arc<World>) -> Verdict {
+/// A volumes run.
+pub(crate) fn preset() -> (Setup, Script) {
+    let script = async |stage: Arc<Stage>| {
+        let mut site = Site::new(Bench::on(&stage));
+        let played = match site.joins() && stage.world.dice("platform").percent(30) {
+            true => Box::pin(platform::play(&mut site)).await,
+            false => Box::pin(play(&mut site)).await,
+        };
+        let left = if played.is_ok() { Box::pin(site.leave()).await } else { played };
+        if let Err(what) = left {
+            stage.recorder.give_up_revisions();
+            return vec![Violation { checker: LAST_COPY, what }];
+        }
+        stage.cluster.supervise_all();
+        site.histories.hand_over(&stage.recorder)
+    };
+    (bench::setup(HOSTS.len()), Box::new(move |stage, _| Box::pin(script(stage))))
+}
+
+async fn play(site: &mut Site) -> Verdict {
     use Mishap::*;
-    let mut site = Site::new(world);
-    if site.joins() && world.dice("platform").percent(30) {
-        return Box::pin(platform::play(site)).await;
-    }
+    let world = Arc::clone(&site.bench.world);
     HOSTS.into_iter().for_each(|host| site.start(host));
     demand(site.settles(&HOSTS, HEALS_SECS).await?, "the cluster does not form")?;
     while site.bucket.as_ref().is_some_and(|bucket| bucket.restorable().is_empty()) {
@@ -63,23 +86,34 @@ pub async fn play(world: &Arc<World>) -> Verdict {
         let mishap = if is_last && world.dice("without a WAL").percent(15) { LateWithoutWal } else { mishap };
         let mishap = if !is_last && world.dice("another database").percent(12) { OtherDatabase } else { mishap };
         let mishap = if !is_last && world.dice("two backups").percent(8) { RestoredApart } else { mishap };
+        let mishap = if !is_last && world.dice("a term twice").percent(10) { TermUsedTwice } else { mishap };
         let mut hosts = HOSTS;
         hosts.rotate_left(dice.below(3) as usize);
         let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
         site.has_faults = dice.percent(60);
         world.tell(format!("MISHAP {mishap:?} of the hosts {:?}; --auto-join={}", &hosts[..count], site.joins()));
-        let heals = Box::pin(strike(&mut site, mishap, hosts, count, &backup)).await? && is_settled;
+        let forks_at_once = match mishap {
+            Swapped | DatabasesVanish | Cloned | RolledBack | TermUsedTwice | OtherDatabase => false,
+            Lost if count == HOSTS.len() => false,
+            Late | Lost => !site.joins() || count == HOSTS.len() || !is_settled,
+            _ => true,
+        };
+        if forks_at_once {
+            site.histories.may_fork();
+        }
+        let heals = Box::pin(strike(site, mishap, hosts, count, &backup)).await? && is_settled;
         site.pass(12).await?;
         is_settled = !overlaps;
         if !overlaps && !site.settles(&HOSTS, if heals { HEALS_SECS } else { HOPED_SECS }).await? {
             demand(!heals, &format!("the cluster does not heal after {mishap:?}"))?;
-            Box::pin(recover(&mut site, &backup)).await?;
+            Box::pin(recover(site, &backup)).await?;
         }
         if !overlaps && !is_last {
+            site.histories.are_one();
             backup = site.back_up().await?;
         }
     }
-    site.audit()
+    Ok(())
 }
 
 /// Strikes the first `count` of `hosts`. Returns true if the cluster must heal by itself.
@@ -88,6 +122,9 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
     let (mut volumes, is_one_that_joins) = (Vec::new(), count == 1 && site.joins());
     match mishap {
         Mishap::Late | Mishap::Lost => {
+            if matches!(mishap, Mishap::Lost) && spared.is_empty() {
+                site.end_history();
+            }
             for host in struck {
                 volumes.push(site.mount(*host, None)?);
                 site.start(*host);
@@ -135,6 +172,11 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             if count == 2 && site.bench.dice.percent(70) {
                 site.isolate(spared[0]);
             }
+            if spared.is_empty() && !site.histories.may_differ {
+                site.end_history()
+            } else {
+                site.histories.may_fork()
+            }
             for (host, volume) in struck.iter().zip(volumes) {
                 site.mount(*host, Some(volume))?;
                 site.start(*host);
@@ -142,6 +184,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             // Behind a partition, one member that has gone back and one that lags are a majority.
             Ok(is_one_that_joins && !site.has_faults)
         }
+        Mishap::TermUsedTwice => Box::pin(use_a_term_twice(site)).await.map(|()| false),
         Mishap::DatabasesVanish => {
             site.audit()?;
             for host in struck.iter().take(2) {
@@ -152,12 +195,14 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             Ok(true)
         }
         Mishap::OtherDatabase => {
+            site.end_history();
             for host in hosts {
                 volumes.push(site.mount(host, None)?);
                 site.start(host);
             }
             site.pass(12).await?;
             let other = site.database(hosts[0]);
+            site.end_history();
             for (host, volume) in hosts.into_iter().zip(volumes) {
                 site.mount(host, Some(volume))?;
             }
@@ -179,6 +224,9 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             let clone = site.image(hosts[0])?;
             site.start(hosts[0]);
             site.pass(4).await?;
+            let (config, original) = (&site.bench.hosts[NEARBY].settings.member, &site.bench.hosts[hosts[0]].machine);
+            let founder = founding_member_id(&config.advertise_peer_urls, &config.initial_cluster_token);
+            site.histories.set_nearby(original.last_member().filter(|_| count > 1).or(Some(founder)).map(|id| id.0));
             site.mount(NEARBY, Some(clone).filter(|_| count > 1))?;
             // Without `--auto-join` a clone is recognised only while its original answers.
             let config = &mut site.bench.hosts[NEARBY].settings.member;
@@ -195,6 +243,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
         Mishap::Restored => restore(site, struck, backup, "").await.map(|()| count == HOSTS.len()),
         Mishap::RestoredApart => {
             let newer = site.back_up().await?;
+            site.histories.is_raised = true;
             for (hosts, backup) in [(&hosts[1..], &newer[..]), (&hosts[..1], backup)] {
                 // Each write has made one revision.
                 let bump = 1_000_000 - ledger::Writes::from_iter(ledger::writes_in(backup)).len();
@@ -203,6 +252,29 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             Ok(false)
         }
     }
+}
+
+async fn use_a_term_twice(site: &mut Site) -> Verdict {
+    let (ranked, mut images) = (site.bench.by_rank().await?, Vec::new());
+    let (spared, struck) = (ranked[0], &ranked[1..]);
+    for host in struck {
+        images.push(site.image(*host)?);
+        site.start(*host);
+    }
+    site.pass(2).await?;
+    site.start(spared);
+    site.pass_time(Duration::from_millis(1500)).await?;
+    site.histories.may_fork();
+    for (host, image) in struck.iter().zip(images) {
+        site.mount(*host, Some(image))?;
+        site.start(*host);
+    }
+    // The partition begins after the handshakes, and ends before a connection times out.
+    wait(30).await;
+    site.isolate(spared);
+    site.pass_time(Duration::from_secs(3)).await?;
+    site.bench.world.net.mend_all();
+    Ok(())
 }
 
 fn force(site: &mut Site, host: usize) {
@@ -214,6 +286,9 @@ fn force(site: &mut Site, host: usize) {
 /// Restores `hosts` with the ids that they had at the beginning.
 async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8], flags: &str) -> Verdict {
     let cluster = HOSTS.map(|host| format!("m{}={}", host + 1, url(host, PEER_PORT))).join(",");
+    if hosts.len() == HOSTS.len() {
+        site.end_history();
+    }
     for host in hosts {
         site.mount(*host, None)?;
         let (rt, config) = (site.shell(*host), &site.bench.hosts[*host].settings.member);
@@ -241,6 +316,7 @@ async fn recover(site: &mut Site, backup: &[u8]) -> Verdict {
     site.bench.world.tell(format!("the operator decides for m{}", chosen + 1));
     if site.joins() && !site.ledger.held[chosen].is_empty() {
         others.clone().try_for_each(|host| site.mount(host, None).map(drop))?;
+        site.end_history();
         force(site, chosen);
         // A member that knows of its removal cannot be forced.
         if site.settles(&[chosen], HOPED_SECS).await? {

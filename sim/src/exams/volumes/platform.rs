@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::site::{HEALS_SECS, HOSTS, PASSWORD, Site, USER};
 use crate::exams::verdict::{Verdict, demand};
+use crate::history::access::ROOT;
 use crate::world::clock::{self, SimTime};
 use crate::world::disk::Death;
 use crate::world::lock;
@@ -28,7 +29,7 @@ impl DesiredSource for Projection {
         let states = lock(&self.states);
         let (_, json) = states.iter().rfind(|(at, _)| *at <= clock::now()).expect("a pod begins with a state");
         let mut state = DesiredState::parse(&json.to_string())?;
-        state.passwords.insert(USER.to_owned(), PASSWORD.to_owned());
+        state.passwords.extend([USER, ROOT].map(|user| (user.to_owned(), PASSWORD.to_owned())));
         Ok(state)
     }
 
@@ -48,14 +49,14 @@ impl DesiredSource for Projection {
     }
 }
 
-struct Platform {
-    site: Site,
+struct Platform<'a> {
+    site: &'a mut Site,
     state: Value,
     projections: [Arc<Projection>; 3],
 }
 
 /// Plays two changes or disasters.
-pub async fn play(mut site: Site) -> Verdict {
+pub async fn play(site: &mut Site) -> Verdict {
     let projections = HOSTS.map(|_| Arc::<Projection>::default());
     for (host, projection) in site.bench.hosts.iter_mut().zip(&projections) {
         host.settings.member.desired = Some(projection.clone());
@@ -73,15 +74,16 @@ pub async fn play(mut site: Site) -> Verdict {
             2 => Box::pin(platform.change_of_mind(round)).await?,
             _ => Box::pin(platform.lose_all(round)).await?,
         }
+        platform.site.histories.are_one();
     }
-    platform.site.audit()
+    Ok(())
 }
 
 fn names(count: usize) -> Value {
     (1..=count).map(|number| format!("m{number}")).collect()
 }
 
-impl Platform {
+impl Platform<'_> {
     /// Changes a field. The pods of `hosts` get it within 15 seconds.
     fn change(&mut self, field: &str, value: Value, hosts: &[usize]) {
         self.site.bench.world.tell(format!("DESIRED {field} = {value}"));
@@ -137,6 +139,9 @@ impl Platform {
             }
             self.site.ledger.held[host].clear();
         }
+        // The survivor applies nothing more until it has begun the next history.
+        self.site.histories.may_fork();
+        self.site.histories.are_one();
         self.site.acknowledged.clone_from(&self.site.ledger.held[survivor]);
         self.change(
             "continueFrom",
@@ -158,6 +163,7 @@ impl Platform {
     /// The first member continues, but the others have the cluster after all: they were only cut off, or they return when it has
     /// died. It must not serve beside them, or replace their data.
     async fn change_of_mind(&mut self, round: u32) -> Verdict {
+        self.site.histories.may_fork();
         let (is_cut_off, others) = (self.site.bench.dice.percent(40), [1, 2]);
         self.site.isolate(0);
         others.into_iter().filter(|_| !is_cut_off).for_each(|host| self.site.stop(host));
@@ -188,8 +194,9 @@ impl Platform {
     async fn lose_all(&mut self, round: u32) -> Verdict {
         let saved = self.site.ledger.held[0].clone();
         *lock(&self.projections[0].backup) = self.site.back_up().await?;
-        self.site.acknowledged = saved;
+        (self.site.acknowledged, self.site.histories.is_raised) = (saved, true);
         self.change("restore", json!({"snapshot": format!("/backup-{round}.db"), "flags": ["--skip-hash-check"]}), &[]);
+        self.site.end_history();
         HOSTS.into_iter().try_for_each(|host| self.site.mount(host, None).map(drop))?;
         HOSTS.into_iter().for_each(|host| self.start_pod(host));
         // The power fails at any call of the restore.

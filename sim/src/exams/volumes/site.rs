@@ -11,15 +11,17 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::Disk as _;
 use serde_json::json;
 
+use super::histories::Histories;
 use super::ledger::{self, Ledger, Writes};
 use crate::exams::bench::Bench;
 use crate::exams::verdict::{Verdict, demand, wait, within};
 use crate::exams::wire::{Examiner, base64};
+use crate::history::access::ROOT;
 use crate::world::bucket::SimBucket;
 use crate::world::cluster::REMOVED;
 use crate::world::disk::{Death, VolumeImage};
 use crate::world::runtime::SimRuntime;
-use crate::world::{World, clock, settings};
+use crate::world::{clock, settings};
 
 /// The hosts of the cluster, and the one of the cluster nearby.
 pub const HOSTS: [usize; 3] = [0, 1, 2];
@@ -43,6 +45,7 @@ pub struct Site {
     /// A write that each answer of the cluster must have.
     pub root: Option<u64>,
     pub ledger: Ledger,
+    pub histories: Histories,
     pub has_logins: bool,
     pub acknowledged: Writes,
     /// How often a supervised member has ended because it was removed.
@@ -53,8 +56,7 @@ pub struct Site {
 }
 
 impl Site {
-    pub fn new(world: &Arc<World>) -> Self {
-        let mut bench = Bench::new(world, HOSTS.len());
+    pub fn new(mut bench: Bench) -> Self {
         let (joins, snapshot_count) = (bench.dice.percent(75), *bench.dice.pick(&[10, 10_000]));
         bench.configure(|host| {
             let config = &mut host.member;
@@ -62,13 +64,14 @@ impl Site {
             (config.snapshot_count, config.snapshot_catchup_entries) = (snapshot_count, snapshot_count / 2);
         });
         bench.hosts[NEARBY].settings.member.initial_cluster.drain(..HOSTS.len());
-        let bucket = bench.dice.percent(40).then(|| SimBucket::new(world)).inspect(|bucket| bucket.mend());
+        let bucket = bench.dice.percent(40).then(|| SimBucket::new(&bench.world)).inspect(|bucket| bucket.mend());
         Self {
             bench,
             bucket,
             has_faults: false,
             root: None,
             ledger: Ledger::default(),
+            histories: Histories::default(),
             has_logins: false,
             acknowledged: Writes::new(),
             removals: 0,
@@ -203,7 +206,7 @@ impl Site {
             let mut is_good =
                 hosts.iter().all(|host| answered.contains(host) && self.ledger.held[*host].is_superset(&known));
             if is_good {
-                let client = self.client(hosts[0]).await.unwrap_or_else(|| self.bench.examiner(hosts[0]));
+                let client = self.client(hosts[0], USER).await.unwrap_or_else(|| self.bench.examiner(hosts[0]));
                 let listed = client.call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await;
                 is_good = listed.is_ok_and(|listed| {
                     listed.members.len() == hosts.len() && listed.members.iter().all(|one| !one.is_learner)
@@ -212,6 +215,31 @@ impl Site {
             good_rounds = if is_good { good_rounds + 1 } else { 0 };
         }
         Ok(good_rounds == 3)
+    }
+
+    /// Stops all members, before they begin a new history together.
+    pub fn end_history(&mut self) {
+        HOSTS.into_iter().for_each(|host| self.stop(host));
+        self.histories.may_fork();
+        self.histories.are_one();
+    }
+
+    /// Leaves a cluster that the run can audit and restart: alone, without logins, and with ordinary settings.
+    pub async fn leave(&mut self) -> Verdict {
+        self.mount(NEARBY, None)?;
+        self.histories.end_nearby();
+        self.histories.are_one();
+        for host in HOSTS {
+            let was_forced = self.bench.hosts[host].machine.member().is_some_and(|it| it.config().force_new_cluster);
+            if self.bench.hosts[host].settings.member.desired.take().is_some() || was_forced {
+                self.start(host);
+            }
+        }
+        demand(self.settles(&HOSTS, HEALS_SECS).await?, "the cluster does not serve with ordinary settings")?;
+        if self.has_logins {
+            self.client(0, ROOT).await.ok_or("root cannot log in")?.ask(Method::AuthDisable, &json!({})).await?;
+        }
+        Ok(())
     }
 
     /// Supervises, and writes at each member that is ready. Returns the hosts that have answered.
@@ -245,6 +273,7 @@ impl Site {
             demand(has_root, "an empty cluster was bootstrapped beside an archive with data")?;
             self.ledger.answered(host, host == NEARBY, &writes)?;
             self.acknowledged.insert(write);
+            self.histories.answered(host == NEARBY, writes);
             answered.push(host);
         }
         self.bucket.iter().try_for_each(|bucket| self.ledger.check_archive(&bucket.objects()))?;
@@ -258,8 +287,8 @@ impl Site {
     }
 
     /// A client that has logged in, if that is needed. A write without a login would reach the archive, and no database.
-    async fn client(&self, host: usize) -> Option<Examiner> {
-        let (client, login) = (self.bench.examiner(host), json!({"name": USER, "password": PASSWORD}));
+    async fn client(&self, host: usize, user: &str) -> Option<Examiner> {
+        let (client, login) = (self.bench.examiner(host), json!({"name": user, "password": PASSWORD}));
         if !self.has_logins {
             return Some(client);
         }
@@ -273,7 +302,7 @@ impl Site {
             json!({"key": base64("w"), "range_end": base64("x"), "sort_target": "CREATE", "sort_order": "ASCEND"});
         let txn = json!({"success": [{"request_put": {"key": base64(ledger::key(write))}}, {"request_range": all}]});
         let answer: pb::TxnResponse =
-            within(Duration::from_millis(500), self.client(host).await?.call(Method::Txn, &txn)).await?.ok()?;
+            within(Duration::from_millis(500), self.client(host, USER).await?.call(Method::Txn, &txn)).await?.ok()?;
         Some(ledger::writes_in(&prost::Message::encode_to_vec(&answer)).collect())
     }
 }

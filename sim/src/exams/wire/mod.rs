@@ -19,7 +19,7 @@ use quorate_runtime::net::{Address, BoxStream};
 
 pub use self::call::{Call, Door};
 pub use self::http::{Ask, Http, Page};
-pub use self::json::message;
+pub use self::json::{described, message};
 pub use self::ledger::{Ledger, Metrics};
 use super::verdict::{Refusal, Verdict, patiently, same};
 use crate::preset;

@@ -1,0 +1,124 @@
+//! Draws requests from the protobuf descriptors, so each field of each method gets values that no client would combine.
+//!
+//! A member must answer or refuse each of them, and never blame itself. The run's checkers then judge what they have changed.
+
+use std::time::Duration;
+
+use prost::Message as _;
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value};
+use quorate_api::Method;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use serde_json::json;
+use tonic::Code;
+
+use super::verdict::{Refusal, Verdict, patiently, within};
+use super::wire::{Examiner, decoded, described, encoded};
+use crate::faults::Stage;
+use crate::history::lease::LeaseRequest;
+use crate::preset::CLIENT;
+use crate::world::dice::Dice;
+
+const REQUESTS: usize = 300;
+const LEVELS: u32 = 5;
+
+const BYTES: [&[u8]; 7] = [b"\0", b"a", b"a", b"b", b"b/1", b"b0", b"\xff"];
+/// None is a peer URL, a version or `root`. These would change who may call, and who must answer.
+const STRINGS: [&str; 5] = ["a", "a", "b", "http://", "\0"];
+const NUMBERS: [i64; 9] = [i64::MIN, -1, 1, 1, 2, 3, 60, 1 << 33, i64::MAX];
+
+/// Draws a message that has about `percent` of its fields, and at most `levels` of messages inside.
+fn draw(kind: &MessageDescriptor, dice: &mut Dice, percent: u64, levels: u32) -> DynamicMessage {
+    let (mut message, mut fields) = (DynamicMessage::new(kind.clone()), Vec::from_iter(kind.fields()));
+    fields.retain(|field| field.containing_oneof().is_none() && dice.percent(percent));
+    for choice in kind.oneofs() {
+        fields.extend(dice.percent(95).then(|| dice.pick(&Vec::from_iter(choice.fields())).clone()));
+    }
+    for field in fields.into_iter().filter(|field| levels > 0 || field.kind().as_message().is_none()) {
+        let count = if field.is_list() { dice.between(1, 3) } else { 1 };
+        let mut values = Vec::from_iter((0..count).map(|_| match field.kind() {
+            Kind::Message(inner) => Value::Message(draw(&inner, dice, percent, levels - 1)),
+            // The last number has no name.
+            Kind::Enum(names) => Value::EnumNumber(dice.between(0, names.values().len() as u64) as i32),
+            Kind::Bool => Value::Bool(true),
+            Kind::Bytes => Value::Bytes((*dice.pick(&BYTES)).into()),
+            Kind::String => Value::String((*dice.pick(&STRINGS)).into()),
+            Kind::Int64 => Value::I64(*dice.pick(&NUMBERS)),
+            Kind::Uint64 => Value::U64(dice.pick(&NUMBERS).cast_unsigned()),
+            other => unreachable!("no request has a field of the type {other:?}"),
+        }));
+        message.set_field(&field, if field.is_list() { Value::List(values) } else { values.remove(0) });
+    }
+    message
+}
+
+/// A request to any of etcd's methods. Those with many fields come more often.
+fn draw_request(dice: &mut Dice) -> (Method, DynamicMessage) {
+    let mut methods = Vec::from_iter(Method::ALL.iter().filter(|method| !method.service().starts_with("grpc.")));
+    methods.extend([&Method::Range, &Method::Put, &Method::Txn, &Method::Txn, &Method::Watch].repeat(6));
+    let (method, percent) = (**dice.pick(&methods), *dice.pick(&[30, 60, 90]));
+    (method, draw(&described(method).input(), dice, percent, LEVELS))
+}
+
+/// Sends requests to the members of a healthy cluster without authentication.
+pub async fn sit(stage: &Stage, examiners: &[Examiner]) -> Verdict {
+    let mut dice = stage.world.dice("any request");
+    // With this user, a request could enable authentication.
+    _ = examiners[0].ask(Method::UserDelete, &json!({"name": "root"})).await;
+    for _ in 0..REQUESTS {
+        let ((method, request), examiner) = (draw_request(&mut dice), dice.pick(examiners));
+        let mut call = examiner.begin_with(method, request.encode_to_vec().into()).await?;
+        let answer = match method {
+            Method::Lock | Method::Campaign | Method::Observe | Method::Watch
+                if !request.has_field_by_name("create_request") =>
+            {
+                within(Duration::from_millis(200), call.next()).await.unwrap_or(Ok(None))
+            }
+            _ => patiently(call.next()).await?,
+        };
+        match (method, answer) {
+            (_, Err(Refusal(code @ (Code::Internal | Code::DataLoss | Code::Aborted | Code::Unavailable), what))) => {
+                return Err(format!("{} {request} fails with {code:?}: {what}", method.name()));
+            }
+            // The checkers must be told of each use of an id.
+            (Method::LeaseGrant, Ok(Some(answer))) => {
+                let pb::LeaseGrantResponse { id, ttl, .. } = decoded(answer)?;
+                stage.recorder.begin(CLIENT, LeaseRequest::Grant(pb::LeaseGrantRequest { id, ttl }));
+                stage.recorder.begin(CLIENT, LeaseRequest::Revoke(pb::LeaseRevokeRequest { id }));
+            }
+            (Method::LeaseRevoke, Ok(_)) => {
+                stage.recorder.begin(CLIENT, LeaseRequest::Revoke(decoded(request.encode_to_vec().into())?));
+            }
+            (Method::Alarm, _) => {
+                let raised: pb::AlarmResponse = examiner.call(Method::Alarm, &json!({})).await?;
+                for pb::AlarmMember { member_id, alarm } in raised.alarms {
+                    let disarm = pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
+                    examiner.answer(Method::Alarm, encoded(&disarm)).await?;
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_runtime::mark;
+
+    use super::*;
+    use crate::workloads::fields;
+    use crate::world::in_world;
+
+    #[test]
+    fn the_requests_of_ten_exams_set_every_field() {
+        let unset = in_world(0, |world| async move {
+            let mut dice = world.dice("any request");
+            for (method, request) in (0..10 * REQUESTS).map(|_| draw_request(&mut dice)) {
+                fields::note(Some(described(method).input()), &request.encode_to_vec()[..]);
+            }
+            Vec::from_iter(fields::ALL.iter().filter(|field| mark::count(field) == 0).cloned())
+        });
+        assert_eq!(unset, [""; 0]);
+    }
+}

@@ -1,0 +1,68 @@
+//! The times in which a mishap may have given members different histories. At all other times, their reports to
+//! `quorate_runtime::witness` must agree.
+
+use prost::Message as _;
+use quorate_proto::etcdserverpb as pb;
+use quorate_runtime::witness;
+
+use super::ledger;
+use crate::checkers::{self, Violation, judges};
+use crate::history::Recorder;
+
+#[derive(Default)]
+pub struct Histories {
+    /// True once a restore may have raised the revision.
+    pub is_raised: bool,
+    pub may_differ: bool,
+    /// The ids that the cluster nearby may use. Their reports do not count.
+    nearby: Vec<u64>,
+    served: Vec<u64>,
+    found: Vec<Violation>,
+}
+
+impl Histories {
+    /// Judges the reports so far, before a mishap that may begin another history.
+    pub fn may_fork(&mut self) {
+        if !std::mem::replace(&mut self.may_differ, true) {
+            self.found.extend(checkers::judge_reports());
+        }
+    }
+
+    /// From now on members must agree again.
+    pub fn are_one(&mut self) {
+        if std::mem::take(&mut self.may_differ) {
+            witness::take();
+            self.nearby.iter().copied().for_each(witness::set_apart);
+        }
+    }
+
+    /// Notes the ids of a cluster nearby. Clones count, too.
+    pub fn set_nearby(&mut self, ids: impl IntoIterator<Item = u64>) {
+        self.nearby.extend(ids.into_iter().inspect(|id| witness::set_apart(*id)));
+    }
+
+    /// Notes that the cluster nearby has stopped, so that its ids count again.
+    pub fn end_nearby(&mut self) {
+        if !std::mem::take(&mut self.nearby).is_empty() {
+            self.may_fork();
+        }
+    }
+
+    /// Notes an answer, which lists all writes of its history in their order.
+    pub fn answered(&mut self, is_nearby: bool, writes: Vec<u64>) {
+        judges!("raft_safety: writes of volumes runs", !self.may_differ && !is_nearby);
+        self.served = writes;
+    }
+
+    /// Tells the run's checkers of the writes in the history that is left. Returns the violations so far.
+    pub fn hand_over(self, recorder: &Recorder) -> Vec<Violation> {
+        if !judges!("linearizable: volumes runs", !self.is_raised) {
+            recorder.give_up_revisions();
+        }
+        for (write, revision) in self.served.into_iter().zip(2..) {
+            let put = Some(pb::PutRequest { key: ledger::key(write).into(), ..Default::default() });
+            witness::makes(0, revision, &pb::InternalRaftRequest { put, ..Default::default() }.encode_to_vec());
+        }
+        self.found
+    }
+}
