@@ -566,6 +566,8 @@ pub const ALL: &[Bug] = bugs! {
         "a member with an empty volume founds a cluster if the others do not answer";
     "replaced-without-a-proof", LAST_COPY, "Quorate 0.3.0":
         "a member gives up its files for any majority that has its cluster's flags";
+    "one-term-taken-for-one-history", LAST_COPY, "found here: by a volumes run":
+        "a member follows a rolled-back majority, because its leader has the term of the member's last entry";
     "peers-known-by-their-ids-alone", LAST_COPY, "Quorate 0.3.0":
         "members of two histories accept each other, because their cluster ids are equal";
     "clone-taken-for-its-original", LAST_COPY, "Quorate 0.3.0":

@@ -61,6 +61,7 @@ pub use self::limits::RaftLimits;
 use self::own_health::HealthRecord;
 use self::queues::EntryQueues;
 use self::slow_disk::SlowDisk;
+use crate::history::OwnHistory;
 use crate::mending::promises::{self, Promises};
 use crate::messages::{ApplyToRaft, Proposal, RaftCommand, RaftToApply, ReadWaiter};
 use crate::metrics::Metrics;
@@ -87,6 +88,7 @@ pub struct RaftContext {
     pub wal_dir: PathBuf,
     pub snapshot_slot: Arc<SnapshotSlot>,
     pub to_apply: mpsc::UnboundedSender<RaftToApply>,
+    pub history: Arc<OwnHistory>,
     pub status: Arc<PublishedStatus>,
     pub stopping: Arc<StopSignal>,
     pub metrics: Metrics,

@@ -125,6 +125,7 @@ pub async fn start(
         wal_dir: core.config.wal_path(),
         snapshot_slot,
         to_apply,
+        history: Arc::clone(&core.history),
         status: Arc::clone(&core.status),
         stopping: Arc::clone(&core.stopping),
         metrics: core.metrics.clone(),

@@ -16,6 +16,7 @@ use quorate_raft::node::Node;
 use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
+use quorate_types::history::History;
 use quorate_types::{LogIndex, MemberId};
 
 use super::RaftLoop;
@@ -80,29 +81,43 @@ impl RaftLoop {
             self.context.stopping.fail_for(Due::Rejoin, reason);
             return true;
         }
-        // Raft takes committed entries for equal without a look. Handshakes miss a fork that begins on open connections.
-        let (applied, term) = self.applied;
-        let is_forked = message.term() > term.0
-            && match message.r#type() {
-                MessageType::MsgApp => {
-                    let entries = message.entries.iter().map(|entry| (entry.index(), entry.term()));
-                    entries
-                        .chain([(message.index(), message.log_term())])
-                        .any(|(index, of)| index <= applied.0 && of > term.0)
-                }
-                // A leader of several voters gives a read index only when it has committed an entry of its own term.
-                MessageType::MsgReadIndexResp => message.index() <= applied.0 && !self.raft_status.is_learner,
-                _ => false,
-            };
-        if !is_forked || bug!("peers-known-by-their-ids-alone") {
-            return false;
-        }
+        let Some(why) = self.fork_in(message).filter(|_| !bug!("peers-known-by-their-ids-alone")) else { return false };
         self.context.stopping.fail(format!(
-            "the leader {} has another history: it lacks entry {applied} of term {term}, which this member has applied. Was a \
-             majority rolled back? {CHOOSE}",
+            "the leader {} has another history: {why}. Was a majority rolled back? {CHOOSE}",
             MemberId(message.from())
         ));
         true
+    }
+
+    /// Why the leader that has sent `message` cannot have the entries that this member has applied. Raft takes committed
+    /// entries for equal without a look, and handshakes miss a fork that begins on open connections.
+    fn fork_in(&self, message: &raftpb::Message) -> Option<String> {
+        let (applied, term) = (self.applied.0.0, self.applied.1.0);
+        let mut theirs = History::default();
+        match message.r#type() {
+            MessageType::MsgApp => {
+                let entries = message.entries.iter().map(|entry| (entry.index(), entry.term()));
+                let entries = [(message.index(), message.log_term())].into_iter().chain(entries);
+                let old = entries.take_while(|(index, _)| *index <= applied).filter(|entry| *entry != (applied, term));
+                old.for_each(|(index, of)| theirs.reach(index, of));
+            }
+            // A leader of several voters gives a read index only when it has committed an entry of its own term.
+            MessageType::MsgReadIndexResp if message.term() > term && !self.raft_status.is_learner => {
+                return (message.index() <= applied && message.term() >= self.node.status().term.0)
+                    .then(|| format!("it lacks entry {applied} of term {term}, which this member has applied"));
+            }
+            _ => {}
+        }
+        // A deposed leader may have entries that were replaced.
+        if theirs == History::default() || message.term() < self.node.status().term.0 {
+            return None;
+        }
+        if message.term() == term && bug!("one-term-taken-for-one-history") {
+            return None;
+        }
+        let mut own = self.context.history.get();
+        own.reach(applied, term);
+        own.conflict(&theirs)
     }
 
     /// Stops this member, because `heartbeat` shows that its log has lost what it had confirmed.

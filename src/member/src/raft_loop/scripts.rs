@@ -32,12 +32,14 @@ use super::log_writer::LogWriter;
 use super::{RaftContext, RaftInbox, RaftLimits, RecoveredRaft};
 use crate::config::MemberConfig;
 use crate::health::Room;
+use crate::history::OwnHistory;
 use crate::messages::{
     ApplyToRaft, Proposal, ProposalBody, ProposalOutcome, ProposalWaiter, RaftCommand, RaftToApply, ReadWaiter,
 };
 use crate::metrics::Metrics;
 use crate::peers::peer_outbox::Outbox;
 use crate::status::PublishedStatus;
+use crate::stopping::StopSignal;
 
 /// The messages that were sent and not yet delivered.
 #[derive(Clone, Default)]
@@ -63,6 +65,8 @@ struct Voter {
     /// True while its apply loop does nothing.
     hangs: bool,
     status: Arc<PublishedStatus>,
+    history: Arc<OwnHistory>,
+    stopping: Arc<StopSignal>,
     reads: mpsc::UnboundedSender<ReadWaiter>,
     /// The callers of proposals, which never give up.
     outcomes: Vec<oneshot::Receiver<ProposalOutcome>>,
@@ -113,6 +117,7 @@ impl Voter {
             peer_reports,
         };
         let log = LogWriter::new(rt.clone(), rt.worker("wal"), Box::new(wal), to_apply.clone());
+        let (history, stopping) = Default::default();
         let context = RaftContext {
             rt,
             own,
@@ -120,8 +125,9 @@ impl Voter {
             wal_dir: dir.to_owned(),
             snapshot_slot: Arc::default(),
             to_apply,
+            history: Arc::clone(&history),
             status: Arc::clone(&status),
-            stopping: Arc::default(),
+            stopping: Arc::clone(&stopping),
             metrics: Metrics::new(),
         };
         let recovered = RecoveredRaft { node, snapshot_index: LogIndex(0), applied: (LogIndex(0), Term(0)) };
@@ -137,6 +143,8 @@ impl Voter {
             unheard: None,
             hangs: false,
             status,
+            history,
+            stopping,
             reads,
             outcomes: Vec::new(),
             waiting: BTreeMap::new(),
@@ -164,6 +172,7 @@ impl Voter {
                     }
                 };
                 writeln!(output, "    n{id} applies entry {}: {what}", entry.index).unwrap();
+                self.history.lock().reach(entry.index.0, entry.term.0);
                 self.to_raft.send(ApplyToRaft::Applied { index: entry.index, term: entry.term }).unwrap();
             }
         }
@@ -326,4 +335,26 @@ fn a_request_that_goes_at_once_keeps_its_place_during_a_slow_write() {
     output += &script.settle();
     let applied = output.lines().filter(|line| line.contains("n1 applies")).filter_map(|line| line.rsplit(' ').next());
     assert_eq!(Vec::from_iter(applied), ["1", "2", "4", "5"], "{output}");
+}
+
+/// The voter has applied the entries 1 to 3 of term 1, and entry 4 of term 2.
+#[test]
+fn a_voter_stops_at_a_leader_whose_entries_differ_from_those_that_it_has_applied() {
+    // The term of the message and of its entry 3. A majority that was rolled back can use term 2 a second time.
+    for (term, term_of_entry, stops) in [(2, 1, false), (3, 1, false), (2, 2, true), (3, 3, true), (1, 2, false)] {
+        let mut voter = Script::elected().voters.remove(&3).unwrap();
+        let append = Message {
+            r#type: Some(MessageType::MsgApp as i32),
+            from: Some(2),
+            to: Some(3),
+            term: Some(term),
+            index: Some(2),
+            log_term: Some(1),
+            entries: vec![raftpb::Entry { index: Some(3), term: Some(term_of_entry), ..Default::default() }],
+            ..Message::default()
+        };
+        voter.messages.try_send(append).unwrap();
+        _ = voter.running.as_mut().now_or_never();
+        assert_eq!(voter.stopping.is_asked(), stops, "in term {term}, with an entry of term {term_of_entry}");
+    }
 }
