@@ -17,7 +17,7 @@ use quorate_member::ids::founding_member_id;
 use quorate_runtime::disk::OpenMode;
 
 use self::site::{HEALS_SECS, HOSTS, NEARBY, Site};
-use super::bench::{self, Bench, PEER_PORT, url};
+use super::bench::{self, Bench, PEER_PORT, until, url};
 use super::verdict::{Verdict, demand, wait};
 use crate::checkers::Violation;
 use crate::faults::Stage;
@@ -79,6 +79,8 @@ async fn play(site: &mut Site) -> Verdict {
     }
     site.root = site.bucket.as_ref().and(site.ledger.held[0].first().copied());
     let (mut backup, mut is_settled) = (site.back_up().await?, true);
+    // With `--auto-join`, a member mostly notices this mishap at its start.
+    let twice_percent = if site.joins() { 3 } else { 30 };
     for is_last in [false, true] {
         let dice = &mut site.bench.dice;
         let mishap =
@@ -86,7 +88,7 @@ async fn play(site: &mut Site) -> Verdict {
         let mishap = if is_last && world.dice("without a WAL").percent(15) { LateWithoutWal } else { mishap };
         let mishap = if !is_last && world.dice("another database").percent(12) { OtherDatabase } else { mishap };
         let mishap = if !is_last && world.dice("two backups").percent(8) { RestoredApart } else { mishap };
-        let mishap = if !is_last && world.dice("a term twice").percent(10) { TermUsedTwice } else { mishap };
+        let mishap = if !is_last && world.dice("a term twice").percent(twice_percent) { TermUsedTwice } else { mishap };
         let mut hosts = HOSTS;
         hosts.rotate_left(dice.below(3) as usize);
         let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
@@ -257,13 +259,15 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
 async fn use_a_term_twice(site: &mut Site) -> Verdict {
     let (ranked, mut images) = (site.bench.by_rank().await?, Vec::new());
     let (spared, struck) = (ranked[0], &ranked[1..]);
+    site.has_faults = false;
     for host in struck {
         images.push(site.image(*host)?);
         site.start(*host);
     }
-    site.pass(2).await?;
+    site.pass_time(Duration::from_millis(300)).await?;
     site.start(spared);
-    site.pass_time(Duration::from_millis(1500)).await?;
+    until("a member leads", async || Ok(site.bench.cluster.leader().is_some())).await?;
+    site.pass_time(Duration::from_millis(1)).await?;
     site.histories.may_fork();
     for (host, image) in struck.iter().zip(images) {
         site.mount(*host, Some(image))?;
