@@ -20,7 +20,7 @@ use quorate_types::history::History;
 use quorate_types::{LogIndex, MemberId};
 
 use super::RaftLoop;
-use crate::history::CHOOSE;
+use crate::history::{CHOOSE, request_id};
 use crate::raft_loop::held::HeldChange;
 use crate::stopping::{Due, StopReason};
 
@@ -96,10 +96,12 @@ impl RaftLoop {
         let mut theirs = History::default();
         match message.r#type() {
             MessageType::MsgApp => {
-                let entries = message.entries.iter().map(|entry| (entry.index(), entry.term()));
-                let entries = [(message.index(), message.log_term())].into_iter().chain(entries);
-                let old = entries.take_while(|(index, _)| *index <= applied).filter(|entry| *entry != (applied, term));
-                old.for_each(|(index, of)| theirs.reach(index, of));
+                if message.index() <= applied && (message.index(), message.log_term()) != (applied, term) {
+                    theirs.reach(message.index(), message.log_term());
+                }
+                // Only the requests differ if both histories began the term at one index.
+                let old = message.entries.iter().take_while(|entry| entry.index() <= applied);
+                old.for_each(|entry| theirs.note(entry.index(), entry.term(), request_id(entry)));
             }
             // A leader of several voters gives a read index only when it has committed an entry of its own term.
             MessageType::MsgReadIndexResp if message.term() > term && !self.raft_status.is_learner => {

@@ -16,7 +16,7 @@ use futures_util::FutureExt as _;
 use goldenscript::{Command, Context};
 use prost::Message as _;
 use quorate_proto::raftpb::{self, ConfChange, ConfChangeType, Message, MessageType};
-use quorate_proto::walpb;
+use quorate_proto::{etcdserverpb as pb, walpb};
 use quorate_raft::log::EntryId;
 use quorate_raft::node::{Node, NodeConfig, Payload};
 use quorate_raft::wal::test_disk::TestDisk;
@@ -337,24 +337,35 @@ fn a_request_that_goes_at_once_keeps_its_place_during_a_slow_write() {
     assert_eq!(Vec::from_iter(applied), ["1", "2", "4", "5"], "{output}");
 }
 
-/// The voter has applied the entries 1 to 3 of term 1, and entry 4 of term 2.
+/// The voter has applied the entries 1 to 3 of term 1, and request 7 as entry 4 of term 2.
 #[test]
 fn a_voter_stops_at_a_leader_whose_entries_differ_from_those_that_it_has_applied() {
-    // The term of the message and of its entry 3. A majority that was rolled back can use term 2 a second time.
-    for (term, term_of_entry, stops) in [(2, 1, false), (3, 1, false), (2, 2, true), (3, 3, true), (1, 2, false)] {
+    // The term of the message, and its entry. A majority that was rolled back can use term 2 a second time.
+    for (term, (index, of, id), stops) in [
+        (2, (3, 1, 0), false),
+        (3, (4, 2, 7), false),
+        (1, (3, 2, 0), false),
+        (2, (3, 2, 0), true),
+        (3, (3, 3, 0), true),
+        (2, (4, 2, 8), true),
+    ] {
         let mut voter = Script::elected().voters.remove(&3).unwrap();
+        voter.history.lock().note(4, 2, 7);
+        let header = Some(pb::RequestHeader { id, ..Default::default() });
+        let request = pb::InternalRaftRequest { header, put: Some(Default::default()), ..Default::default() };
+        let data = Some(request.encode_to_vec().into());
         let append = Message {
             r#type: Some(MessageType::MsgApp as i32),
             from: Some(2),
             to: Some(3),
             term: Some(term),
-            index: Some(2),
+            index: Some(index - 1),
             log_term: Some(1),
-            entries: vec![raftpb::Entry { index: Some(3), term: Some(term_of_entry), ..Default::default() }],
+            entries: vec![raftpb::Entry { index: Some(index), term: Some(of), data, ..Default::default() }],
             ..Message::default()
         };
         voter.messages.try_send(append).unwrap();
         _ = voter.running.as_mut().now_or_never();
-        assert_eq!(voter.stopping.is_asked(), stops, "in term {term}, with an entry of term {term_of_entry}");
+        assert_eq!(voter.stopping.is_asked(), stops, "in term {term}, with request {id} as entry {index} of term {of}");
     }
 }
