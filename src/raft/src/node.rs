@@ -367,9 +367,17 @@ impl Node {
         let is_append = message.get_msg_type() == MessageType::MsgAppend;
         let (is_empty, from) = (message.entries.is_empty(), MemberId(message.from));
         let (sent, committed) = (self.raw.raft.msgs.len(), self.raw.raft.raft_log.committed);
+        let shown = message.index.saturating_add(message.entries.len() as u64);
         // An error means that the message is not for this member, or cannot be handled now.
         let _ = self.raw.step(message);
         if is_append {
+            // Raft confirms all committed entries unseen. A leader of another history would then never send its own, by
+            // which this member can tell it, and would count this member for them.
+            for answer in &mut self.raw.raft.msgs[sent..] {
+                if answer.get_msg_type() == MessageType::MsgAppendResponse && !answer.reject {
+                    answer.index = answer.index.min(shown);
+                }
+            }
             self.drop_repeated_answer(sent, from, is_empty && self.raw.raft.raft_log.committed > committed);
         }
         if brings_configuration {

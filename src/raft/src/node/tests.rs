@@ -231,6 +231,24 @@ fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
 }
 
 #[test]
+fn a_follower_confirms_no_entry_that_the_append_has_not_shown() {
+    const LEADER: u64 = 7;
+    let mut node = follower_among(vec![LEADER, ME.0]);
+    let mut confirmed = |last: u64| {
+        let (from, to, term) = (Some(LEADER), Some(ME.0), Some(1));
+        let entries =
+            (2..=last).map(|index| raftpb::Entry { term, index: Some(index), ..Default::default() }).collect();
+        let append = raftpb::Message { from, to, term, log_term: term, entries, ..raftpb::Message::default() };
+        let kind = Some(raftpb::MessageType::MsgApp.into());
+        node.step(raftpb::Message { r#type: kind, index: Some(1), commit: Some(last), ..append }).unwrap();
+        let work = node.take_work().unwrap();
+        node.on_persisted(work.number);
+        Vec::from_iter(work.messages.iter().chain(&work.messages_when_durable).map(raftpb::Message::index))
+    };
+    assert_eq!([confirmed(5), confirmed(2)], [[5], [2]]);
+}
+
+#[test]
 fn a_sole_voter_tells_no_learner_of_a_term_that_is_not_durable() {
     let mut node = follower_among(vec![ME.0]);
     let kind = raftpb::ConfChangeType::ConfChangeAddLearnerNode;
