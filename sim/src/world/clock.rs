@@ -305,7 +305,12 @@ impl MachineClock {
 
     /// The time that the monotonic clock shows.
     pub fn mono_now(&self) -> MonoTime {
-        MonoTime::from_nanos(lock(&self.state).mono_at(now()))
+        self.mono_at(now())
+    }
+
+    /// The time that the monotonic clock will show at `at`, if its rate stays. `at` must not be in the past.
+    pub(crate) fn mono_at(&self, at: SimTime) -> MonoTime {
+        MonoTime::from_nanos(lock(&self.state).mono_at(at))
     }
 
     /// The time that the wall clock shows.

@@ -97,7 +97,8 @@ fn busy_for(wakes: &WakeOrder, dice: &Mutex<Dice>, busy_percent: u64) -> Duratio
 
 impl Clock for SimRuntime {
     fn mono_now(&self) -> MonoTime {
-        self.clock.mono_now()
+        // A job runs at once, but must see the time of its disk calls pass: it may limit its own duration.
+        self.clock.mono_at(self.disk.machine_disk().time_in_job().max(clock::now()))
     }
 
     fn wall_now(&self) -> WallTime {

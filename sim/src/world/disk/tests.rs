@@ -165,6 +165,24 @@ fn a_job_that_ends_early_because_the_disk_is_quick_again_loses_nothing() {
 }
 
 #[test]
+fn the_clock_of_a_job_moves_with_its_disk_calls() {
+    use quorate_runtime::clock::Clock;
+    use quorate_runtime::spawn::{self, Spawn};
+
+    let (in_job, outside) = crate::world::in_world(1, |world| async move {
+        let rt = Arc::new(crate::world::runtime::SimRuntime::new(&world, 1, "process", &disk(1)));
+        let (file, worker) = (create(&rt.disk, "/var/lib/database", b"a"), rt.worker("reader"));
+        let (job_rt, began) = (Arc::clone(&rt), rt.mono_now());
+        let job = move || {
+            (0..1000).for_each(|_| file.read_exact_at(&mut [0], 0).unwrap());
+            job_rt.mono_now() - began
+        };
+        (spawn::run_on(&*worker, job).await.unwrap(), rt.mono_now() - began)
+    });
+    assert!(outside / 2 < in_job && in_job <= outside, "{in_job:?} in the job, {outside:?} outside");
+}
+
+#[test]
 fn the_reads_of_one_poll_wait_for_a_hang_only_once() {
     let waited = crate::world::in_world(1, |world| async move {
         let disk = disk(1);
