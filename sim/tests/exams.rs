@@ -37,6 +37,13 @@ fn the_same_seed_gives_the_same_preset() {
     }
 }
 
+/// The watchers wait 2.5 s for the read of a watcher that catches up, and then their own read hangs.
+#[test]
+fn streams_end_in_time_if_a_read_hangs_after_a_slow_one() {
+    let report = run(&Options { world: Some(service::world()), ..Options::new(18_091_000_169) });
+    assert!(report.is_good(), "{report}");
+}
+
 /// A seed plays only one part of these exams.
 #[test]
 fn every_part_of_the_exams_on_members_passes() {

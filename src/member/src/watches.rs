@@ -142,7 +142,7 @@ struct HubDriver {
     readers: Readers,
     stopping: Arc<StopSignal>,
     status: Arc<PublishedStatus>,
-    /// After a read has taken this long, clients are sent to other members.
+    /// After watchers have waited this long for a read, clients are sent to other members.
     patience: Option<Duration>,
 }
 
@@ -152,22 +152,24 @@ impl HubDriver {
         quorate_runtime::pin!(stop);
         let mut reading: Option<BoxFuture<'_, _>> = None;
         loop {
-            let mut outcome = None;
+            let (mut outcome, mut took) = (None, Duration::ZERO);
             select! {
                 biased;
                 () = &mut stop => return,
                 read = async { reading.as_mut().expect("checked by the guard").await }, if reading.is_some() => {
-                    let Ok(read) = read else { return self.stopping.fail("a read for watchers has panicked".to_owned()) };
-                    (reading, outcome) = (None, Some(read));
+                    let Ok((read, time)) = read else { return self.stopping.fail("a read for watchers has panicked".to_owned()) };
+                    (reading, outcome, took) = (None, Some(read), time);
                 }
                 () = self.hub.bell.notified() => {}
             }
-            let (stepped, read) = self.hub.with(|HubState { hub, .. }| {
+            let (stepped, read, is_in_step) = self.hub.with(|HubState { hub, .. }| {
                 let finished = outcome.map_or(Ok(()), |outcome| hub.finish_read(&self.reader, outcome));
-                (finished.and_then(|()| hub.step(&self.reader)), hub.take_read())
+                (finished.and_then(|()| hub.step(&self.reader)), hub.take_read(), hub.reads_for_those_in_step())
             });
             if let Some(read) = read {
-                reading = Some(Box::pin(self.read(read)));
+                // Only one read is out at a time, so these watchers may have waited for the last one, too.
+                let waited = if is_in_step { took } else { Duration::ZERO };
+                reading = Some(Box::pin(self.read(read, waited)));
             }
             match stepped {
                 Ok(true) => {
@@ -183,24 +185,26 @@ impl HubDriver {
     }
 
     /// Runs `read` on a worker. Entries may still be applied in memory while it hangs, so no other symptom would show it.
-    async fn read(&self, read: HistoryRead) -> Result<HistoryReadOutcome, Error> {
+    /// Its watchers have `waited` before. Also returns how long the read took, or zero if the streams were ended.
+    async fn read(&self, read: HistoryRead, waited: Duration) -> Result<(HistoryReadOutcome, Duration), Error> {
         let reading = self.readers.run(ReadLength::Short, || read.run());
         let Some(patience) = self.patience.filter(|_| !bug!("streams-wait-for-a-hanging-read")) else {
-            return reading.await;
+            return Ok((reading.await?, Duration::ZERO));
         };
         quorate_runtime::pin!(reading);
-        for _ in 0..PATIENCE_PARTS {
+        let (began, part) = (self.rt.mono_now(), patience.saturating_sub(waited) / PATIENCE_PARTS);
+        for parts in 1..=PATIENCE_PARTS {
             select! {
                 biased;
-                outcome = &mut reading => return outcome,
-                () = self.rt.sleep(patience / PATIENCE_PARTS) => {}
+                outcome = &mut reading => return Ok((outcome?, (self.rt.mono_now() - began).min(parts * part))),
+                () = self.rt.sleep(part) => {}
             }
         }
         tracing::warn!(waited = %GoDuration::from(patience), "a read for watchers hangs: streams end, so that their clients move");
         self.status.health.set_hub_hanging(true);
         let outcome = reading.await;
         self.status.health.set_hub_hanging(false);
-        outcome
+        Ok((outcome?, Duration::ZERO))
     }
 }
 

@@ -68,6 +68,12 @@ impl WatchHub {
         self.reads.untaken.take()
     }
 
+    /// True if the read that is out is for the watchers in step, and not for a cursor.
+    #[doc(hidden)]
+    pub fn reads_for_those_in_step(&self) -> bool {
+        self.reads.out == Some(ReadFor::InStep)
+    }
+
     /// Takes the outcome of the read that is out. Call [`WatchHub::step`] afterwards.
     pub fn finish_read(&mut self, reader: &StoreReader, outcome: HistoryReadOutcome) -> Result<(), StoreError> {
         match self.reads.out.take().expect("a read is out") {
