@@ -330,6 +330,8 @@ pub const ALL: &[Bug] = bugs! {
         "a write is repeated because a snapshot has skipped its entry";
     "joiner-waits-for-itself", EXPECT, "etcd":
         "a second voter waits for an answer that needs its own vote";
+    "leader-stays-without-committing", EXPECT, "found here: seed 18091001258":
+        "a leader that two voters cannot reach stays, because a follower that takes no entries answers its heartbeats";
     "leader-keeps-a-hanging-disk", EXPECT, "etcd issue 15247":
         "a leader whose disk hangs keeps the leadership";
     "quota-refuses-without-an-alarm", EXPECT, "etcd `quotaAlarmer`":

@@ -7,7 +7,7 @@
 pub mod policy;
 pub mod survey;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -66,6 +66,10 @@ pub struct Findings {
     pub own: Fitness,
     /// The voters that have answered the last survey, each with the time of the question.
     pub peers: BTreeMap<MemberId, (MonoTime, Fitness)>,
+    /// True while this leader cannot commit. A survey then also asks whether a voter finds a majority without it.
+    pub cannot_commit: bool,
+    /// The voters that have found one.
+    pub with_majority: BTreeSet<MemberId>,
 }
 
 /// The health, for any thread.

@@ -41,6 +41,9 @@ pub struct Symptoms {
     pub write_age: Duration,
     /// A voter whose WAL has been much faster than this leader's for an election timeout.
     pub faster_wal: Option<MemberId>,
+    /// For a request timeout this leader has committed none of its entries, and the voters that it has heard are no
+    /// majority without it. One of them answers heartbeats and takes no entries, so Raft sees nothing wrong.
+    pub cannot_commit: bool,
     /// True while the last change of leader is too recent for a hand-over that can wait.
     pub is_pausing: bool,
 }
@@ -66,6 +69,8 @@ pub struct Peer {
     pub has_all: bool,
     /// Its answer to the last survey, and the time since the question.
     pub told: Option<(Fitness, Duration)>,
+    /// In that answer it has found a majority without the leader.
+    pub has_majority: bool,
 }
 
 /// Why a leader hands over.
@@ -73,6 +78,8 @@ pub struct Peer {
 pub enum Reason {
     /// The leader puts nothing new into the log meanwhile, so the whole cluster waits.
     WalHangs,
+    /// Voters that it needs are cut off from it, but perhaps not from another voter.
+    CannotCommit,
     /// It has applied nothing for an election timeout, so it revokes no lease. A leader that only lags stays: under overload
     /// one member is always the slowest.
     CannotApply,
@@ -101,6 +108,7 @@ pub fn health(of: &Symptoms, patience: &Patience) -> Health {
 pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reason> + use<> {
     let all = [
         (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
+        (Reason::CannotCommit, of.cannot_commit && !bug!("leader-stays-without-committing")),
         (Reason::CannotApply, of.backlog.stall >= patience.election && !bug!("leader-stays-without-applying")),
         (Reason::NoRoom, of.room == Room::Spared),
         (Reason::Damaged, of.is_damaged),
@@ -117,6 +125,7 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
         let is_better = |peer: &&Peer| match (reason, peer.told) {
             // Nothing is worse than a leader that commits nothing.
             (Reason::WalHangs, _) => peer.has_all,
+            (Reason::CannotCommit, told) => peer.has_all && peer.has_majority && told.is_some(),
             (Reason::SlowWal, _) => of.faster_wal == Some(peer.id),
             _ if !peer.has_committed => false,
             // The monitor of the disk has found a majority with room.
@@ -173,7 +182,7 @@ mod tests {
     fn a_leader_hands_over_only_to_a_better_peer() {
         use Reason::*;
         let leader = Symptoms { role: Role::Leader, ..Symptoms::default() };
-        let silent = Peer { id: MemberId(2), has_committed: true, has_all: true, told: None };
+        let silent = Peer { id: MemberId(2), has_committed: true, has_all: true, told: None, has_majority: false };
         let lags = |lag_ms, age_ms| Peer { told: Some((Fitness::Lags(ms(lag_ms)), ms(age_ms))), ..silent };
         let (well, unfit) = (lags(0, 0), Peer { told: Some((Fitness::Unfit, ms(0))), ..silent });
         let (writing, behind) =
@@ -183,6 +192,7 @@ mod tests {
         let (full, damaged) = (Symptoms { room: Room::Spared, ..leader }, Symptoms { is_damaged: true, ..leader });
         let slow = Symptoms { faster_wal: Some(silent.id), ..leader };
         let stuck = Symptoms { database_hangs: true, ..leader };
+        let cut_off = Symptoms { cannot_commit: true, ..leader };
         let pausing = |symptoms| Symptoms { is_pausing: true, ..symptoms };
         for (symptoms, peer, expected) in [
             (leader, well, None),
@@ -190,6 +200,10 @@ mod tests {
             (hangs, writing, None),
             (pausing(hangs), unfit, Some(WalHangs)),
             (Symptoms { role: Role::Follower, ..hangs }, well, None),
+            (pausing(cut_off), Peer { has_majority: true, ..well }, Some(CannotCommit)),
+            (cut_off, Peer { has_majority: true, ..writing }, None),
+            (cut_off, Peer { has_majority: true, ..silent }, None),
+            (cut_off, well, None),
             (stalls, lags(400, 100), Some(CannotApply)),
             (pausing(stalls), writing, Some(CannotApply)),
             (stalls, lags(500, 0), None),

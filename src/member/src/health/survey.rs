@@ -64,11 +64,16 @@ pub async fn run(parts: Arc<MemberParts>) {
 /// Notes what `voter` answers, and returns its id.
 async fn ask(core: &Core, voter: StoredMember) -> MemberId {
     let (asked_at, election) = (core.rt.mono_now(), core.config.election_timeout());
-    let answer = others::headers_of(&core.rt, &voter, core.config.peer_dial_timeout() + election).await;
-    let peers = &mut core.status.health.findings().peers;
+    let without = core.status.health.findings().cannot_commit.then_some(core.own);
+    let answer = others::headers_of(&core.rt, &voter, without, core.config.peer_dial_timeout() + election).await;
+    let mut findings = core.status.health.findings();
+    match answer.as_ref().is_some_and(others::tells_of_a_majority) {
+        true => findings.with_majority.insert(voter.id),
+        false => findings.with_majority.remove(&voter.id),
+    };
     match answer {
-        Some(headers) => peers.insert(voter.id, (asked_at, fitness_in(&headers, election))),
-        None => peers.remove(&voter.id),
+        Some(headers) => findings.peers.insert(voter.id, (asked_at, fitness_in(&headers, election))),
+        None => findings.peers.remove(&voter.id),
     };
     voter.id
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_raft::node::{Node, NodeStatus};
@@ -65,6 +66,12 @@ impl PeerContacts {
             _ if others.count() > node.voters().len() / 2 => Role::CutOff,
             _ => Role::Stranded,
         }
+    }
+
+    /// True if the voters that this leader has heard within `limit` are a majority without it.
+    pub fn hears_a_majority(&self, now: MonoTime, limit: Duration, node: &Node) -> bool {
+        let heard = node.voters().iter().filter_map(|voter| self.followers.get(voter));
+        heard.filter(|at| now - **at <= limit).count() > node.voters().len() / 2
     }
 
     /// If this member leads, notes the last time at which a quorum is known to have followed it.

@@ -28,10 +28,24 @@ pub struct HealthRecord {
     /// The worst lag in the present period and in the one before it.
     worst_lags: [Duration; 2],
     period_began_at: Option<MonoTime>,
-    /// The store's job that was out at the last look, and since when.
-    job: Option<(u64, MonoTime)>,
+    /// The store's job that is out.
+    job: Unchanged,
+    /// The commit index, while this leader has entries beyond it.
+    committed: Unchanged,
     was_stalled: bool,
     first_look_at: Option<MonoTime>,
+}
+
+/// A value at the last look, and since when it has been so.
+#[derive(Default)]
+struct Unchanged(Option<(u64, MonoTime)>);
+
+impl Unchanged {
+    /// Notes the present value, and returns for how long it has lasted.
+    fn age(&mut self, now: MonoTime, value: Option<u64>) -> Duration {
+        self.0 = value.map(|value| self.0.filter(|(known, _)| *known == value).unwrap_or((value, now)));
+        self.0.map_or(Duration::ZERO, |(_, since)| now - since)
+    }
 }
 
 impl HealthRecord {
@@ -48,12 +62,6 @@ impl HealthRecord {
         let count = self.changes.iter().filter(|at| now - **at < REMEMBERED_TIMEOUTS * election).count();
         let is_recent = |at: &MonoTime| now - *at < election * (1 << count);
         count >= 2 && self.changes.back().is_some_and(is_recent) && !bug!("hand-overs-without-a-pause")
-    }
-
-    /// Notes which job is out, and returns for how long it has been.
-    fn job_age(&mut self, now: MonoTime, job: Option<u64>) -> Duration {
-        self.job = job.map(|job| self.job.filter(|(known, _)| *known == job).unwrap_or((job, now)));
-        self.job.map_or(Duration::ZERO, |(_, since)| now - since)
     }
 
     /// Notes the present lag, and returns the worst recent one.
@@ -83,7 +91,14 @@ impl RaftLoop {
             self.context.status.flush_lacks_bytes.load(Ordering::Relaxed) > 0 || backlog.stall >= limits.election;
         let job =
             Some(self.context.status.job_edges.load(Ordering::Relaxed)).filter(|edges| edges % 2 == 1 && !is_held);
-        let hang = Some(self.record.job_age(now, job)).filter(|age| *age > limits.request_timeout);
+        let hang = Some(self.record.job.age(now, job)).filter(|age| *age > limits.request_timeout);
+        let committed = Some(self.raft_status.committed.0)
+            .filter(|index| self.raft_status.is_leader && *index < self.node.last_index().0);
+        let cannot_commit = self.record.committed.age(now, committed) > limits.request_timeout
+            && !self.heard.hears_a_majority(now, limits.request_timeout, &self.node)
+            // Or nobody could take over, and the survey would be in vain.
+            && self.peers(now).iter().any(|peer| peer.has_all);
+        shared.findings().cannot_commit = cannot_commit;
         let symptoms = Symptoms {
             role: self.heard.role(&self.node),
             room: shared.findings().room,
@@ -94,6 +109,7 @@ impl RaftLoop {
             database_hangs: hang.is_some_and(|age| age > limits.request_timeout + limits.quiet_flush_interval),
             write_age: self.log.write_age(now),
             faster_wal: faster_wal.map(|(faster, _)| faster),
+            cannot_commit,
             is_pausing: self.record.is_pausing(now, limits.election),
         };
         let health = policy::health(&symptoms, &patience);
@@ -137,6 +153,7 @@ impl RaftLoop {
                 .get(&peer.id)
                 .map(|(asked_at, fitness)| (*fitness, now - *asked_at))
                 .filter(|(_, age)| *age < self.context.limits.request_timeout),
+            has_majority: findings.with_majority.contains(&peer.id),
         });
         peers.collect()
     }
@@ -148,6 +165,7 @@ impl RaftLoop {
                 mark!("leader_with_a_hanging_disk_lets_go");
                 "a write of the log hangs"
             }
+            Reason::CannotCommit => "this member cannot commit entries, and another one reaches more voters",
             Reason::CannotApply => {
                 mark!("leader_that_cannot_apply_lets_go");
                 "this member cannot apply entries"

@@ -78,9 +78,13 @@ pub async fn ask(rt: &Rt, own: MemberId, members: Vec<StoredMember>, limit: Dura
 /// Lets the other voters ask in the place of `own`, which may be cut off from some. True if one of them finds a majority.
 pub async fn ask_through(rt: &Rt, own: MemberId, members: &[StoredMember], config: &MemberConfig) -> bool {
     let voters = members.iter().filter(|member| !member.is_learner && member.id != own);
-    let asking = voters.map(|voter| put_question(rt, voter, HeaderValue::from(own.0), config.election_timeout()));
-    let mut answers = join_all(asking).await.into_iter().flatten();
-    answers.any(|headers| headers.get(ROOM_HEADER).is_some_and(|answer| answer == MAJORITY_WITHOUT_YOU))
+    let asking = voters.map(|voter| headers_of(rt, voter, Some(own), config.election_timeout()));
+    join_all(asking).await.iter().flatten().any(tells_of_a_majority)
+}
+
+/// True if the answering member has found a majority without the one that has asked.
+pub fn tells_of_a_majority(answer: &HeaderMap) -> bool {
+    answer.get(ROOM_HEADER).is_some_and(|answer| answer == MAJORITY_WITHOUT_YOU)
 }
 
 /// Tells the other members that the NOSPACE alarm of `own` is for its disk (`stand_in`).
@@ -90,7 +94,7 @@ pub async fn tell_of_alarm(rt: &Rt, own: MemberId, members: &[StoredMember], lim
     join_all(others.map(|member| put_question(rt, member, news.clone(), limit))).await;
 }
 
-/// The answer to `question`. It is `own_answer`, unless [`ask_through`] has asked and the asking member is not needed.
+/// The answer to `question`. It is `own_answer`, unless the asking member has named itself, and is not needed.
 pub async fn answer_for(
     rt: &Rt,
     question: &HeaderValue,
@@ -125,13 +129,18 @@ async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Opti
 
 /// The answer of `member`, if it gives one.
 pub async fn answer_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderValue> {
-    let headers = headers_of(rt, member, limit).await?;
+    let headers = headers_of(rt, member, None, limit).await?;
     Some(headers.get(ROOM_HEADER).cloned().unwrap_or(HeaderValue::from_static(ENOUGH)))
 }
 
-/// Asks `member` for its room, and returns all headers of its answer.
-pub async fn headers_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderMap> {
-    put_question(rt, member, HeaderValue::from_static("?"), limit).await
+/// Asks `member` for its room, and whether it finds a majority `without` the asking member. Returns all headers of its answer.
+pub async fn headers_of(
+    rt: &Rt,
+    member: &StoredMember,
+    without: Option<MemberId>,
+    limit: Duration,
+) -> Option<HeaderMap> {
+    put_question(rt, member, without.map_or(HeaderValue::from_static("?"), |own| own.0.into()), limit).await
 }
 
 async fn put_question(rt: &Rt, member: &StoredMember, question: HeaderValue, limit: Duration) -> Option<HeaderMap> {
