@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::Notify;
 use quorate_runtime::{BoxFuture, Rt, bug, select};
 use quorate_store::watch::{
@@ -151,6 +152,8 @@ impl HubDriver {
         let stop = self.stopping.asked();
         quorate_runtime::pin!(stop);
         let mut reading: Option<BoxFuture<'_, _>> = None;
+        // The revision for which the watchers in step wait, and since when.
+        let mut wait: Option<(i64, MonoTime)> = None;
         loop {
             let (mut outcome, mut took) = (None, Duration::ZERO);
             select! {
@@ -162,13 +165,16 @@ impl HubDriver {
                 }
                 () = self.hub.bell.notified() => {}
             }
-            let (stepped, read, is_in_step) = self.hub.with(|HubState { hub, .. }| {
+            let (stepped, read, awaited) = self.hub.with(|HubState { hub, .. }| {
                 let finished = outcome.map_or(Ok(()), |outcome| hub.finish_read(&self.reader, outcome));
-                (finished.and_then(|()| hub.step(&self.reader)), hub.take_read(), hub.reads_for_those_in_step())
+                (finished.and_then(|()| hub.step(&self.reader)), hub.take_read(), hub.awaited_revision(&self.reader))
+            });
+            wait = awaited.map(|revision| {
+                wait.filter(|(known, _)| *known == revision).unwrap_or_else(|| (revision, self.rt.mono_now()))
             });
             if let Some(read) = read {
-                // Only one read is out at a time, so these watchers may have waited for the last one, too.
-                let waited = if is_in_step { took } else { Duration::ZERO };
+                // Only one read is out at a time, so the watchers in step may have waited for the last one, too.
+                let waited = wait.map_or(Duration::ZERO, |(_, since)| (self.rt.mono_now() - since).min(took));
                 reading = Some(Box::pin(self.read(read, waited)));
             }
             match stepped {

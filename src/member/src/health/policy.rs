@@ -69,8 +69,8 @@ pub struct Peer {
     pub has_all: bool,
     /// Its answer to the last survey, and the time since the question.
     pub told: Option<(Fitness, Duration)>,
-    /// In that answer it has found a majority without the leader.
-    pub has_majority: bool,
+    /// It takes the leader's entries, and in that answer it has found a majority without the leader.
+    pub could_commit: bool,
 }
 
 /// Why a leader hands over.
@@ -108,7 +108,7 @@ pub fn health(of: &Symptoms, patience: &Patience) -> Health {
 pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reason> + use<> {
     let all = [
         (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
-        (Reason::CannotCommit, of.cannot_commit && !bug!("leader-stays-without-committing")),
+        (Reason::CannotCommit, of.cannot_commit && !of.is_pausing && !bug!("leader-stays-without-committing")),
         (Reason::CannotApply, of.backlog.stall >= patience.election && !bug!("leader-stays-without-applying")),
         (Reason::NoRoom, of.room == Room::Spared),
         (Reason::Damaged, of.is_damaged),
@@ -125,12 +125,12 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
         let is_better = |peer: &&Peer| match (reason, peer.told) {
             // Nothing is worse than a leader that commits nothing.
             (Reason::WalHangs, _) => peer.has_all,
-            (Reason::CannotCommit, told) => peer.has_all && peer.has_majority && told.is_some(),
             (Reason::SlowWal, _) => of.faster_wal == Some(peer.id),
             _ if !peer.has_committed => false,
             // The monitor of the disk has found a majority with room.
             (Reason::NoRoom, _) => true,
             (_, None | Some((Fitness::Unfit, _))) => false,
+            (Reason::CannotCommit, _) => peer.could_commit,
             (Reason::Damaged, _) => true,
             (Reason::DatabaseHangs, Some((Fitness::Lags(lag), _))) => lag < patience.election,
             // The peer's answer is compared with this member's lag at the time of the question.
@@ -182,7 +182,7 @@ mod tests {
     fn a_leader_hands_over_only_to_a_better_peer() {
         use Reason::*;
         let leader = Symptoms { role: Role::Leader, ..Symptoms::default() };
-        let silent = Peer { id: MemberId(2), has_committed: true, has_all: true, told: None, has_majority: false };
+        let silent = Peer { id: MemberId(2), has_committed: true, has_all: true, told: None, could_commit: false };
         let lags = |lag_ms, age_ms| Peer { told: Some((Fitness::Lags(ms(lag_ms)), ms(age_ms))), ..silent };
         let (well, unfit) = (lags(0, 0), Peer { told: Some((Fitness::Unfit, ms(0))), ..silent });
         let (writing, behind) =
@@ -200,9 +200,9 @@ mod tests {
             (hangs, writing, None),
             (pausing(hangs), unfit, Some(WalHangs)),
             (Symptoms { role: Role::Follower, ..hangs }, well, None),
-            (pausing(cut_off), Peer { has_majority: true, ..well }, Some(CannotCommit)),
-            (cut_off, Peer { has_majority: true, ..writing }, None),
-            (cut_off, Peer { has_majority: true, ..silent }, None),
+            (cut_off, Peer { could_commit: true, ..writing }, Some(CannotCommit)),
+            (pausing(cut_off), Peer { could_commit: true, ..well }, None),
+            (cut_off, Peer { could_commit: true, ..unfit }, None),
             (cut_off, well, None),
             (stalls, lags(400, 100), Some(CannotApply)),
             (pausing(stalls), writing, Some(CannotApply)),

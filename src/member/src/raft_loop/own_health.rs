@@ -97,7 +97,7 @@ impl RaftLoop {
         let cannot_commit = self.record.committed.age(now, committed) > limits.request_timeout
             && !self.heard.hears_a_majority(now, limits.request_timeout, &self.node)
             // Or nobody could take over, and the survey would be in vain.
-            && self.peers(now).iter().any(|peer| peer.has_all);
+            && self.node.progress().iter().any(|peer| peer.id != self.context.own && !peer.is_learner && peer.matched > self.raft_status.committed);
         shared.findings().cannot_commit = cannot_commit;
         let symptoms = Symptoms {
             role: self.heard.role(&self.node),
@@ -153,7 +153,7 @@ impl RaftLoop {
                 .get(&peer.id)
                 .map(|(asked_at, fitness)| (*fitness, now - *asked_at))
                 .filter(|(_, age)| *age < self.context.limits.request_timeout),
-            has_majority: findings.with_majority.contains(&peer.id),
+            could_commit: peer.matched > self.raft_status.committed && findings.with_majority.contains(&peer.id),
         });
         peers.collect()
     }

@@ -68,10 +68,10 @@ impl WatchHub {
         self.reads.untaken.take()
     }
 
-    /// True if the read that is out is for the watchers in step, and not for a cursor.
+    /// The revision that the watchers in step lack until a read ends. Call it after a step.
     #[doc(hidden)]
-    pub fn reads_for_those_in_step(&self) -> bool {
-        self.reads.out == Some(ReadFor::InStep)
+    pub fn awaited_revision(&self, reader: &StoreReader) -> Option<i64> {
+        (self.reads.is_out() && self.revision < reader.recent().revision).then_some(self.revision + 1)
     }
 
     /// Takes the outcome of the read that is out. Call [`WatchHub::step`] afterwards.
