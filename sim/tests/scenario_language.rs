@@ -240,6 +240,7 @@ fn an_error_in_the_header_has_its_place() {
         ("title: t\nsource: s\nthen: w\noption: snapshot-cout 3\n", (4, 9), "a setting"),
         ("title: t\nsource: s\nthen: w\noption: snapshot-count x\n", (4, 24), "a value of snapshot-count"),
         ("title: t\nsource: s\nthen: w\nload: 2 registers\n", (4, 9), "a workload"),
+        ("title: t\nsource: s\nthen: w\nload: 50 register, 1 txns\n", (4, 20), "at most 50 in all"),
         ("title: t\nsource: s\nthen: w\nbug: no-such caught by x\n", (4, 6), "a seeded bug"),
         (
             "title: t\nsource: s\nthen: w\nbug: vote-not-written caught by raft-safety\n",

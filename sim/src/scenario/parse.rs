@@ -144,7 +144,9 @@ fn header_words(scenario: &mut Scenario, key: &str, mut words: LineWords) -> Res
         "seed" => scenario.seed = words.number("a seed")?,
         "load" => {
             loop {
-                let count = words.number("a number of clients")? as usize;
+                let left = CLIENTS_MAX - scenario.load.clients.len();
+                let what = format!("a number of clients (at most {CLIENTS_MAX} in all)");
+                let count = words.value(&what, |word| word.parse().ok().filter(|count: &usize| *count <= left))?;
                 let known = workloads::ALL.iter().map(|(name, _)| *name).chain([NOBODY]);
                 let name = words.one_of("a workload", known)?;
                 scenario.load.clients.extend(std::iter::repeat_n((name != NOBODY).then_some(name), count));
@@ -158,6 +160,9 @@ fn header_words(scenario: &mut Scenario, key: &str, mut words: LineWords) -> Res
     }
     words.finish()
 }
+
+/// Higher numbers of clients belong to the operators of a run.
+const CLIENTS_MAX: usize = 50;
 
 /// Reads how the clients of a `load` behave.
 fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
