@@ -222,6 +222,7 @@ fn no_seeds_are_no_soak_and_a_closed_pipe_is_no_panic() {
     {
         assert_eq!(program(Path::new("."), nothing).0, 2, "{nothing}");
     }
+    assert_eq!(program(Path::new("."), "run --seed 1 --clients 51").0, 2);
     assert_eq!(program(Path::new("."), "check-history /dev/null").0, 1);
     let (_, closed) = std::io::pipe().map(|(reader, writer)| (drop(reader), writer)).unwrap();
     let command = || Command::new(env!("CARGO_BIN_EXE_quorate-sim"));

@@ -68,7 +68,9 @@ pub fn with_choices(command: Command) -> Command {
         switch("lost-data", "Corrupt, empty and roll back the members' volumes in each run")
             .conflicts_with_all(["fault", "unsafe-no-fsync"]),
         amount("members", "Number of members [default: chosen by the seed]"),
-        number("clients", "Number of clients [default: chosen by the seed]"),
+        // Higher numbers of clients belong to the operators of a run.
+        number("clients", "Number of clients [default: chosen by the seed]")
+            .value_parser(value_parser!(u64).range(..=50)),
         number("rate", "Requests per second of all clients together [default: chosen by the seed]"),
         depth.help(
             "`full` simulates the bytes on each connection, `core` only the messages [default: chosen by the seed]",
