@@ -66,8 +66,9 @@ pub struct Findings {
     pub own: Fitness,
     /// The voters that have answered the last survey, each with the time of the question.
     pub peers: BTreeMap<MemberId, (MonoTime, Fitness)>,
-    /// True while this leader cannot commit. A survey then also asks whether a voter finds a majority without it.
-    pub cannot_commit: bool,
+    /// While this leader cannot commit: the voters that answer it, but take no entries. A survey then also asks whether
+    /// a voter finds a majority without them.
+    pub stuck: Vec<MemberId>,
     /// The voters that have found one.
     pub with_majority: BTreeSet<MemberId>,
 }

@@ -41,9 +41,11 @@ pub struct Symptoms {
     pub write_age: Duration,
     /// A voter whose WAL has been much faster than this leader's for an election timeout.
     pub faster_wal: Option<MemberId>,
-    /// For a request timeout this leader has committed none of its entries, and the voters that it has heard are no
-    /// majority without it. One of them answers heartbeats and takes no entries, so Raft sees nothing wrong.
+    /// For a request timeout this leader has committed none of its entries, and has not heard some voter. Others answer
+    /// heartbeats and take no entries, so Raft sees nothing wrong.
     pub cannot_commit: bool,
+    /// This leader has committed an entry of its own term.
+    pub has_committed_in_term: bool,
     /// True while the last change of leader is too recent for a hand-over that can wait.
     pub is_pausing: bool,
 }
@@ -69,7 +71,7 @@ pub struct Peer {
     pub has_all: bool,
     /// Its answer to the last survey, and the time since the question.
     pub told: Option<(Fitness, Duration)>,
-    /// It takes the leader's entries, and in that answer it has found a majority without the leader.
+    /// It takes the leader's entries, and in that answer it has found a majority without the voters that take none.
     pub could_commit: bool,
 }
 
@@ -106,9 +108,11 @@ pub fn health(of: &Symptoms, patience: &Patience) -> Health {
 
 /// What a leader with these symptoms suffers from, the most urgent first.
 pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reason> + use<> {
+    // Without commits there is no service to spare. So only a leader that has never had any must pause.
+    let may_let_go = of.has_committed_in_term || !of.is_pausing;
     let all = [
         (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
-        (Reason::CannotCommit, of.cannot_commit && !of.is_pausing && !bug!("leader-stays-without-committing")),
+        (Reason::CannotCommit, of.cannot_commit && may_let_go && !bug!("leader-stays-without-committing")),
         (Reason::CannotApply, of.backlog.stall >= patience.election && !bug!("leader-stays-without-applying")),
         (Reason::NoRoom, of.room == Room::Spared),
         (Reason::Damaged, of.is_damaged),
@@ -193,6 +197,7 @@ mod tests {
         let slow = Symptoms { faster_wal: Some(silent.id), ..leader };
         let stuck = Symptoms { database_hangs: true, ..leader };
         let cut_off = Symptoms { cannot_commit: true, ..leader };
+        let newly_cut_off = Symptoms { has_committed_in_term: true, ..cut_off };
         let pausing = |symptoms| Symptoms { is_pausing: true, ..symptoms };
         for (symptoms, peer, expected) in [
             (leader, well, None),
@@ -202,6 +207,7 @@ mod tests {
             (Symptoms { role: Role::Follower, ..hangs }, well, None),
             (cut_off, Peer { could_commit: true, ..writing }, Some(CannotCommit)),
             (pausing(cut_off), Peer { could_commit: true, ..well }, None),
+            (pausing(newly_cut_off), Peer { could_commit: true, ..well }, Some(CannotCommit)),
             (cut_off, Peer { could_commit: true, ..unfit }, None),
             (cut_off, well, None),
             (stalls, lags(400, 100), Some(CannotApply)),

@@ -64,8 +64,8 @@ pub async fn run(parts: Arc<MemberParts>) {
 /// Notes what `voter` answers, and returns its id.
 async fn ask(core: &Core, voter: StoredMember) -> MemberId {
     let (asked_at, election) = (core.rt.mono_now(), core.config.election_timeout());
-    let without = core.status.health.findings().cannot_commit.then_some(core.own);
-    let answer = others::headers_of(&core.rt, &voter, without, core.config.peer_dial_timeout() + election).await;
+    let without = core.status.health.findings().stuck.clone();
+    let answer = others::headers_of(&core.rt, &voter, &without, core.config.peer_dial_timeout() + election).await;
     let mut findings = core.status.health.findings();
     match answer.as_ref().is_some_and(others::tells_of_a_majority) {
         true => findings.with_majority.insert(voter.id),

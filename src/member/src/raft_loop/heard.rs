@@ -68,10 +68,9 @@ impl PeerContacts {
         }
     }
 
-    /// True if the voters that this leader has heard within `limit` are a majority without it.
-    pub fn hears_a_majority(&self, now: MonoTime, limit: Duration, node: &Node) -> bool {
-        let heard = node.voters().iter().filter_map(|voter| self.followers.get(voter));
-        heard.filter(|at| now - **at <= limit).count() > node.voters().len() / 2
+    /// True if this leader has heard `peer` within `limit`.
+    pub fn hears(&self, peer: MemberId, now: MonoTime, limit: Duration) -> bool {
+        self.followers.get(&peer).is_some_and(|at| now - *at <= limit)
     }
 
     /// If this member leads, notes the last time at which a quorum is known to have followed it.

@@ -94,11 +94,10 @@ impl RaftLoop {
         let hang = Some(self.record.job.age(now, job)).filter(|age| *age > limits.request_timeout);
         let committed = Some(self.raft_status.committed.0)
             .filter(|index| self.raft_status.is_leader && *index < self.node.last_index().0);
-        let cannot_commit = self.record.committed.age(now, committed) > limits.request_timeout
-            && !self.heard.hears_a_majority(now, limits.request_timeout, &self.node)
-            // Or nobody could take over, and the survey would be in vain.
-            && self.node.progress().iter().any(|peer| peer.id != self.context.own && !peer.is_learner && peer.matched > self.raft_status.committed);
-        shared.findings().cannot_commit = cannot_commit;
+        let is_overdue = self.record.committed.age(now, committed) > limits.request_timeout;
+        let stuck = if is_overdue { self.stuck_voters(now) } else { Vec::new() };
+        let cannot_commit = !stuck.is_empty();
+        shared.findings().stuck = stuck;
         let symptoms = Symptoms {
             role: self.heard.role(&self.node),
             room: shared.findings().room,
@@ -110,6 +109,7 @@ impl RaftLoop {
             write_age: self.log.write_age(now),
             faster_wal: faster_wal.map(|(faster, _)| faster),
             cannot_commit,
+            has_committed_in_term: self.raft_status.has_committed_in_term,
             is_pausing: self.record.is_pausing(now, limits.election),
         };
         let health = policy::health(&symptoms, &patience);
@@ -139,6 +139,20 @@ impl RaftLoop {
             let took = faster_wal.map_or(symptoms.write_age, |(_, took)| took);
             self.hand_over(successor, reason, took);
         }
+    }
+
+    /// The voters that answer this leader, but take no entries. Empty if a change of leader cannot help: that needs a
+    /// follower that takes entries, and a silent voter, which that follower may reach.
+    fn stuck_voters(&self, now: MonoTime) -> Vec<MemberId> {
+        let voters = self.node.progress().into_iter().filter(|peer| !peer.is_learner && peer.id != self.context.own);
+        let (heard, silent): (Vec<_>, Vec<_>) =
+            voters.partition(|peer| self.heard.hears(peer.id, now, self.context.limits.request_timeout));
+        let (taking, stuck): (Vec<_>, Vec<_>) =
+            heard.into_iter().partition(|peer| peer.matched > self.raft_status.committed);
+        if silent.is_empty() || taking.is_empty() {
+            return Vec::new();
+        }
+        stuck.iter().map(|peer| peer.id).collect()
     }
 
     fn peers(&self, now: MonoTime) -> Vec<Peer> {

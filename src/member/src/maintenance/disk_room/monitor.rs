@@ -186,7 +186,7 @@ impl DiskRoomMonitor {
             let is_promoted = self.status.was_asked_to_vote.load(Ordering::Relaxed);
             return Some(is_promoted && !bug!("learner-stays-aside-when-promoted"));
         }
-        let others = others::ask(&self.rt, self.own, members.clone(), self.config.peer_dial_timeout()).await;
+        let others = others::ask(&self.rt, &[self.own], members.clone(), self.config.peer_dial_timeout()).await;
         let (now, since) = (self.rt.mono_now(), state.leaderless_since.take());
         match others {
             Others::Majority => return Some(false),

@@ -3,6 +3,7 @@
 //! The question is a header of `GET /version` at the peer port. A member of etcd, or of an earlier release, answers
 //! without that header. It counts as one with room: it stops, or raises the alarm, if it has none.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ const ENOUGH: &str = "enough";
 /// The answer of a member on which the asking one must not count.
 pub const NO_ROOM: &str = "short";
 const ENOUGH_WITHOUT_LEADER: &str = "enough, no leader";
-/// The answer to a member that has named itself in its question, if the others can go on without it.
+/// The answer to a question that is a list of IDs, if the other voters can go on without those members.
 const MAJORITY_WITHOUT_YOU: &str = "majority without you";
 /// Instead of a question: the member whose ID follows has an alarm for its disk.
 const ALARM_OF: &str = "alarm of ";
@@ -57,11 +58,11 @@ pub async fn answer(rt: &Rt, config: &Arc<MemberConfig>, status: &PublishedStatu
     }
 }
 
-/// Asks the voters among `members` other than `own`. Each has `limit` to answer. Returns as soon as the result is clear.
-pub async fn ask(rt: &Rt, own: MemberId, members: Vec<StoredMember>, limit: Duration) -> Others {
+/// Asks the voters that are not among `without`. Each has `limit` to answer. Returns as soon as the result is clear.
+pub async fn ask(rt: &Rt, without: &[MemberId], members: Vec<StoredMember>, limit: Duration) -> Others {
     let voters = members.iter().filter(|member| !member.is_learner);
     let quorum = voters.clone().count() / 2 + 1;
-    let others = voters.filter(|voter| voter.id != own);
+    let others = voters.filter(|voter| !without.contains(&voter.id));
     let mut answers: FuturesUnordered<_> = others.map(|voter| knows_a_leader(rt, voter, limit)).collect();
     let (mut with_room, mut with_leader) = (0, 0);
     while with_room + answers.len() >= quorum {
@@ -78,11 +79,11 @@ pub async fn ask(rt: &Rt, own: MemberId, members: Vec<StoredMember>, limit: Dura
 /// Lets the other voters ask in the place of `own`, which may be cut off from some. True if one of them finds a majority.
 pub async fn ask_through(rt: &Rt, own: MemberId, members: &[StoredMember], config: &MemberConfig) -> bool {
     let voters = members.iter().filter(|member| !member.is_learner && member.id != own);
-    let asking = voters.map(|voter| headers_of(rt, voter, Some(own), config.election_timeout()));
+    let asking = voters.map(|voter| headers_of(rt, voter, slice::from_ref(&own), config.election_timeout()));
     join_all(asking).await.iter().flatten().any(tells_of_a_majority)
 }
 
-/// True if the answering member has found a majority without the one that has asked.
+/// True if the answering member has found a majority without the members that the question has named.
 pub fn tells_of_a_majority(answer: &HeaderMap) -> bool {
     answer.get(ROOM_HEADER).is_some_and(|answer| answer == MAJORITY_WITHOUT_YOU)
 }
@@ -94,7 +95,7 @@ pub async fn tell_of_alarm(rt: &Rt, own: MemberId, members: &[StoredMember], lim
     join_all(others.map(|member| put_question(rt, member, news.clone(), limit))).await;
 }
 
-/// The answer to `question`. It is `own_answer`, unless the asking member has named itself, and is not needed.
+/// The answer to `question`. It is `own_answer`, unless the question names voters, and they are not needed.
 pub async fn answer_for(
     rt: &Rt,
     question: &HeaderValue,
@@ -109,11 +110,12 @@ pub async fn answer_for(
     }
     // A member without room or without a leader may have missed a change of the voters.
     let is_voter = |id: &u64| own_answer == ENOUGH && members.iter().any(|it| it.id.0 == *id && !it.is_learner);
-    let Some(asking) = question.to_str().ok().and_then(|id| id.parse().ok()).filter(is_voter) else {
+    let named = question.to_str().unwrap_or_default().split(',');
+    let Some(without) = named.map(|id| id.parse().ok().filter(is_voter).map(MemberId)).collect::<Option<Vec<_>>>()
+    else {
         return own_answer;
     };
-    let asking = MemberId(asking);
-    match ask(rt, asking, members, config.election_timeout() / 2).await {
+    match ask(rt, &without, members, config.election_timeout() / 2).await {
         Others::Majority => MAJORITY_WITHOUT_YOU,
         // These voters are cut off from the leader, but not from this follower, which they could elect.
         Others::Leaderless if !status.is_leader() => MAJORITY_WITHOUT_YOU,
@@ -129,18 +131,15 @@ async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Opti
 
 /// The answer of `member`, if it gives one.
 pub async fn answer_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderValue> {
-    let headers = headers_of(rt, member, None, limit).await?;
+    let headers = headers_of(rt, member, &[], limit).await?;
     Some(headers.get(ROOM_HEADER).cloned().unwrap_or(HeaderValue::from_static(ENOUGH)))
 }
 
-/// Asks `member` for its room, and whether it finds a majority `without` the asking member. Returns all headers of its answer.
-pub async fn headers_of(
-    rt: &Rt,
-    member: &StoredMember,
-    without: Option<MemberId>,
-    limit: Duration,
-) -> Option<HeaderMap> {
-    put_question(rt, member, without.map_or(HeaderValue::from_static("?"), |own| own.0.into()), limit).await
+/// Asks `member` for its room, and whether it finds a majority `without` some voters. Returns all headers of its answer.
+pub async fn headers_of(rt: &Rt, member: &StoredMember, without: &[MemberId], limit: Duration) -> Option<HeaderMap> {
+    let ids: Vec<_> = without.iter().map(|id| id.0.to_string()).collect();
+    let question = if ids.is_empty() { "?".to_owned() } else { ids.join(",") };
+    put_question(rt, member, HeaderValue::try_from(question).expect("it has only digits and signs"), limit).await
 }
 
 async fn put_question(rt: &Rt, member: &StoredMember, question: HeaderValue, limit: Duration) -> Option<HeaderMap> {

@@ -64,7 +64,7 @@ async fn look_at(monitor: &DiskRoomMonitor, accused: MemberId, known_at: MonoTim
             && is_confirmed(monitor, accused, stands).await;
         return (!is_over).then_some(known_at);
     }
-    if others::ask(rt, accused, members, limit).await == Others::Majority
+    if others::ask(rt, &[accused], members, limit).await == Others::Majority
         && is_confirmed(monitor, accused, stands).await
         && !may_be_for_the_quota(monitor)
     {
