@@ -108,7 +108,7 @@ pub fn health(of: &Symptoms, patience: &Patience) -> Health {
 
 /// What a leader with these symptoms suffers from, the most urgent first.
 pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reason> + use<> {
-    // Without commits there is no service to spare. So only a leader that has never had any must pause.
+    // A commit in this term shows that the last change of leader was not in vain, so it is no reason to pause.
     let may_let_go = of.has_committed_in_term || !of.is_pausing;
     let all = [
         (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
