@@ -332,6 +332,8 @@ pub const ALL: &[Bug] = bugs! {
         "a second voter waits for an answer that needs its own vote";
     "leader-stays-without-committing", EXPECT, "found here: seed 18091001258":
         "a leader that two voters cannot reach stays, because a follower that takes no entries answers its heartbeats";
+    "voter-counted-without-a-raft-link", EXPECT, "found here: on real processes":
+        "a leader hands over in vain, because a member of another cluster answers at the peer URL of a voter";
     "leader-keeps-a-hanging-disk", EXPECT, "etcd issue 15247":
         "a leader whose disk hangs keeps the leadership";
     "quota-refuses-without-an-alarm", EXPECT, "etcd `quotaAlarmer`":
@@ -548,6 +550,8 @@ pub const ALL: &[Bug] = bugs! {
         "a writer does not notice that the store has lost a piece that it once had";
     "archive-gaps-unnamed", "archive_claims", "folklore":
         "the tools do not name the states between two stretches of an archive";
+    "archive-awaits-overtaken-entries", "archive", "found here: seed 18093000437":
+        "after a snapshot of its leader, a member of an idle cluster waits for its earlier entries to be archived";
     "archive-name-drawn-anew", "archive", "folklore":
         "after a failed call a member begins a series under another name, and leaves the first one empty";
     "removed-files-unnoticed", EXPECT, "folklore":
@@ -560,6 +564,8 @@ pub const ALL: &[Bug] = bugs! {
         "a member that has returned from etcd takes its removed learner for another cluster, and stops";
     "failed-snapshot-not-reported", EXPECT, "folklore":
         "Raft is not told that the transfer of a snapshot has failed, and waits for its end";
+    "scrub-rests-longer-than-a-hang", EXPECT, "found here: seed 18093000263":
+        "after a hang of the disk, the scrub pauses four times as long as the hang";
     "damage-waits-for-a-client", "member_health", "found here: on real processes":
         "a member reads damage in the background, and goes on as if it were sound";
     "empty-member-keeps-its-id", "raft_safety", "F-14":

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::mark;
+use quorate_runtime::{bug, mark};
 
 use crate::format::{Fingerprint, Record, RecordKind};
 
@@ -78,10 +78,7 @@ impl Backlog {
     pub fn push(&self, record: &Record, now: MonoTime) {
         let mut state = self.state();
         if record.index != state.last + 1 {
-            let dropped_since = state.since_after(state.archived).or(state.dropped_since);
-            // Until the next request there is no record, and only `skipped` counts for the lag.
-            let skipped = state.skipped.map(|(index, since)| (index, dropped_since.map_or(since, |it| it.min(since))));
-            *state = State { dropped_since, skipped, ..State::default() };
+            state.forget_entries();
         }
         let before = match state.fingerprints.back() {
             Some(before) => *before,
@@ -113,10 +110,14 @@ impl Backlog {
         record.encode(&mut state.open);
     }
 
-    /// Tells that a snapshot of the leader has brought the state to the entry `index` at `now`.
+    /// Tells that a snapshot of the leader has brought the state to the entry `index` at `now`. The earlier entries are
+    /// forgotten at once: no snapshot of this member could follow them, and an idle cluster adds no further entry.
     pub fn skip_to(&self, index: u64, now: MonoTime) {
-        let skipped = &mut self.state().skipped;
-        *skipped = Some((index, skipped.map_or(now, |(_, since)| since)));
+        let mut state = self.state();
+        state.skipped = Some((index, state.skipped.map_or(now, |(_, since)| since)));
+        if !bug!("archive-awaits-overtaken-entries") {
+            state.forget_entries();
+        }
     }
 
     /// The entry of such a snapshot and the time since which it waits, until a record follows it.
@@ -138,6 +139,11 @@ impl Backlog {
     pub(crate) fn range(&self) -> (u64, u64) {
         let state = self.state();
         (state.first(), state.last)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        let (first, last) = self.range();
+        first > last
     }
 
     /// When the entry after `index` was applied, or a little earlier. `None` if there is none yet.
@@ -178,6 +184,13 @@ impl Backlog {
 }
 
 impl State {
+    fn forget_entries(&mut self) {
+        let dropped_since = self.since_after(self.archived).or(self.dropped_since);
+        // Until the next request there is no record, and only `skipped` counts for the lag.
+        let skipped = self.skipped.map(|(index, since)| (index, dropped_since.map_or(since, |it| it.min(since))));
+        *self = Self { dropped_since, skipped, ..Self::default() };
+    }
+
     fn since_after(&self, index: u64) -> Option<MonoTime> {
         let chunk = self.chunks.get(self.chunks.partition_point(|chunk| chunk.last <= index));
         let kept = chunk.map(|chunk| chunk.since).or(self.opened.map(|(_, since)| since));

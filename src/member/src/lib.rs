@@ -805,11 +805,8 @@ impl Member {
     /// The answer to the value `question` of that header.
     #[doc(hidden)]
     pub async fn answer_about_room(&self, question: &http::HeaderValue) -> &'static str {
-        let core = &self.parts.core;
         let own_answer = self.room_for_peers().await;
-        let members = core.reader.view().members().to_vec();
-        Box::pin(disk_room::others::answer_for(&core.rt, question, own_answer, members, &core.config, &core.status))
-            .await
+        Box::pin(disk_room::others::answer_for(&self.parts, question, own_answer)).await
     }
 
     /// What this member tells such a peer in the header [`LAG_HEADER`].

@@ -156,10 +156,9 @@ impl<'a> PieceWriter<'a> {
             let message = if writes { "this member writes the archive" } else { "another member writes the archive" };
             tracing::info!(is_leader = leads, "{message}");
         }
-        let (first, last) = backlog.range();
         let since_election = rt.mono_now() - self.leadership_since;
         let helps = since_election < HELP_TIME && self.can_continue();
-        if !(writes || helps) || first > last {
+        if !(writes || helps) || backlog.is_empty() {
             return Ok(());
         }
         if writes && !self.can_continue() {
@@ -339,6 +338,10 @@ impl<'a> PieceWriter<'a> {
 
     async fn begin_series(&mut self) -> Result<(), ArchiveError> {
         let of = self.of;
+        // A snapshot of the leader may have arrived during the look.
+        if of.backlog.is_empty() {
+            return Ok(());
+        }
         // Above the own last series too: the archive may have been emptied, and other members join only later series.
         let highest = self.all.last().map(|name| name.id).max(self.floor);
         if self.attempted < highest {

@@ -21,9 +21,11 @@ const FIRST_AFTER: Duration = Duration::from_secs(60);
 const SLICE_BYTES: usize = 4 << 20;
 const SLICE_TIME: Duration = Duration::from_millis(20);
 
-/// The pause after a slice is this many times as long as the slice, and at least [`PAUSE_MIN`].
+/// The pause after a slice is this many times as long as the slice, within the limits below.
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// A disk that has hung is the likeliest to be damaged, so a hang must not suspend the scrub.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Makes a pass each `interval`, until one finds the database damaged.
 pub async fn run(parts: &MemberParts, flush_worker: Arc<dyn Worker>, interval: Duration) {
@@ -56,7 +58,8 @@ async fn database(parts: &MemberParts, worker: &dyn Worker) -> Result<(), StoreE
         });
         let took;
         (pass, took) = slice.await.map_err(|_gone| StoreError::Poisoned)??;
-        rt.sleep((took * PAUSE_FACTOR).max(PAUSE_MIN)).await;
+        let longest = if bug!("scrub-rests-longer-than-a-hang") { Duration::MAX } else { PAUSE_MAX };
+        rt.sleep((took * PAUSE_FACTOR).clamp(PAUSE_MIN, longest)).await;
     }
     // The v2 keys can be checked only as a whole, in one view.
     let reader = parts.core.reader.clone();

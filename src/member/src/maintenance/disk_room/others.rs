@@ -12,13 +12,14 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, bug};
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
 
 use super::{free_bytes, reserve_bytes};
 use crate::config::MemberConfig;
 use crate::health::Room;
+use crate::parts::{Core, MemberParts};
 use crate::peers::peer_http;
 use crate::readers::{ReadLength, Readers};
 use crate::status::PublishedStatus;
@@ -96,14 +97,9 @@ pub async fn tell_of_alarm(rt: &Rt, own: MemberId, members: &[StoredMember], lim
 }
 
 /// The answer to `question`. It is `own_answer`, unless the question names voters, and they are not needed.
-pub async fn answer_for(
-    rt: &Rt,
-    question: &HeaderValue,
-    own_answer: &'static str,
-    members: Vec<StoredMember>,
-    config: &MemberConfig,
-    status: &PublishedStatus,
-) -> &'static str {
+pub async fn answer_for(parts: &MemberParts, question: &HeaderValue, own_answer: &'static str) -> &'static str {
+    let Core { rt, config, status, reader, own, .. } = &parts.core;
+    let members = reader.view().members().to_vec();
     let alarmed = question.to_str().ok().and_then(|text| text.strip_prefix(ALARM_OF)?.parse().ok()).map(MemberId);
     if let Some(alarmed) = alarmed.filter(|id| members.iter().any(|member| member.id == *id)) {
         status.disk_alarms.send_modify(|alarms| _ = alarms.insert(alarmed));
@@ -111,10 +107,15 @@ pub async fn answer_for(
     // A member without room or without a leader may have missed a change of the voters.
     let is_voter = |id: &u64| own_answer == ENOUGH && members.iter().any(|it| it.id.0 == *id && !it.is_learner);
     let named = question.to_str().unwrap_or_default().split(',');
-    let Some(without) = named.map(|id| id.parse().ok().filter(is_voter).map(MemberId)).collect::<Option<Vec<_>>>()
+    let Some(mut without) = named.map(|id| id.parse().ok().filter(is_voter).map(MemberId)).collect::<Option<Vec<_>>>()
     else {
         return own_answer;
     };
+    // Whatever answers at a peer URL, it takes entries from this member only over a Raft connection.
+    let is_unlinked = |id: &MemberId| id != own && parts.transport.active_since(*id).is_none();
+    if !bug!("voter-counted-without-a-raft-link") {
+        without.extend(members.iter().map(|member| member.id).filter(is_unlinked));
+    }
     match ask(rt, &without, members, config.election_timeout() / 2).await {
         Others::Majority => MAJORITY_WITHOUT_YOU,
         // These voters are cut off from the leader, but not from this follower, which they could elect.
