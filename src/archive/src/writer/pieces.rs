@@ -169,7 +169,7 @@ impl<'a> PieceWriter<'a> {
                 .map_err(|error| ArchiveError::Refused(format!("a new series needs a quorum: {error}")))?;
             self.is_calm = false;
             self.look().await?;
-            if !self.can_continue() {
+            if !self.can_continue() && !backlog.is_empty() {
                 let may_get_help = leads && !self.all.is_empty() && !self.joins_none && source.has_peers();
                 if may_get_help && since_election < HELP_AWAITED {
                     return Ok(());
@@ -312,6 +312,10 @@ impl<'a> PieceWriter<'a> {
             }
             (seen, self.end) = (last.index, Some((series, last)));
         }
+        // Right after a leader's snapshot no piece can be matched, so an unseen one is not known to be lost.
+        if of.backlog.range().1 == 0 {
+            self.change(|position| position.tail = seen);
+        }
         if of.position().is_some_and(|position| position.tail > seen) {
             of.doubt(of.backlog.since_after(seen).unwrap_or(of.started_at));
         }
@@ -338,10 +342,6 @@ impl<'a> PieceWriter<'a> {
 
     async fn begin_series(&mut self) -> Result<(), ArchiveError> {
         let of = self.of;
-        // A snapshot of the leader may have arrived during the look.
-        if of.backlog.is_empty() {
-            return Ok(());
-        }
         // Above the own last series too: the archive may have been emptied, and other members join only later series.
         let highest = self.all.last().map(|name| name.id).max(self.floor);
         if self.attempted < highest {
@@ -351,6 +351,11 @@ impl<'a> PieceWriter<'a> {
         let again = self.attempted.filter(|_| !bug!("archive-name-drawn-anew"));
         let id = *self.attempted.insert(again.unwrap_or_else(|| SeriesId { number, salt: of.rt.random_u64() as u32 }));
         of.announce(id).await?;
+        // A snapshot of the leader may have arrived meanwhile.
+        if of.backlog.is_empty() {
+            self.withdraw().await;
+            return Ok(());
+        }
         self.attempted = None;
         let tail = of.backlog.range().0 - 1;
         match of.position().filter(|old| old.tail < tail) {
