@@ -44,6 +44,13 @@ fn streams_end_in_time_if_a_read_hangs_after_a_slow_one() {
     assert!(report.is_good(), "{report}");
 }
 
+/// The store loses the name of a series. When a member writes it again, the store accepts it and drops it.
+#[test]
+fn the_archive_lag_goes_on_until_a_lost_name_is_listed_again() {
+    let report = run(&Options::new(18_100_000_385));
+    assert!(report.is_good(), "{report}");
+}
+
 /// A seed plays only one part of these exams.
 #[test]
 fn every_part_of_the_exams_on_members_passes() {

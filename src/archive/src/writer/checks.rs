@@ -29,7 +29,7 @@ const CONFIRMATION_LIMIT: Duration = Duration::from_secs(2);
 enum Verdict {
     /// With the last entry.
     Whole(Stamp),
-    /// The first snapshot is not there yet.
+    /// The first snapshot, or the name of the series, is not there yet.
     Bare,
     /// With the time of the last state that can be restored, if it is known.
     Broken(Option<u64>),
@@ -122,6 +122,8 @@ async fn check(of: &Archiver, position: Position) -> Result<Verdict, ArchiveErro
     if !all.contains(&own) {
         mark!("archive_series_announced_again");
         of.announce(series).await?;
+        // The store may drop this name too, so only a listing counts.
+        return Ok(Verdict::Bare);
     }
     // A new snapshot makes the last state whole, and would hide what was lost before it.
     if let Some(base) = base.filter(|base| base.index < newest.index)
