@@ -798,15 +798,14 @@ impl Member {
 
     /// What this member tells a peer that asks with the header [`ROOM_HEADER`].
     pub async fn room_for_peers(&self) -> &'static str {
-        let core = &self.parts.core;
-        disk_room::others::answer(&core.rt, &core.config, &core.status, &self.parts.readers).await
+        disk_room::answer::own(&self.parts).await
     }
 
     /// The answer to the value `question` of that header.
     #[doc(hidden)]
     pub async fn answer_about_room(&self, question: &http::HeaderValue) -> &'static str {
         let own_answer = self.room_for_peers().await;
-        Box::pin(disk_room::others::answer_for(&self.parts, question, own_answer)).await
+        Box::pin(disk_room::answer::to(&self.parts, question, own_answer)).await
     }
 
     /// What this member tells such a peer in the header [`LAG_HEADER`].

@@ -31,6 +31,7 @@
 //! A learner never raises the alarm: it may be a trial in the cluster of somebody else. The others take back the alarm of a
 //! member that was removed or is down (`stand_in`).
 
+pub mod answer;
 pub mod monitor;
 pub mod others;
 pub mod refusal;

@@ -4,7 +4,6 @@
 //! without that header. It counts as one with room: it stops, or raises the alarm, if it has none.
 
 use std::slice;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,29 +11,24 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
 
-use super::{free_bytes, reserve_bytes};
 use crate::config::MemberConfig;
-use crate::health::Room;
-use crate::parts::{Core, MemberParts};
 use crate::peers::peer_http;
-use crate::readers::{ReadLength, Readers};
-use crate::status::PublishedStatus;
 
 /// The header with which a member asks whether another one has room, and with which that one answers.
 pub const ROOM_HEADER: HeaderName = HeaderName::from_static("x-quorate-room");
 
-const ENOUGH: &str = "enough";
+pub(super) const ENOUGH: &str = "enough";
 /// The answer of a member on which the asking one must not count.
 pub const NO_ROOM: &str = "short";
-const ENOUGH_WITHOUT_LEADER: &str = "enough, no leader";
+pub(super) const ENOUGH_WITHOUT_LEADER: &str = "enough, no leader";
 /// The answer to a question that is a list of IDs, if the other voters can go on without those members.
-const MAJORITY_WITHOUT_YOU: &str = "majority without you";
+pub(super) const MAJORITY_WITHOUT_YOU: &str = "majority without you";
 /// Instead of a question: the member whose ID follows has an alarm for its disk.
-const ALARM_OF: &str = "alarm of ";
+pub(super) const ALARM_OF: &str = "alarm of ";
 
 /// What the other voters are without this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,19 +38,6 @@ pub enum Others {
     /// A majority with room, but without a leader. They may be electing one, or the members have changed.
     Leaderless,
     TooFew,
-}
-
-/// This member's answer. Volumes of one size fill up together, but not at the same moment. If the first member stepped
-/// aside, it would soon be needed again, and have no room for a snapshot. So the others count only with twice the reserve.
-pub async fn answer(rt: &Rt, config: &Arc<MemberConfig>, status: &PublishedStatus, readers: &Readers) -> &'static str {
-    let (rt, config) = (rt.clone(), Arc::clone(config));
-    let is_close = move || free_bytes(&rt, &config).is_ok_and(|bytes| bytes < 2 * reserve_bytes(&config));
-    let is_close = readers.run(ReadLength::Short, is_close).await.unwrap_or(true);
-    match (is_close || status.health.findings().room != Room::Enough, status.leader()) {
-        (true, _) => NO_ROOM,
-        (false, Some(_)) => ENOUGH,
-        (false, None) => ENOUGH_WITHOUT_LEADER,
-    }
 }
 
 /// Asks the voters that are not among `without`. Each has `limit` to answer. Returns as soon as the result is clear.
@@ -94,34 +75,6 @@ pub async fn tell_of_alarm(rt: &Rt, own: MemberId, members: &[StoredMember], lim
     let news = HeaderValue::try_from(format!("{ALARM_OF}{}", own.0)).expect("it has only letters, spaces and digits");
     let others = members.iter().filter(|member| member.id != own);
     join_all(others.map(|member| put_question(rt, member, news.clone(), limit))).await;
-}
-
-/// The answer to `question`. It is `own_answer`, unless the question names voters, and they are not needed.
-pub async fn answer_for(parts: &MemberParts, question: &HeaderValue, own_answer: &'static str) -> &'static str {
-    let Core { rt, config, status, reader, own, .. } = &parts.core;
-    let members = reader.view().members().to_vec();
-    let alarmed = question.to_str().ok().and_then(|text| text.strip_prefix(ALARM_OF)?.parse().ok()).map(MemberId);
-    if let Some(alarmed) = alarmed.filter(|id| members.iter().any(|member| member.id == *id)) {
-        status.disk_alarms.send_modify(|alarms| _ = alarms.insert(alarmed));
-    }
-    // A member without room or without a leader may have missed a change of the voters.
-    let is_voter = |id: &u64| own_answer == ENOUGH && members.iter().any(|it| it.id.0 == *id && !it.is_learner);
-    let named = question.to_str().unwrap_or_default().split(',');
-    let Some(mut without) = named.map(|id| id.parse().ok().filter(is_voter).map(MemberId)).collect::<Option<Vec<_>>>()
-    else {
-        return own_answer;
-    };
-    // Whatever answers at a peer URL, it takes entries from this member only over a Raft connection.
-    let is_unlinked = |id: &MemberId| id != own && parts.transport.active_since(*id).is_none();
-    if !bug!("voter-counted-without-a-raft-link") {
-        without.extend(members.iter().map(|member| member.id).filter(is_unlinked));
-    }
-    match ask(rt, &without, members, config.election_timeout() / 2).await {
-        Others::Majority => MAJORITY_WITHOUT_YOU,
-        // These voters are cut off from the leader, but not from this follower, which they could elect.
-        Others::Leaderless if !status.is_leader() => MAJORITY_WITHOUT_YOU,
-        Others::Leaderless | Others::TooFew => own_answer,
-    }
 }
 
 /// `None` if the member lacks room, or does not answer.
