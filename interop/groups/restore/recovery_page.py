@@ -77,7 +77,7 @@ def check_point_in_time(report: Report, package: Path, work: Path) -> None:
         bootstrap(report, hosts)
         for host in hosts:
             follow(report, host, "backup.md", "ETCD_ARCHIVE=\"/mnt/archive\"")
-        until("the archive has begun", lambda: "Series" in one.try_run("quorateutl", "archive", "list", "--archive", "/mnt/archive").stdout, one)
+        until("the archive has a snapshot", lambda: "from revision" in one.try_run("quorateutl", "archive", "list", "--archive", "/mnt/archive").stdout, one)
         one.run("quoratectl", "put", "/app/colour", "blue")
         one.run("quoratectl", "put", "/app/size", "12")
         archived(one, "/app/size", "create")
