@@ -51,6 +51,13 @@ fn the_archive_lag_goes_on_until_a_lost_name_is_listed_again() {
     assert!(report.is_good(), "{report}");
 }
 
+/// One series of the archive ends in a hole of the next.
+#[test]
+fn a_hole_in_the_archive_is_not_taken_for_a_second_cluster() {
+    let report = run(&Options { membership: true, ..Options::new(18_100_001_590) });
+    assert!(report.is_good(), "{report}");
+}
+
 /// A seed plays only one part of these exams.
 #[test]
 fn every_part_of_the_exams_on_members_passes() {

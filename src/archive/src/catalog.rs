@@ -174,8 +174,7 @@ impl Series {
 
     /// The states that names tell of, by their entries.
     fn moments(&self) -> Vec<Moment> {
-        let stamps = self.pieces.iter().map(|piece| &piece.last).chain(&self.snapshots).chain(&self.head);
-        let mut moments = Vec::from_iter(stamps.map(|stamp| Moment::from(*stamp)));
+        let mut moments = Vec::from_iter(self.stamps().chain(self.head).map(Moment::from));
         moments.sort_by_key(|moment| (moment.index, moment.time_ms));
         moments
     }
@@ -216,20 +215,34 @@ impl Series {
         }
         let (end, shorter, longer) =
             if own_end.index <= other_end.index { (own_end, self, other) } else { (other_end, other, self) };
-        let mut stamps = longer.pieces.iter().map(|piece| &piece.last).chain(&longer.snapshots);
-        if let Some(stamp) = stamps.find(|stamp| stamp.index == end.index) {
-            return Ok(stamp.fingerprint == end.fingerprint);
+        if let Some(agrees) = longer.agrees_with(end, archive).await? {
+            return Ok(agrees);
         }
-        match longer.pieces.iter().find(|piece| (piece.first..=piece.last.index).contains(&end.index)) {
-            Some(name) => {
-                let piece = archive.piece(longer.id, *name).await?;
-                Ok(piece.records.iter().any(|(record, found)| (record.index, *found) == (end.index, end.fingerprint)))
-            }
-            // There is a gap between them. A log that began anew would have lower indexes in the later series.
-            None => {
-                let first = longer.pieces.first().map(|piece| piece.last).or(longer.snapshots.first().copied());
-                Ok(shorter.id < longer.id && first.is_some_and(|first| end.revision <= first.revision))
-            }
+        // The shorter series ends before the longer one, or in a hole of it. Before a hole they can still be compared.
+        let before = longer.stamps().filter(|stamp| stamp.index < end.index).max_by_key(|stamp| stamp.index);
+        if let Some(before) = before
+            && (before.revision > end.revision || shorter.agrees_with(before, archive).await? == Some(false))
+        {
+            return Ok(false);
         }
+        // A log that began anew would have lower indexes in the later series.
+        let after = longer.stamps().filter(|stamp| stamp.index > end.index).min_by_key(|stamp| stamp.index);
+        Ok(shorter.id < longer.id && after.is_some_and(|after| end.revision <= after.revision))
+    }
+
+    /// The entries that the names of pieces and snapshots tell of.
+    fn stamps(&self) -> impl Iterator<Item = Stamp> {
+        self.pieces.iter().map(|piece| piece.last).chain(self.snapshots.iter().copied())
+    }
+
+    /// Whether this series has the fingerprint of `entry`; `None` if it lacks that entry.
+    async fn agrees_with(&self, entry: Stamp, archive: &Archive) -> Result<Option<bool>, ArchiveError> {
+        if let Some(stamp) = self.stamps().find(|stamp| stamp.index == entry.index) {
+            return Ok(Some(stamp.fingerprint == entry.fingerprint));
+        }
+        let name = self.pieces.iter().find(|piece| (piece.first..=piece.last.index).contains(&entry.index));
+        let Some(name) = name else { return Ok(None) };
+        let records = archive.piece(self.id, *name).await?.records;
+        Ok(Some(records.iter().any(|(record, found)| (record.index, *found) == (entry.index, entry.fingerprint))))
     }
 }

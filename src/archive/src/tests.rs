@@ -143,6 +143,25 @@ fn a_series_without_pieces_is_compared_by_its_snapshot() {
     });
 }
 
+#[test]
+fn a_series_that_ends_in_a_hole_of_another_is_compared_before_the_hole() {
+    with_archive(async |archive| {
+        let holed = async |log: Log, number| {
+            let mut series = log.series(&archive, number, 5..=8).await;
+            log.write(&archive, &mut series, 20..=30, |_| {}).await;
+            series.snapshots.push(log.stamp(25));
+            series
+        };
+        let first = LOG.series(&archive, 1, 2..=10).await;
+        let (same, forked) = (holed(LOG, 2).await, holed(Log { forks_at: 7 }, 3).await);
+        assert_eq!(choice(&archive, &[&first, &same], Point::Latest, "").await, Ok(2));
+        assert_refused(choice(&archive, &[&first, &forked], Point::Latest, "").await, "two clusters");
+        let mut ahead = first.clone();
+        ahead.pieces[0].last.revision = 26;
+        assert_refused(choice(&archive, &[&ahead, &same], Point::Latest, "").await, "two clusters");
+    });
+}
+
 /// The number of the series that has `point`, or the refusal.
 async fn choice(archive: &Archive, series: &[&Series], point: Point, named: &str) -> Result<u32, String> {
     let catalog = Catalog { series: series.iter().copied().cloned().collect() };
