@@ -219,15 +219,21 @@ impl Series {
             return Ok(agrees);
         }
         // The shorter series ends before the longer one, or in a hole of it. Before a hole they can still be compared.
-        let before = longer.stamps().filter(|stamp| stamp.index < end.index).max_by_key(|stamp| stamp.index);
-        if let Some(before) = before
-            && (before.revision > end.revision || shorter.agrees_with(before, archive).await? == Some(false))
-        {
-            return Ok(false);
+        let (mut before, after): (Vec<_>, Vec<_>) = longer.stamps().partition(|stamp| stamp.index < end.index);
+        before.sort_by_key(|stamp| stamp.index);
+        for stamp in before.iter().rev() {
+            match shorter.agrees_with(*stamp, archive).await {
+                Ok(None) => {}
+                Ok(Some(false)) => return Ok(false),
+                Err(error @ ArchiveError::Store { .. }) => return Err(error),
+                // A later state must not depend on a piece that is damaged, or needs an old key.
+                Ok(Some(true)) | Err(_) => break,
+            }
         }
         // A log that began anew would have lower indexes in the later series.
-        let after = longer.stamps().filter(|stamp| stamp.index > end.index).min_by_key(|stamp| stamp.index);
-        Ok(shorter.id < longer.id && after.is_some_and(|after| end.revision <= after.revision))
+        Ok(shorter.id < longer.id
+            && before.iter().all(|stamp| stamp.revision <= end.revision)
+            && after.iter().all(|stamp| end.revision <= stamp.revision))
     }
 
     /// The entries that the names of pieces and snapshots tell of.

@@ -152,13 +152,21 @@ fn a_series_that_ends_in_a_hole_of_another_is_compared_before_the_hole() {
             series.snapshots.push(log.stamp(25));
             series
         };
-        let first = LOG.series(&archive, 1, 2..=10).await;
-        let (same, forked) = (holed(LOG, 2).await, holed(Log { forks_at: 7 }, 3).await);
-        assert_eq!(choice(&archive, &[&first, &same], Point::Latest, "").await, Ok(2));
-        assert_refused(choice(&archive, &[&first, &forked], Point::Latest, "").await, "two clusters");
-        let mut ahead = first.clone();
-        ahead.pieces[0].last.revision = 26;
-        assert_refused(choice(&archive, &[&ahead, &same], Point::Latest, "").await, "two clusters");
+        let shares = async |one: &Series, other| one.shares_log_with(other, &archive).await.unwrap();
+        let (same, forked) = (holed(LOG, 4).await, holed(Log { forks_at: 5 }, 5).await);
+        let whole = LOG.series(&archive, 1, 2..=10).await;
+        let mut also_holed = LOG.series(&archive, 2, 2..=6).await;
+        LOG.write(&archive, &mut also_holed, 9..=10, |_| {}).await;
+        for first in [&whole, &also_holed] {
+            assert_eq!((shares(first, &same).await, shares(first, &forked).await), (true, false));
+        }
+        // Without a piece that can be read, the revisions in the names decide.
+        let mut damaged = Series { id: SeriesId { number: 3, salt: 0 }, pieces: Vec::new(), ..whole.clone() };
+        LOG.write(&archive, &mut damaged, 2..=10, |object| object[20] ^= 1).await;
+        for (revision, fits) in [(10, true), (7, false), (26, false)] {
+            damaged.pieces[0].last.revision = revision;
+            assert_eq!(shares(&damaged, &same).await, fits, "{revision}");
+        }
     });
 }
 

@@ -121,6 +121,7 @@ async fn check(of: &Archiver, position: Position) -> Result<Verdict, ArchiveErro
     };
     if !all.contains(&own) {
         mark!("archive_series_announced_again");
+        tracing::warn!(%series, "the archive has lost the name of a series; it is written again");
         of.announce(series).await?;
         // The store may drop this name too, so only a listing counts.
         return Ok(Verdict::Bare);
