@@ -218,25 +218,28 @@ impl Series {
         if let Some(agrees) = longer.agrees_with(end, archive).await? {
             return Ok(agrees);
         }
-        // The shorter series ends before the longer one, or in a hole of it. Before a hole they can still be compared.
-        let (mut before, after): (Vec<_>, Vec<_>) = longer.stamps().partition(|stamp| stamp.index < end.index);
-        before.sort_by_key(|stamp| stamp.index);
-        for stamp in before.iter().rev() {
-            match shorter.agrees_with(*stamp, archive).await {
-                Ok(None) => {}
-                Ok(Some(false)) => return Ok(false),
+        // A log that began anew would have lower indexes in the later series.
+        let goes_on_with =
+            |next: Option<Stamp>| shorter.id < longer.id && next.is_some_and(|next| end.revision <= next.revision);
+        // If the shorter series ends in a hole of the longer one, go back to the last entry that both have.
+        let (mut lacking, mut having, mut index) = (longer, shorter, end.index);
+        while let Some(before) = lacking.stamps().filter(|it| it.index < index).max_by_key(|it| it.index) {
+            match having.agrees_with(before, archive).await {
+                Ok(None) => (lacking, having, index) = (having, lacking, before.index),
+                Ok(Some(agrees)) => {
+                    let after = longer.stamps().filter(|it| it.index > end.index).min_by_key(|it| it.index);
+                    return Ok(agrees && goes_on_with(after));
+                }
                 Err(error @ ArchiveError::Store { .. }) => return Err(error),
-                // A later state must not depend on a piece that is damaged, or needs an old key.
-                Ok(Some(true)) | Err(_) => break,
+                // A piece that is damaged, or needs an old key, proves nothing.
+                Err(_) => break,
             }
         }
-        // A log that began anew would have lower indexes in the later series.
-        Ok(shorter.id < longer.id
-            && before.iter().all(|stamp| stamp.revision <= end.revision)
-            && after.iter().all(|stamp| end.revision <= stamp.revision))
+        // Nothing can be compared, so there must be a gap between them.
+        Ok(goes_on_with(longer.stamps().next()))
     }
 
-    /// The entries that the names of pieces and snapshots tell of.
+    /// The entries that names tell of: the ends of the pieces, and then the snapshots.
     fn stamps(&self) -> impl Iterator<Item = Stamp> {
         self.pieces.iter().map(|piece| piece.last).chain(self.snapshots.iter().copied())
     }

@@ -152,7 +152,7 @@ fn a_series_that_ends_in_a_hole_of_another_is_compared_before_the_hole() {
             series.snapshots.push(log.stamp(25));
             series
         };
-        let shares = async |one: &Series, other| one.shares_log_with(other, &archive).await.unwrap();
+        let shares = async |one: &Series, other: &Series| one.shares_log_with(other, &archive).await.unwrap();
         let (same, forked) = (holed(LOG, 4).await, holed(Log { forks_at: 5 }, 5).await);
         let whole = LOG.series(&archive, 1, 2..=10).await;
         let mut also_holed = LOG.series(&archive, 2, 2..=6).await;
@@ -160,13 +160,12 @@ fn a_series_that_ends_in_a_hole_of_another_is_compared_before_the_hole() {
         for first in [&whole, &also_holed] {
             assert_eq!((shares(first, &same).await, shares(first, &forked).await), (true, false));
         }
-        // Without a piece that can be read, the revisions in the names decide.
+        // The last common entry is 6, where only the shorter series has the end of a piece.
+        assert!(!shares(&also_holed, &holed(Log { forks_at: 6 }, 6).await).await);
         let mut damaged = Series { id: SeriesId { number: 3, salt: 0 }, pieces: Vec::new(), ..whole.clone() };
         LOG.write(&archive, &mut damaged, 2..=10, |object| object[20] ^= 1).await;
-        for (revision, fits) in [(10, true), (7, false), (26, false)] {
-            damaged.pieces[0].last.revision = revision;
-            assert_eq!(shares(&damaged, &same).await, fits, "{revision}");
-        }
+        assert!(!shares(&damaged, &forked).await);
+        assert!(shares(&damaged, &Series { pieces: same.pieces[1..].to_vec(), ..same.clone() }).await);
     });
 }
 
