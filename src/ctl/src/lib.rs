@@ -12,6 +12,14 @@
 //! `failure::Failure` carries an error with its exit status back to [`run`]. `watcher` and `queue` are for
 //! commands that run for a long time: watches, locks and elections. `v2` has the commands for etcd's older API.
 
+/// As the standard macros, which would panic if nobody reads any more, as in `2>&1 | head`.
+macro_rules! eprint {
+    ($($text:tt)*) => { drop(std::io::Write::write_all(&mut std::io::stderr(), format!($($text)*).as_bytes())) };
+}
+macro_rules! eprintln {
+    ($($text:tt)*) => { eprint!("{}\n", format_args!($($text)*)) };
+}
+
 mod child;
 pub mod cli;
 mod client;

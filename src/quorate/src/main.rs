@@ -15,6 +15,14 @@
 //! The exit status is etcd's: 2 for a wrong flag, 1 for a wrong configuration or a failed member. After a signal and a
 //! clean stop, the process dies of that signal.
 
+/// As the standard macros, which would panic if nobody reads any more, as in `2>&1 | head`.
+macro_rules! eprintln {
+    ($($text:tt)*) => { drop(std::io::Write::write_all(&mut std::io::stderr(), (format!($($text)*) + "\n").as_bytes())) };
+}
+macro_rules! print {
+    ($($text:tt)*) => { drop(std::io::Write::write_all(&mut std::io::stdout(), format!($($text)*).as_bytes())) };
+}
+
 mod abort;
 #[cfg(feature = "jemalloc")]
 mod allocator;
@@ -94,8 +102,7 @@ fn daemon() -> ExitReason {
     match action {
         Ok(ServerAction::Help) => {
             eprintln!("{}", flags::USAGE);
-            // The reader may be `head`.
-            let _ = std::io::Write::write_all(&mut std::io::stdout(), (flags::help() + "\n").as_bytes());
+            print!("{}\n", flags::help());
             ExitReason::Status(0)
         }
         Ok(ServerAction::Version) => {

@@ -22,6 +22,11 @@
 //! The data are read and written by the same code as in a member: `quorate-store`, `quorate-raft` and `quorate-member`.
 //! Only `ownership`, `explain` and decryption reach files past the runtime, so the simulator can run the other commands ([`run_on`]).
 
+/// As the standard macro, which would panic if nobody reads any more, as in `2>&1 | head`.
+macro_rules! eprintln {
+    ($($text:tt)*) => { drop(std::io::Write::write_all(&mut std::io::stderr(), (format!($($text)*) + "\n").as_bytes())) };
+}
+
 mod about;
 mod archive;
 mod backup;
@@ -179,6 +184,8 @@ fn data_dir(values: &Values) -> PathBuf {
 fn logged<T>(work: impl FnOnce() -> T) -> T {
     let subscriber = tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
+        // Its report of a closed pipe would panic.
+        .log_internal_errors(false)
         .with_ansi(false)
         .with_target(false)
         .with_max_level(tracing::Level::INFO)

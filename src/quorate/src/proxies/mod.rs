@@ -60,7 +60,7 @@ pub fn run(words: &[String]) -> Option<ExitReason> {
     };
     let is_group = matches!(found.command().body, Body::Group(_));
     if is_group || flags.is_on(&HELP) {
-        println!("{}\n\n{}", found.command().short, usage());
+        print!("{}\n\n{}\n", found.command().short, usage());
         return Some(ExitReason::Status(0));
     }
     let is_gateway = std::ptr::eq(found.path[1], &gateway::GROUP);

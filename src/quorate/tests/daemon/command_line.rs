@@ -1,6 +1,7 @@
 //! Tests runs of the program that end before a member starts: flags, variables, checks, and refused data directories.
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use super::process::{ProcessOutput, quorate, run};
@@ -43,6 +44,25 @@ fn a_build_with_seeded_bugs_says_so_and_is_not_installed() {
             "{ended:?}"
         );
         assert!(!dir.path().join("root").exists());
+    }
+}
+
+#[test]
+fn a_pipe_without_a_reader_changes_no_exit_status() {
+    let dir = tempfile::tempdir().unwrap();
+    for line in [
+        "quorate --version",
+        "quorate --no-such-flag",
+        "quoratectl no-such-command",
+        "quorateutl archive verify --archive missing",
+        "quorateutl snapshot restore missing.db",
+    ] {
+        let (name, words) = line.split_once(' ').unwrap();
+        let mut program = quorate(dir.path());
+        let usual = run(program.arg0(name).args(words.split(' '))).status;
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        assert_eq!(program.stdout(writer.try_clone().unwrap()).stderr(writer).status().unwrap(), usual, "{line}");
     }
 }
 
