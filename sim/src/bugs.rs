@@ -552,6 +552,8 @@ pub const ALL: &[Bug] = bugs! {
         "the tools do not name the states between two stretches of an archive";
     "archive-awaits-overtaken-entries", "archive", "found here: seed 18093000437":
         "after a snapshot of its leader, a member of an idle cluster waits for its earlier entries to be archived";
+    "archive-awaits-a-client", EXPECT, "found here: on real processes":
+        "after a snapshot of its leader, a member cannot continue the archive's series until a client writes";
     "archive-name-drawn-anew", "archive", "folklore":
         "after a failed call a member begins a series under another name, and leaves the first one empty";
     "removed-files-unnoticed", EXPECT, "folklore":

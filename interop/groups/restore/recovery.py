@@ -27,6 +27,7 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(recovery_page.check_page, options, work)
     report.test(recovery_archive.check_points, tools)
     report.test(recovery_archive.check_stop, tools)
+    report.test(recovery_archive.check_idle_leader, tools)
     report.test(recovery_archive.check_own_directories, tools)
     report.test(recovery_archive.check_beside_etcd, tools, etcd)
     report.test(recovery_archive.check_loss, tools, "directory", str(work / "archive"))

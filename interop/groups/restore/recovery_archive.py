@@ -108,6 +108,31 @@ def check_s3(report: Report, tools: Tools, bucket: Bucket) -> None:
         report.check(f"S3: {what} is named", ended.refuses(words), ended)
 
 
+def check_idle_leader(report: Report, tools: Tools) -> None:
+    archive = tools.work / "idle-archive"
+    cluster = Three(tools, "idle", ["--archive", archive, "--snapshot-count=5", "--snapshot-catchup-entries=5"])
+    with cluster.running():
+        tools.await_archived(archive, 1)
+        leader = cluster.leader()
+        behind = next(member for member in cluster.members if member is not leader)
+        # A member that is started again would publish its name, and that is a write.
+        behind.process.send_signal(signal.SIGSTOP)
+        time.sleep(8)
+        for _ in range(200):
+            put(leader.endpoint, "key", "x" * 200_000)
+        time.sleep(8)
+        behind.process.send_signal(signal.SIGCONT)
+        until("the follower has installed a snapshot", lambda: "applied snapshot" in behind.log_text())
+        [status] = json.loads(tools.do(behind.endpoint, "endpoint", "status", "-w=json"))
+        tools.do(leader.endpoint, "move-leader", f"{status['Status']['header']['member_id']:x}")
+        time.sleep(30)
+        idle = tools.utl("archive", "verify", archive, "--max-age=25s")
+        report.check("an idle leader that has installed a snapshot confirms the last state", idle.status == 0, idle)
+        put(behind.endpoint, "key", "later")
+        tools.await_archived(archive, tools.revision(behind.endpoint))
+        report.check("and it continues the series", len(tools.series(archive)) == 1, tools.series(archive))
+
+
 def check_own_directories(report: Report, tools: Tools) -> None:
     cluster = Three(tools, "own", ["--archive-snapshot-interval=1s", "--archive-retention=2s"])
     for member in cluster.members:

@@ -1,6 +1,7 @@
 //! Connects a member to its archive (`quorate_archive`): the apply loop feeds it, and a task writes it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -10,26 +11,33 @@ use quorate_archive::{
     Archive, ArchiveSettings, Archiver, Backlog, Fingerprint, Progress, Recipients, Record, RecordKind,
     SnapshotReading, Source,
 };
+use quorate_proto::etcdserverpb::AlarmType;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::raftpb::{Entry, EntryType};
 use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::sync::oneshot;
-use quorate_runtime::{BoxFuture, Rt};
+use quorate_runtime::sync::{oneshot, watch};
+use quorate_runtime::{BoxFuture, Rt, bug, select};
 use quorate_types::ClusterId;
 use quorate_types::history::History;
 use quorate_types::{LogIndex, MemberId, Revision};
 
 use crate::calls::linearizer::Linearizer;
+use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
 use crate::metrics::registry::register;
 use crate::parts::{Core, MemberParts};
 
+/// The pause after the request that follows a snapshot has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
 /// The apply loop's end of the archive. When it is dropped, the archiver writes the last entries and ends.
 pub struct ArchiveFeed {
     rt: Rt,
     backlog: Arc<Backlog>,
-    _running: oneshot::Sender<()>,
+    /// Changes with each snapshot of the leader.
+    snapshots: watch::Sender<()>,
 }
 
 impl ArchiveFeed {
@@ -47,6 +55,28 @@ impl ArchiveFeed {
     /// Tells that a snapshot of the leader has brought the state to the entry `index`.
     pub fn skipped_to(&self, index: LogIndex) {
         self.backlog.skip_to(index.0, self.rt.mono_now());
+        if !(bug!("archive-awaits-a-client") || bug!("archive-awaits-overtaken-entries")) {
+            self.snapshots.send_replace(());
+        }
+    }
+}
+
+/// Puts a request that changes nothing into the log after each snapshot of the leader, until the feed is dropped. Only a
+/// request gives the member a fingerprint again, without which it could not continue the series as the leader of an idle cluster.
+async fn follow_snapshots(proposer: Arc<Proposer>, mut snapshots: watch::Receiver<()>) {
+    let mut event = snapshots.changed().await;
+    while event.is_ok() {
+        let request = async {
+            while proposer.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await.is_err() {
+                proposer.rt.sleep(RETRY_PAUSE).await;
+            }
+            std::future::pending().await
+        };
+        event = select! {
+            biased;
+            next = snapshots.changed() => next,
+            never = Box::pin(request) => never,
+        };
     }
 }
 
@@ -130,14 +160,15 @@ pub fn spawn(
         backlog.resume(view.applied().0.0, view.revision().0, fingerprint);
     }
     let archiver = Archiver::new(archive, settings, (*own, *cluster_id), Arc::clone(&backlog), Box::new(source));
-    let ((running, stopped), (ending, ended)) = (oneshot::channel::<()>(), oneshot::channel());
+    let ((snapshots, seen), (ending, ended)) = (watch::channel(()), oneshot::channel());
+    let proposer = Arc::clone(&parts.proposer);
     let task = async move {
-        archiver.encrypting(recipients).run(was_forced, async { drop(stopped.await) }).await;
+        archiver.encrypting(recipients).run(was_forced, follow_snapshots(proposer, seen)).await;
         drop(ending);
     };
     // Not beside the raft loop, because uploads are encrypted in the task.
     rt.spawn_on(rt.reactor_count() - 1, Box::new(move || Box::pin(task)));
-    (ArchiveFeed { rt: rt.clone(), backlog, _running: running }, ended)
+    (ArchiveFeed { rt: rt.clone(), backlog, snapshots }, ended)
 }
 
 struct ArchivedMember {
