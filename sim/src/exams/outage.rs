@@ -30,7 +30,10 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     Box::pin(stop_the_leader(&mut bench, ranked[0], ranked[1])).await?;
     let last = ranked[1 + bench.dice.below(2) as usize];
     let other = ranked[1] + ranked[2] - last;
-    Box::pin(lose_the_quorum(&mut bench, last, other)).await
+    Box::pin(lose_the_quorum(&mut bench, last, other)).await?;
+    // The first leader is still down. The prober must warn of that, but may have found it healthy and reports only 30 s later.
+    wait(30_000).await;
+    Ok(())
 }
 
 /// Root's password changes while a follower is cut off for a moment. The old token must not change roles through it.
