@@ -10,6 +10,8 @@ from harness.install import ROOT
 from harness.machine import COMMAND_SECS_MAX, Machine
 from harness.report import Report
 
+MONTH = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)"
+
 
 def steps(page: str, text: str) -> list[tuple[str, str]]:
     """The one block of code in a page whose commands contain `text`: each command, with the output that the page shows."""
@@ -27,9 +29,10 @@ def block(page: str, text: str) -> str:
 
 
 def shows(output: str, line: str) -> bool:
-    """In `line`, `…` stands for any text, and a number or an id for any other one. The output may wrap it elsewhere."""
+    """In `line`, `…` stands for any text, and a number, an id or a month for any other one. The output may wrap it elsewhere."""
     wild = re.sub(r"\b[0-9a-f]{8,16}\b|\d+(\.\d+)?", "\0", " ".join(line.split()))
-    pieces = {"…": ".*", "\0": "[0-9a-f.]+", " ": r"\s+"}
+    wild = re.sub(rf"\b{MONTH}\b", "\1", wild)
+    pieces = {"…": ".*", "\0": "[0-9a-f.]+", "\1": MONTH, " ": r"\s+"}
     return re.search("".join(pieces.get(letter, re.escape(letter)) for letter in wild), output) is not None
 
 
