@@ -66,6 +66,8 @@ MASKS = [
     (re.compile(r'(\\"password\\":\\")[^"]*\\"'), r"\1*"),
     (re.compile(r"isLeader=(true|false)"), "isLeader=*"),
     (re.compile(r"read tcp \S+->\S+: read:"), "read tcp:"),
+    # A reset can reach Go's client while it still writes.
+    (re.compile(r"(net/http: HTTP/1.x transport connection broken: )?write tcp \S+->\S+: write:"), "read tcp:"),
     # Newer versions of Go say more about a certificate, or less.
     (re.compile(r"tls: failed to verify certificate: | \(possibly because of .*?\)$", re.M), ""),
 ]
