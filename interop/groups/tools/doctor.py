@@ -205,7 +205,7 @@ def check_members(patient: Patient) -> None:
         patient.finds("settings-differ", ["m3"])
         patient.is_healthy("that is to be ignored", "--ignore=settings-differ")
         three.flags = []
-        falsify(patient, three)
+        falsify(patient, cluster, three, patient.release == "quorate")
         patient.finds("data-differs", ["m3"], 2, words=["--hashes"])
         post(f"{one.endpoint}/v3/maintenance/alarm", {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": str(int(cluster.id("m3"), 16))})
         patient.finds("corrupt", ["m3"], 2)
@@ -252,22 +252,28 @@ def check_restart_alone(patient: Patient, cluster: Any) -> None:
     patient.is_healthy("when all are back")
 
 
-def falsify(patient: Patient, member: Any, is_quorate: bool | None = None) -> None:
+def falsify(patient: Patient, cluster: Any, member: Any, is_quorate: bool) -> None:
     """Changes a value in the database of `member`. etcd's file has no checksums, so a Quorate becomes an etcd meanwhile."""
-    is_quorate = patient.release == "quorate" if is_quorate is None else is_quorate
     member.stop()
     convert = [patient.options.utl, "convert", "--skip-peer-check", "--data-dir", member.data_dir]
-    # Without its history, the member would compare its data at the start, and refuse them.
-    history = member.data_dir / "member/quorate.history"
-    kept = history.read_bytes() if is_quorate else b""
     if is_quorate:
         install.run([*convert, "--to", "etcd"], "converting to etcd")
     database = member.data_dir / "member/snap/db"
     database.write_bytes(database.read_bytes().replace(MARKER, MARKER.upper()))
-    if is_quorate:
-        install.run(convert, "converting back")
-        history.write_bytes(kept)
-    member.start()
+    if not is_quorate:
+        member.start()
+        return
+    install.run(convert, "converting back")
+    # At its start, a converted member compares its data with the peers that run, and would refuse them.
+    peers = [peer for peer in cluster.members.values() if peer is not member]
+    for peer in peers:
+        peer.stop()
+    member.spawn()
+    until(lambda: "no leader" in patient.run("endpoint", "status", f"--endpoints={member.endpoint}").stdout, bool)
+    for peer in peers:
+        peer.spawn()
+    for each in cluster.members.values():
+        each.wait_ready()
 
 
 def check_space(patient: Patient) -> None:
@@ -383,7 +389,7 @@ def judge_learner(patient: Patient, cluster: Any, learner: Any, is_quorate: bool
         patient.must("reclaim")
     put(cluster.endpoint("m1"), b"later", b"1")
     until(lambda: cluster.status("m4")["header"]["revision"], lambda revision: revision == cluster.status("m1")["header"]["revision"])
-    falsify(patient, learner, is_quorate)
+    falsify(patient, cluster, learner, is_quorate)
     answer = patient.finds("data-differs", ["m4"], 2, words=words)
     patient.check("it is not proposed for promotion then", "member promote" not in json.dumps(answer), answer)
 
