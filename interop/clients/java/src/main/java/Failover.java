@@ -72,6 +72,8 @@ public final class Failover {
     }
 
     private void run() throws Exception {
+        // The first call loads the library's classes, which can take longer than a call's timeout on a busy machine.
+        Checks.persist(() -> kv.get(CONFIG));
         Audit audit = configure();
 
         long active = grant();
