@@ -4,13 +4,14 @@
 //!
 //! Its budget: at most once a run, if there are at least three members, and a sound one to survive. Before each try the
 //! simulator reads from the survivor's disk which entries are committed. The survivor must keep these, and the checkers do not
-//! ask for later ones. It must be the only member, unless the others return empty with `--auto-join`. Other faults go on
-//! meanwhile, so the survivor may die during the change; then the operator tries again.
+//! ask for later ones. It must be the only member, except for those that return empty with `--auto-join` and get new
+//! ids. Other faults go on meanwhile, so the survivor may die during the change; then the operator tries again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::{BoxFuture, witness};
+use quorate_types::MemberId;
 
 use super::{Fault, Stage};
 use crate::actions::Action;
@@ -65,6 +66,7 @@ impl QuorumLost {
             }
         };
         let (survivor, others_return) = (cluster.machine(*dice.pick(&sound)), cluster.joins_by_itself());
+        let old_ids = member_ids(survivor);
         for lost in cluster.machines.iter().filter(|other| other.machine != survivor.machine) {
             if lost.is_spare() {
                 cluster.wipe(lost, Death::PowerFailure);
@@ -88,13 +90,19 @@ impl QuorumLost {
         stage.strike(NAME);
         let Some(kept) = force(stage, survivor).await else { return };
         stage.recorder.declare_lost(kept);
-        let others = survivor.member().map_or(0, |member| member.view().members().len().saturating_sub(1));
-        if others > 0 && !others_return {
+        let has_returned = |id: &MemberId| others_return && !old_ids.contains(id);
+        let others = member_ids(survivor).iter().filter(|id| !has_returned(id)).count().saturating_sub(1);
+        if others > 0 {
             stage.cluster.complain(format!("{} was to go on alone, and has {others} other members", survivor.name));
         }
         stage.deeds.note(Deed::DeclareLost(MachineSelector::Machine(survivor.machine)));
         cluster.members().iter().for_each(|machine| _ = stage.act(&Action::Start(machine.machine)));
     }
+}
+
+/// The members that `machine` knows of, itself too. None while it is down.
+fn member_ids(machine: &MemberMachine) -> Vec<MemberId> {
+    machine.member().map_or_else(Vec::new, |member| member.view().members().iter().map(|known| known.id).collect())
 }
 
 /// Starts `survivor` as a cluster of its own, and tries again if it does not serve. Goes on after the end of the stage,
