@@ -282,7 +282,8 @@ def measured_release(profile: str) -> Path:
     program = target / profile / "quorate"
     if not program.exists():
         print(f"-- building quorate {PREVIOUS_RELEASE[:7]} with the profile {profile}", file=sys.stderr, flush=True)
-        command = [cargo(), "build", "--profile", profile, "--locked", "--bin", "quorate"]
+        # 0.3.0 has no profile `dist`. Its `release` has the same settings.
+        command = [cargo(), "build", '--config=profile.dist.inherits="release"', "--profile", profile, "--locked", "--bin", "quorate"]
         run(command, "building the previous release", cwd=sources, env={**os.environ, "CARGO_TARGET_DIR": str(target)})
     return program
 
