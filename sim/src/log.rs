@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use tracing::field::{Field, Visit};
 use tracing::span;
-use tracing::subscriber::Interest;
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::subscriber::{DefaultGuard, Interest};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 use crate::history::compaction::MemberCompaction;
 use crate::world::clock::SimTime;
@@ -64,6 +64,15 @@ const DECISIONS: [&str; 2] =
     ["setting up initial cluster version using v3 API", "updating cluster version using v3 API"];
 
 impl LogCollector {
+    /// Collects the log of this thread until the guard is dropped.
+    pub(crate) fn install(self) -> DefaultGuard {
+        // While a process has only one subscriber, tracing asks the thread that reaches a line first whether to log it,
+        // and keeps that answer for all threads. A thread without a collector would silence the line in this one.
+        static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(LogCollector::default()));
+        LazyLock::force(&SECOND);
+        tracing::subscriber::set_default(self)
+    }
+
     /// From now on keeps every line for [`Self::take_all`].
     pub(crate) fn keep_all(&self) {
         lock(&self.state).all = Some(Vec::new());

@@ -40,7 +40,7 @@ fn run_watched(
     let thread = std::thread::spawn(move || {
         let _running = running;
         let log = thread_log.clone();
-        let _logging = tracing::subscriber::set_default(thread_log);
+        let _logging = thread_log.install();
         let seed = thread_options.seed;
         panics::collect_here(seed);
         quorate_runtime::bug::switch_to(thread_options.bug);
@@ -113,5 +113,15 @@ mod tests {
         });
         may_end.store(true, Ordering::Relaxed);
         assert_eq!(Vec::from_iter(report.violations.iter().map(|violation| violation.checker)), [PROGRESS]);
+    }
+
+    #[test]
+    fn a_thread_without_a_collector_silences_no_line_of_a_run() {
+        let is_logged = || tracing::event_enabled!(tracing::Level::INFO);
+        let _logging = LogCollector::default().install();
+        #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
+        let other = std::thread::spawn(is_logged);
+        assert!(!other.join().expect("it does not panic"));
+        assert!(is_logged());
     }
 }
