@@ -139,7 +139,8 @@ class Run:
             text = pattern.sub(replacement, text)
         for new_id in self.new_ids:
             text = text.replace(new_id, "*").replace(str(int(new_id, 16)), "*")
-        text = text.replace("Member  *", "Member *")
+        # A member's id is padded to 16 characters, and a random one may lack any number of digits.
+        text = re.sub(r"Member +\*", "Member *", text)
         # The order of members depends on their ids.
         text = re.sub(r'(?<=ETCD_INITIAL_CLUSTER=")[^"]*', lambda found: ",".join(sorted(found[0].split(","))), text)
         if SIZE.search(text) or "│ *" in text:
