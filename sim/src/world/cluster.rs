@@ -188,8 +188,8 @@ struct MachineState {
     backup: Option<KeptBackup>,
     process: Option<MemberProcess>,
     starts: u64,
-    /// The ID of the last member that was started here.
-    last_member: Option<MemberId>,
+    /// The member ID of each successful start here, in order.
+    started_as: Vec<MemberId>,
     /// Why the last process ended, if it ended by itself.
     last_words: Option<String>,
     /// True if the last process ended because its member was removed.
@@ -331,7 +331,7 @@ impl Cluster {
                     backup: None,
                     process: None,
                     starts: 0,
-                    last_member: None,
+                    started_as: Vec::new(),
                     last_words: None,
                     knows_of_removal: false,
                     forced: ForcedStart::No,

@@ -149,7 +149,7 @@ impl MemberMachine {
 
     /// Returns the ID of the last member that was started here.
     pub fn last_member(&self) -> Option<MemberId> {
-        lock(&self.state).last_member
+        lock(&self.state).started_as.last().copied()
     }
 
     /// How many processes were started here.

@@ -113,7 +113,8 @@ pub(super) async fn live(
     let counts_when_ready = machine.may_refuse();
     {
         let mut state = lock(&machine.state);
-        (state.last_member, state.has_run) = (Some(member.id()), true);
+        state.started_as.push(member.id());
+        state.has_run = true;
         // The release of a removed member that is started again does not count.
         if state.role != MachineRole::Spare && state.process.is_some() && !counts_when_ready {
             lock(&cluster.installed).push(installed);
@@ -173,9 +174,9 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
         StartFailure::Member(
             StartError::NoClusterInfo(_) | StartError::Incompatible | StartError::MembersDiffer { .. },
         ) => cluster.ended(machine, number, &how, true).await,
-        // After its start, a member that is asked may still list the removed member that ran on this machine before.
+        // After its start, a member that is asked may still list any removed member that ran on this machine before.
         StartFailure::Member(StartError::AlreadyBootstrapped { id })
-            if !machine.has_run() && !machine.may_refuse() && machine.last_member() == Some(id) =>
+            if !machine.has_run() && !machine.may_refuse() && lock(&machine.state).started_as.contains(&id) =>
         {
             cluster.ended(machine, number, &how, true).await;
         }
