@@ -86,7 +86,10 @@ async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeAnswer, 
     let started = rt.mono_now();
     let connection = match kept {
         Some(connection) => connection,
-        None => kept.insert(Connection::dial(rt, url.clone(), peer.local().dial_limit()).await?),
+        None => {
+            let dialed = Connection::dial(rt, url.clone(), peer.local().dial_limit()).await;
+            kept.insert(dialed.inspect_err(|_| peer.urls.failed(&url))?)
+        }
     };
     let request = peer.local().headers.probe_request(&url, PATH_PROBING);
     let limit = peer.local().read_limit();
