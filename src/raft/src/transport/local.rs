@@ -72,7 +72,7 @@ impl LocalMember {
         self.config.limits.wait.read
     }
 
-    /// The worker that reads and writes snapshots. Most members never need it, so it is started on first use.
+    /// The worker that writes received snapshots. Most members never need it, so it is started on first use.
     pub(super) fn worker(&self) -> &Arc<dyn Worker> {
         self.worker.get_or_init(|| self.rt.background_worker("peer-snapshot"))
     }

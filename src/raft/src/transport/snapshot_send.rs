@@ -101,7 +101,9 @@ async fn post(peer: &Peer, message: &raftpb::Message, body: Box<dyn SnapshotBody
         let mut head = BytesMut::new();
         MessageEncoder.message(message, &mut head);
         let path = if body.is_packed() { PATH_PACKED_SNAPSHOT } else { PATH_SNAPSHOT };
-        let upload = Upload::new(head.freeze(), body, local.worker().clone(), progress.clone());
+        // On a shared worker, two followers that catch up from a slow disk would each take twice as long.
+        let worker = peer.rt().background_worker("peer-snapshot");
+        let upload = Upload::new(head.freeze(), body, worker, progress.clone());
         let body = RequestBody::Upload(Box::new(upload));
         let request = local.with_history(local.headers.post(&url, path, "application/octet-stream", body));
         let answer = select! {
