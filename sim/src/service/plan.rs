@@ -168,6 +168,7 @@ fn thresholds() -> Vec<ThresholdOverride> {
     let scaled = [
         ("apply-queue-bytes", APPLY_QUEUE_BYTES),
         ("hash-slice-bytes", (4 << 20) / SCALE),
+        ("import-batch-bytes", (4 << 20) / SCALE),
         ("quiet-bytes", (1 << 20) / SCALE),
         ("raft-message-bytes", (256 << 10) / SCALE),
         ("trim-bytes", (4 << 20) / SCALE),
