@@ -36,4 +36,5 @@ if [ -z "$profile" ]; then
     mv "$home/new.profdata" "$profile"
 fi
 build "-Cprofile-use=$profile" "$@"
-cp "$built" "$home/quorate-sim"
+# A soak may be running the old file.
+cp --remove-destination "$built" "$home/quorate-sim"
