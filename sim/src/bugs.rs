@@ -568,6 +568,8 @@ pub const ALL: &[Bug] = bugs! {
         "Raft is not told that the transfer of a snapshot has failed, and waits for its end";
     "scrub-rests-longer-than-a-hang", EXPECT, "found here: seed 18093000263":
         "after a hang of the disk, the scrub pauses four times as long as the hang";
+    "scrub-awaits-a-client", EXPECT, "found here: a seed of found-263":
+        "damage hides the allocator of the database, and the scrub of an idle member waits for a flush";
     "damage-waits-for-a-client", "member_health", "found here: on real processes":
         "a member reads damage in the background, and goes on as if it were sound";
     "empty-member-keeps-its-id", "raft_safety", "F-14":

@@ -44,12 +44,18 @@ pub struct ScrubPass {
     table: usize,
     /// The last key of that table that was verified.
     after: Option<Vec<u8>>,
+    awaits_flush: bool,
 }
 
 impl ScrubPass {
     /// True once all records were verified.
     pub fn is_complete(&self) -> bool {
         self.table == TABLES.len()
+    }
+
+    /// True if the last step could read nothing, and no step can before the next flush.
+    pub fn awaits_flush(&self) -> bool {
+        self.awaits_flush
     }
 
     /// Verifies the next records of the file at `path`. `goes_on` is told the size of each, and ends the slice. Nobody
@@ -64,11 +70,13 @@ impl ScrubPass {
         let failed = |error: redb::Error| StoreError::database(path, action, error);
         let file = disk.open(path, OpenMode::ReadOnly).map_err(|error| StoreError::io(path, action, error))?;
         guarded(path, action, || {
-            let second = match SecondInstance::open(DatabaseFile::new(file), CACHE_BYTES) {
-                // The last commit did not store the allocator. The next flush does.
-                Err(redb::Error::RepairAborted) => return Ok(()),
-                opened => opened.map_err(failed)?,
-            };
+            let opened = SecondInstance::open(DatabaseFile::new(file), CACHE_BYTES);
+            // The last commit did not store the allocator, or damage hides it. The next flush stores it again.
+            self.awaits_flush = matches!(opened, Err(redb::Error::RepairAborted));
+            if self.awaits_flush {
+                return Ok(());
+            }
+            let second = opened.map_err(failed)?;
             let reading = second.database.begin_read().map_err(|error| failed(error.into()))?;
             let mut slice = Slice { reading, goes_on };
             while let Some((name, scrub)) = TABLES.get(self.table) {
