@@ -214,13 +214,9 @@ async fn compare_with_others(core: &Core, hasher: &Hasher) -> Result<(), StartEr
     }
     let own_hash = hasher.hash_kv(Revision(0)).await?;
     let limit = core.config.request_timeout();
-    let compared =
-        corruption::initial_check(&core.rt, (core.own, core.cluster_id), &view, hasher, &own_hash, limit).await;
-    if compared.is_err() {
-        // Rows that a damaged page hides also change the hash, and damage is repaired.
-        spawn::run_on(&*hasher.worker, move || view.check_row_count()).await.unwrap_or(Ok(()))?;
-    }
-    compared.map_err(StartError::Inconsistent)
+    corruption::initial_check(&core.rt, (core.own, core.cluster_id), &view, hasher, &own_hash, limit)
+        .await
+        .map_err(StartError::Inconsistent)
 }
 
 /// The ends of the queues between handles, loops and transport, by the part that gets them.

@@ -2,6 +2,9 @@
 //!
 //! A scan owns what it reads, so another worker may take over the scan between two rows. A scan uses the row cache
 //! only for bases: rows that are read once must not replace rows that are read often.
+//!
+//! Damage must not shorten a scan unnoticed. So the row that ends it is verified too, the keys must rise, and a scan of
+//! the whole table must find as many rows as were written: an outdated page has other rows, with valid checksums.
 
 use std::collections::VecDeque;
 
@@ -9,7 +12,7 @@ use bytes::Bytes;
 use redb::{AccessGuard, Range};
 
 use crate::error::StoreError;
-use crate::format::{self, RowKey, StoredRow};
+use crate::format::{self, KEY_TABLE, RowKey, StoredRow};
 use crate::mvcc::revision::RowRevision;
 use crate::pending::GenerationPrefix;
 use crate::rows::DurableRows;
@@ -19,6 +22,10 @@ use crate::sync::Arc;
 pub(crate) struct DurableRange {
     pub(crate) range: Range<'static, &'static RowKey, &'static [u8]>,
     pub(crate) rows: Arc<DurableRows>,
+    /// The key that was read last.
+    pub(crate) last: Option<RowKey>,
+    /// How many rows must still come, if the range is the whole table.
+    pub(crate) left: Option<u64>,
 }
 
 type DurableRow = (AccessGuard<'static, &'static RowKey>, AccessGuard<'static, &'static [u8]>);
@@ -95,15 +102,30 @@ impl RowScan {
     }
 
     fn next_durable(&mut self) -> Result<Option<DurableRow>, StoreError> {
-        let Some(DurableRange { range, rows }) = &mut self.durable else { return Ok(None) };
+        let Some(DurableRange { range, rows, last, left }) = &mut self.durable else { return Ok(None) };
         // redb checks the bounds of a row only when its bytes are asked for, and panics then.
         match rows.guarded(|| Ok(range.next().transpose()?.inspect(|(key, value)| _ = (key.value(), value.value()))))? {
-            Some((key, value)) if format::row_revision(key.value()).main <= self.until => Ok(Some((key, value))),
-            _ => {
-                self.durable = None;
-                Ok(None)
+            Some((key, value)) => {
+                let revision = format::row_revision(key.value());
+                if last.replace(*key.value()) >= Some(*key.value()) || *left == Some(0) {
+                    return Err(rows.damaged(KEY_TABLE, revision, "out of order, or one too many"));
+                }
+                *left = left.map(|left| left - 1);
+                if revision.main <= self.until {
+                    return Ok(Some((key, value)));
+                }
+                if format::read_row(key.value(), value.value()).is_none() {
+                    return Err(rows.mismatch(KEY_TABLE, revision, value.value()));
+                }
+            }
+            None => {
+                if let Some(left @ 1..) = left {
+                    return Err(StoreError::damaged(rows.file(), format!("table key: {left} rows are missing")));
+                }
             }
         }
+        self.durable = None;
+        Ok(None)
     }
 
     fn next_pending(&mut self) -> Option<ScannedRow<'_>> {

@@ -11,7 +11,7 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use quorate_runtime::{mark, work};
-use redb::{ReadOnlyTable, ReadableDatabase, TableDefinition};
+use redb::{ReadOnlyTable, ReadableDatabase, ReadableTableMetadata, TableDefinition};
 
 use crate::backend::{DatabaseFile, OpenDatabase};
 use crate::cached_read::CachedBudget;
@@ -191,8 +191,15 @@ impl DurableRows {
     }
 
     fn range<'a>(self: &Arc<Self>, keys: impl RangeBounds<&'a RowKey> + 'a) -> Result<DurableRange, StoreError> {
+        let is_whole = matches!((keys.start_bound(), keys.end_bound()), (Bound::Unbounded, Bound::Unbounded));
+        let left = is_whole.then(|| self.guarded(|| self.table.len())).transpose()?;
         let range = self.guarded(|| self.table.range::<&RowKey>(keys))?;
-        Ok(DurableRange { range, rows: Arc::clone(self) })
+        Ok(DurableRange { range, rows: Arc::clone(self), last: None, left })
+    }
+
+    /// The name of the database file, for error messages.
+    pub(crate) fn file(&self) -> &FileName {
+        &self.file
     }
 
     /// Runs a read of the table `key`.
@@ -234,21 +241,6 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
-    /// Fails unless the database has as many rows as were written, in order. An outdated page has other rows, with valid
-    /// checksums.
-    pub(crate) fn check_count(&self) -> Result<(), StoreError> {
-        let DurableRows { table, file, .. } = &*self.durable;
-        let is_whole = self.durable.guarded(|| {
-            let (mut count, mut last) = (0, None);
-            for row in table.range::<&RowKey>(..)? {
-                let key = *row?.0.value();
-                count += u64::from(last.replace(key) < Some(key));
-            }
-            Ok(count == redb::ReadableTableMetadata::len(table)?)
-        })?;
-        if is_whole { Ok(()) } else { Err(StoreError::damaged(file, "table key: rows are missing or out of order")) }
-    }
-
     /// The rows of the database, with no pending rows yet.
     pub(crate) fn new(durable: DurableRows) -> Self {
         Self { durable: Arc::new(durable), sealed: None, active: GenerationPrefix::new() }

@@ -401,12 +401,6 @@ impl View {
         self.compaction_hashes.want();
     }
 
-    /// Fails if the database lacks rows, which no checksum of a row can show. Reads all of them.
-    #[doc(hidden)]
-    pub fn check_row_count(&self) -> Result<(), StoreError> {
-        self.rows.check_count()
-    }
-
     /// The hash that the compaction at `revision` has left, if any. Then [`View::hash_kv`] need not compute it.
     pub fn compaction_hash(&self, revision: Revision) -> Option<&CompactionHash> {
         self.compaction_hashes.left().iter().find(|stored| stored.hash_revision == revision)

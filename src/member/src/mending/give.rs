@@ -123,10 +123,7 @@ async fn view_at(parts: &MemberParts, barrier: Barrier) -> Result<Arc<View>, Ref
 /// Reads and verifies all data of `view`.
 async fn hashes(parts: &MemberParts, view: &Arc<View>) -> Result<Confirmation, Refusal> {
     let view = Arc::clone(view);
-    let hashed = spawn::run_on(&*parts.hasher.worker, move || {
-        view.check_row_count()?;
-        Ok((view.hash_kv(Revision(0))?, view.hash_beside_kv()?))
-    });
+    let hashed = spawn::run_on(&*parts.hasher.worker, move || Ok((view.hash_kv(Revision(0))?, view.hash_beside_kv()?)));
     let (HashKv { hash, hash_revision, compact_revision, .. }, hash_beside_kv) =
         hashed.await.unwrap_or_else(|_gone| Err(Error::Stopped.into())).map_err(|error| unreadable(parts, error))?;
     let (revision, compact_revision) = (hash_revision.0, compact_revision.0);

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse,
 };
 use quorate_runtime::disk::Disk;
-use quorate_types::LogIndex;
+use quorate_types::{LogIndex, Revision};
 
 use super::disk::{Dice, MemoryDisk};
 use super::{FILE, TestBench, entry};
@@ -97,6 +97,27 @@ fn a_flipped_bit_never_leads_to_wrong_data() {
         }
     }
     assert!(refused_open > 30 && refused_read > 30, "{refused_open} {refused_read} {harmless}");
+}
+
+#[test]
+fn a_flipped_bit_never_shortens_a_scan() {
+    let bench = filled();
+    let hash = |store: &Store| store.reader().view().hash_kv(Revision(0));
+    let truth = hash(&bench.store).expect("undamaged");
+    let (disk, options) = closed(bench);
+    let image = disk.contents(Path::new(FILE));
+    let mut refused = 0;
+    // This bit raises the revision in a row's key above the newest one.
+    for offset in (0..image.len()).filter(|at| (1..64).contains(&image[*at])) {
+        disk.set_contents(Path::new(FILE), image.clone());
+        disk.flip(Path::new(FILE), offset, 64);
+        match Store::open_on(&disk, Path::new(FILE), options.clone()).map(|store| hash(&store)) {
+            Ok(Ok(found)) => assert_eq!(found, truth, "byte {offset}"),
+            Ok(Err(_)) => refused += 1,
+            Err(_) => {}
+        }
+    }
+    assert!(refused > 500, "{refused}");
 }
 
 /// A store with rows in the tables that only a sum or a count protects.
