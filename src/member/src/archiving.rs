@@ -11,8 +11,6 @@ use quorate_archive::{
     Archive, ArchiveSettings, Archiver, Backlog, Fingerprint, Progress, Recipients, Record, RecordKind,
     SnapshotReading, Source,
 };
-use quorate_proto::etcdserverpb::AlarmType;
-use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::raftpb::{Entry, EntryType};
 use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
@@ -67,7 +65,7 @@ async fn follow_snapshots(proposer: Arc<Proposer>, mut snapshots: watch::Receive
     let mut event = snapshots.changed().await;
     while event.is_ok() {
         let request = async {
-            while proposer.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await.is_err() {
+            while proposer.propose_nothing().await.is_err() {
                 proposer.rt.sleep(RETRY_PAUSE).await;
             }
             std::future::pending().await

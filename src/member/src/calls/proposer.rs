@@ -269,6 +269,11 @@ impl Proposer {
         self.propose(InternalRaftRequest { alarm: Some(alarm), ..InternalRaftRequest::default() }).await.map(drop)
     }
 
+    /// Adds an entry that changes nothing, also at a member of etcd, and waits until it is applied.
+    pub async fn propose_nothing(&self) -> Result<(), Error> {
+        self.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await
+    }
+
     /// Proposes an alarm in a task of its own. The caller does not wait. A failure is logged, and not retried.
     pub fn raise_alarm(self: &Arc<Self>, kind: AlarmType, accused: MemberId) {
         let proposer = Arc::clone(self);

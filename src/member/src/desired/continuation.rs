@@ -1,10 +1,6 @@
 //! `continueFrom` in a running member. A quorum uses the token up, and keeps its data. Only without one does the named member
 //! force a new cluster. If a quorum turns out to have served behind a partition, the forced side stops serving.
 
-use quorate_proto::etcdserverpb::AlarmType;
-use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_types::MemberId;
-
 use super::presence::running_peers;
 use crate::config::desired::DesiredState;
 use crate::history::monitor::rival;
@@ -26,7 +22,7 @@ pub async fn step(parts: &MemberParts, state: &DesiredState) -> Result<(), Strin
         return Ok(());
     }
     // An entry and not a read, so that a forced history certainly conflicts with that of a quorum.
-    let commits = async || parts.proposer.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await.is_ok();
+    let commits = async || parts.proposer.propose_nothing().await.is_ok();
     let has_quorum = wish.is_some() && (commits().await || commits().await);
     let peers = running_peers(parts).await;
     if !has_quorum && peers.iter().any(|peer| peer.intent.continued.has_left(&own)) {

@@ -8,12 +8,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::AlarmType;
-use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::disk::remove_all;
 use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{Rt, bug, mark};
-use quorate_types::{Error, MemberId};
+use quorate_types::Error;
 
 use super::defragment::Defragmenter;
 use crate::calls::proposer::Proposer;
@@ -69,7 +67,7 @@ impl Eraser {
             }
             // The loops end only when the member stops, and then the proposal fails.
             let _ = self.raft_commands.send(RaftCommand::ShedSegments(last));
-            self.proposer.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await?;
+            self.proposer.propose_nothing().await?;
             let _ = apply_commands.send(ApplyCommand::Flush);
             disk_room.rt.sleep(STEP_INTERVAL).await;
         }

@@ -7,13 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::AlarmType;
-use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_raft::wal::{self, WalError};
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{bug, mark, tunable};
 use quorate_store::{ScrubPass, StoreError};
-use quorate_types::MemberId;
 
 use crate::parts::MemberParts;
 
@@ -63,7 +60,7 @@ async fn database(parts: &MemberParts, worker: &dyn Worker) -> Result<(), StoreE
         (pass, took) = slice.await.map_err(|_gone| StoreError::Poisoned)??;
         if pass.awaits_flush() && !bug!("scrub-awaits-a-client") {
             // An idle member has nothing to flush. If the request fails, the next step asks again.
-            let _ = parts.proposer.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await;
+            let _ = parts.proposer.propose_nothing().await;
             rt.sleep(PAUSE_MAX).await;
         }
         let longest = if bug!("scrub-rests-longer-than-a-hang") { Duration::MAX } else { PAUSE_MAX };
