@@ -570,6 +570,10 @@ pub const ALL: &[Bug] = bugs! {
         "after a hang of the disk, the scrub pauses four times as long as the hang";
     "scrub-awaits-a-client", EXPECT, "found here: a seed of found-263":
         "damage hides the allocator of the database, and the scrub of an idle member waits for a flush";
+    "stream-without-a-user-lacks-a-right", EXAM, "found here: seed 17990834340521":
+        "a stream that began while authentication was off ends with \"permission denied\", whatever its caller may do";
+    "unseen-alarm-stays", EXPECT, "found here: seed 17990834340649":
+        "a member without room for a snapshot never applies its own NOSPACE alarm, and so never takes it back";
     "damage-waits-for-a-client", "member_health", "found here: on real processes":
         "a member reads damage in the background, and goes on as if it were sound";
     "empty-member-keeps-its-id", "raft_safety", "F-14":

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_types::Error;
 use serde_json::json;
 use tonic::Code;
 
@@ -83,7 +84,25 @@ async fn fall_behind(mut bench: Bench) -> Verdict {
     while events < KEYS {
         events += watch.read::<pb::WatchResponse>().await?.events.len();
     }
-    same("the rows and the events", [rows, events], [KEYS; 2])
+    same("the rows and the events", [rows, events], [KEYS; 2])?;
+    Box::pin(outlast_anonymous_access(&examiner)).await
+}
+
+/// Authentication is switched on between two pieces of a streamed range. Only "user name is empty" makes a client log in.
+async fn outlast_anonymous_access(examiner: &Examiner) -> Verdict {
+    let root = json!({"name": "root", "password": "secret"});
+    examiner.ask(Method::UserAdd, &root).await?;
+    examiner.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
+    let keys = json!({"key": base64("k"), "range_end": base64("l")});
+    let mut range = examiner.with_window(64 << 10).begin(Method::RangeStream, &keys).await?;
+    range.more().await?;
+    examiner.ask(Method::AuthEnable, &json!({})).await?;
+    range.read::<pb::RangeStreamResponse>().await?;
+    same("the rest of the range", range.next().await.map(drop), Err(Error::UserEmpty.into()))?;
+    // The clients that follow an exam do not log in.
+    let pb::AuthenticateResponse { token, .. } = examiner.call(Method::Authenticate, &root).await?;
+    examiner.with("token", &token).ask(Method::AuthDisable, &json!({})).await?;
+    Ok(())
 }
 
 /// Sends the first `bytes` of a large put.

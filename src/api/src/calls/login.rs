@@ -146,6 +146,10 @@ impl Api {
     pub(crate) fn require_still_reads(&self, username: &str, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
         let auth = self.member.auth();
         let user = AuthInfo { username: self.user_of_stream(username).to_owned(), revision: auth.revision() };
+        // The stream began before authentication was switched on. After this error a client logs in and tries again.
+        if auth.is_enabled() && user.username.is_empty() && !bug!("stream-without-a-user-lacks-a-right") {
+            return Err(status(Error::UserEmpty));
+        }
         auth.check_range(&user, key, range_end).map_err(status)
     }
 

@@ -29,7 +29,7 @@
 //!    member steps aside instead. Either ends when twice the reserve is free (`monitor`).
 //!
 //! A learner never raises the alarm: it may be a trial in the cluster of somebody else. The others take back the alarm of a
-//! member that was removed or is down (`stand_in`).
+//! member that was removed, is down or lacks room (`stand_in`).
 
 pub mod answer;
 pub mod monitor;

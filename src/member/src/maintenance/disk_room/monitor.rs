@@ -83,7 +83,7 @@ impl DiskRoomMonitor {
             biased;
             () = self.stopping.asked() => {}
             () = self.watch(&room) => {}
-            () = stand_in::for_members_that_are_down(&self, &room) => {}
+            () = stand_in::for_unable_members(&self, &room) => {}
         }
     }
 

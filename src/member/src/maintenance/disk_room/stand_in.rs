@@ -1,6 +1,8 @@
 //! Takes back the NOSPACE alarms of members that cannot do so themselves. It runs in the task of `monitor`.
 //!
-//! Of a member that is down, only an alarm for the disk is taken back, and the log does not tell that from one for the quota.
+//! A member that is down cannot, and one without room may be stuck at a snapshot, and never see its own alarm.
+//!
+//! Of such a member, only an alarm for the disk is taken back, and the log does not tell that from one for the quota.
 //! So the member tells the others (`others::tell_of_alarm`), and each of them keeps a note, as the member itself does.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +15,12 @@ use quorate_runtime::{Rt, bug, mark, select};
 use quorate_types::MemberId;
 
 use super::monitor::{DiskRoomMonitor, NOTE, remove_note, write_note};
-use super::others::{self, Others};
+use super::others::{self, NO_ROOM, Others};
 use super::{DiskRoom, LOOK_INTERVAL, is_raised_by};
 use crate::config::MemberConfig;
 
-/// Takes back the disk's alarm of a member that is down, when that member would. Never returns.
-pub async fn for_members_that_are_down(monitor: &DiskRoomMonitor, room: &DiskRoom) {
+/// Takes back the disk's alarm of a member that is down or lacks room, when that member would. Never returns.
+pub async fn for_unable_members(monitor: &DiskRoomMonitor, room: &DiskRoom) {
     if bug!("alarm-of-a-dead-member-stays") {
         return std::future::pending().await;
     }
@@ -54,21 +56,24 @@ pub async fn for_members_that_are_down(monitor: &DiskRoomMonitor, room: &DiskRoo
 async fn look_at(monitor: &DiskRoomMonitor, accused: MemberId, known_at: MonoTime) -> Option<MonoTime> {
     let (rt, limit) = (&monitor.rt, monitor.config.peer_dial_timeout());
     let (members, stands) = (monitor.reader.view().members().to_vec(), is_raised_by(&monitor.reader, accused));
-    let is_down = match members.iter().find(|member| stands && member.id == accused) {
-        Some(member) => others::answer_of(rt, member, limit).await.is_none(),
-        None => false,
+    let trouble = match members.iter().find(|member| stands && member.id == accused) {
+        Some(member) => match others::answer_of(rt, member, limit).await {
+            None => Some("is down"),
+            Some(answer) => (answer == NO_ROOM && !bug!("unseen-alarm-stays")).then_some("lacks room"),
+        },
+        None => None,
     };
-    if !is_down {
+    let Some(trouble) = trouble else {
         // As with the member's own note, an alarm may still be on its way through the log.
         let is_over = rt.mono_now() - known_at >= 3 * monitor.config.request_timeout()
             && is_confirmed(monitor, accused, stands).await;
         return (!is_over).then_some(known_at);
-    }
+    };
     if others::ask(rt, &[accused], members, limit).await == Others::Majority
         && is_confirmed(monitor, accused, stands).await
         && !may_be_for_the_quota(monitor)
     {
-        tracing::info!(member_id = %accused, "taking back the NOSPACE alarm of a member that is down: the others have room");
+        tracing::info!(member_id = %accused, "taking back the NOSPACE alarm of a member that {trouble}: the others have room");
         mark!("alarm_of_a_dead_member_taken_back");
         monitor.propose_alarm(AlarmAction::Deactivate, accused).await;
     }
