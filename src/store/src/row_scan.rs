@@ -3,8 +3,9 @@
 //! A scan owns what it reads, so another worker may take over the scan between two rows. A scan uses the row cache
 //! only for bases: rows that are read once must not replace rows that are read often.
 //!
-//! Damage must not shorten a scan unnoticed. So the row that ends it is verified too, the keys must rise, and a scan of
-//! the whole table must find as many rows as were written: an outdated page has other rows, with valid checksums.
+//! A checksum says nothing about the rows that a scan does not find, behind a damaged key or in an outdated page. So the row
+//! that ends a scan is verified too, the keys must rise, a scan of the whole table must find as many rows as were
+//! written, and the table `narrow` must confirm each gap in the history that is not compacted.
 
 use std::collections::VecDeque;
 
@@ -22,10 +23,37 @@ use crate::sync::Arc;
 pub(crate) struct DurableRange {
     pub(crate) range: Range<'static, &'static RowKey, &'static [u8]>,
     pub(crate) rows: Arc<DurableRows>,
-    /// The key that was read last.
-    pub(crate) last: Option<RowKey>,
+    /// The lowest row that may still come.
+    pub(crate) next: RowRevision,
     /// How many rows must still come, if the range is the whole table.
     pub(crate) left: Option<u64>,
+}
+
+impl DurableRange {
+    /// The next row up to the revision `until`. The caller verifies its checksum.
+    fn next(&mut self, until: i64) -> Result<Option<DurableRow>, StoreError> {
+        let Self { range, rows, next, left } = self;
+        // redb checks the bounds of a row only when its bytes are asked for, and panics then.
+        let row =
+            rows.guarded(|| Ok(range.next().transpose()?.inspect(|(key, value)| _ = (key.value(), value.value()))))?;
+        let Some((key, value)) = row else {
+            if let Some(left @ 1..) = left {
+                return Err(StoreError::damaged(rows.file(), format!("table key: {left} rows are missing")));
+            }
+            return rows.confirm_gap(*next, None).map(|()| None);
+        };
+        let revision = format::row_revision(key.value());
+        if revision < *next || *left == Some(0) {
+            return Err(rows.damaged(KEY_TABLE, revision, "out of order, or one too many"));
+        }
+        *left = left.map(|left| left - 1);
+        if revision.main > until && format::read_row(key.value(), value.value()).is_none() {
+            return Err(rows.mismatch(KEY_TABLE, revision, value.value()));
+        }
+        rows.confirm_gap(*next, Some(revision))?;
+        *next = RowRevision::new(revision.main, revision.sub.saturating_add(1));
+        Ok((revision.main <= until).then_some((key, value)))
+    }
 }
 
 type DurableRow = (AccessGuard<'static, &'static RowKey>, AccessGuard<'static, &'static [u8]>);
@@ -102,30 +130,12 @@ impl RowScan {
     }
 
     fn next_durable(&mut self) -> Result<Option<DurableRow>, StoreError> {
-        let Some(DurableRange { range, rows, last, left }) = &mut self.durable else { return Ok(None) };
-        // redb checks the bounds of a row only when its bytes are asked for, and panics then.
-        match rows.guarded(|| Ok(range.next().transpose()?.inspect(|(key, value)| _ = (key.value(), value.value()))))? {
-            Some((key, value)) => {
-                let revision = format::row_revision(key.value());
-                if last.replace(*key.value()) >= Some(*key.value()) || *left == Some(0) {
-                    return Err(rows.damaged(KEY_TABLE, revision, "out of order, or one too many"));
-                }
-                *left = left.map(|left| left - 1);
-                if revision.main <= self.until {
-                    return Ok(Some((key, value)));
-                }
-                if format::read_row(key.value(), value.value()).is_none() {
-                    return Err(rows.mismatch(KEY_TABLE, revision, value.value()));
-                }
-            }
-            None => {
-                if let Some(left @ 1..) = left {
-                    return Err(StoreError::damaged(rows.file(), format!("table key: {left} rows are missing")));
-                }
-            }
+        let Some(durable) = &mut self.durable else { return Ok(None) };
+        let row = durable.next(self.until)?;
+        if row.is_none() {
+            self.durable = None;
         }
-        self.durable = None;
-        Ok(None)
+        Ok(row)
     }
 
     fn next_pending(&mut self) -> Option<ScannedRow<'_>> {

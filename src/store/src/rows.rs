@@ -11,12 +11,12 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use quorate_runtime::{mark, work};
-use redb::{ReadOnlyTable, ReadableDatabase, ReadableTableMetadata, TableDefinition};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTableMetadata, TableDefinition};
 
 use crate::backend::{DatabaseFile, OpenDatabase};
 use crate::cached_read::CachedBudget;
 use crate::error::{FileName, StoreError, guarded};
-use crate::format::{self, KEY_TABLE, RowKey, StateRecord, StoredRow};
+use crate::format::{self, KEY_TABLE, NARROW_TABLE, RowKey, StateRecord, StoredRow};
 use crate::mvcc::revision::RowRevision;
 use crate::packing::PackedRow;
 use crate::pending::{GenerationPrefix, KeyValueRow};
@@ -27,10 +27,14 @@ use crate::sync::Arc;
 use crate::v2::{self, DurableNodes};
 
 pub(crate) const KEY: TableDefinition<'static, &RowKey, &[u8]> = TableDefinition::new(KEY_TABLE);
+pub(crate) const NARROW: TableDefinition<'static, &RowKey, &[u8]> = TableDefinition::new(NARROW_TABLE);
 
 /// The rows in the database, as one read transaction sees them. The transaction ends when this value is dropped.
 pub(crate) struct DurableRows {
     table: ReadOnlyTable<&'static RowKey, &'static [u8]>,
+    transaction: ReadTransaction,
+    /// The newest revision that the database contains.
+    revision: i64,
     /// `None` if the database never had a packed row.
     pieces: Option<PieceTables>,
     cache: Arc<RowCache>,
@@ -63,6 +67,8 @@ impl DurableRows {
         let pieces = record.has_packed.then(|| PieceTables::open(&transaction)).transpose();
         Ok(Self {
             table,
+            transaction,
+            revision: record.revision,
             pieces: pieces.map_err(|error| StoreError::database(file, "opening the tables of packed rows", error))?,
             bytes: Arc::downgrade(database.file()),
             cache: cache.clone(),
@@ -193,8 +199,34 @@ impl DurableRows {
     fn range<'a>(self: &Arc<Self>, keys: impl RangeBounds<&'a RowKey> + 'a) -> Result<DurableRange, StoreError> {
         let is_whole = matches!((keys.start_bound(), keys.end_bound()), (Bound::Unbounded, Bound::Unbounded));
         let left = is_whole.then(|| self.guarded(|| self.table.len())).transpose()?;
+        let next = match keys.start_bound().map(|key| format::row_revision(key)) {
+            Bound::Included(first) => first,
+            Bound::Excluded(after) => RowRevision::new(after.main, after.sub.saturating_add(1)),
+            Bound::Unbounded => RowRevision::new(i64::MIN, 0),
+        };
         let range = self.guarded(|| self.table.range::<&RowKey>(keys))?;
-        Ok(DurableRange { range, rows: Arc::clone(self), last: None, left })
+        Ok(DurableRange { range, rows: Arc::clone(self), next, left })
+    }
+
+    /// Fails if a scan has missed a row from `next` on, and before the one that it has `found`, or before its end. A
+    /// gap alone proves nothing, because data from etcd may have gaps.
+    pub(crate) fn confirm_gap(&self, next: RowRevision, found: Option<RowRevision>) -> Result<(), StoreError> {
+        // Compactions leave gaps, and revision 1 has no row.
+        let next = next.max(RowRevision::new(self.compact_scheduled.max(2), 0));
+        let next_main = next.main.saturating_add(i64::from(next.sub > 0));
+        if found.map_or(next_main > self.revision, |found| found <= next || found == RowRevision::new(next_main, 0)) {
+            return Ok(());
+        }
+        let first = || -> Result<_, redb::Error> {
+            let narrow = self.transaction.open_table(NARROW)?;
+            let row = narrow.range::<&RowKey>(&format::row_key(next)..)?.next().transpose()?;
+            Ok(row.map(|(key, _)| format::row_revision(key.value())))
+        };
+        let action = "reading table narrow";
+        let first =
+            guarded(&self.file, action, || first().map_err(|error| StoreError::database(&self.file, action, error)))?;
+        let missed = first.filter(|first| found.is_none_or(|found| *first < found));
+        missed.map_or(Ok(()), |missed| Err(self.damaged(KEY_TABLE, missed, "missing")))
     }
 
     /// The name of the database file, for error messages.

@@ -15,7 +15,7 @@ use crate::auth::Auth;
 use crate::carry_over::Carried;
 use crate::dense::Inserter;
 use crate::error::{FileName, StoreError};
-use crate::format::{self, LEASE_TABLE, META_TABLE, NARROW_TABLE, RowKey, StateRecord};
+use crate::format::{self, LEASE_TABLE, META_TABLE, StateRecord};
 use crate::lease::Grant;
 use crate::membership::Membership;
 use crate::mvcc::encode::KeyValueRef;
@@ -23,8 +23,7 @@ use crate::packing::{self, PreparedRow};
 use crate::pending::KeyValueRow;
 use crate::{pieces, sum};
 
-pub(crate) use crate::rows::KEY;
-pub(crate) const NARROW: TableDefinition<'static, &RowKey, &[u8]> = TableDefinition::new(NARROW_TABLE);
+pub(crate) use crate::rows::{KEY, NARROW};
 pub(crate) const LEASE: TableDefinition<'static, u64, &[u8]> = TableDefinition::new(LEASE_TABLE);
 pub(crate) const META: TableDefinition<'static, &str, &[u8]> = TableDefinition::new(META_TABLE);
 

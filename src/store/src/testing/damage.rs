@@ -103,21 +103,30 @@ fn a_flipped_bit_never_leads_to_wrong_data() {
 fn a_flipped_bit_never_shortens_a_scan() {
     let bench = filled();
     let hash = |store: &Store| store.reader().view().hash_kv(Revision(0));
+    let rows_from = |store: &Store, from| {
+        let (mut scan, mut rows) = (store.reader().view().rows().scan_from(from, 61)?, Vec::new());
+        while scan.next(|row| rows.push(row.revision.main))?.is_some() {}
+        Ok::<_, StoreError>(rows)
+    };
     let truth = hash(&bench.store).expect("undamaged");
     let (disk, options) = closed(bench);
     let image = disk.contents(Path::new(FILE));
     let mut refused = 0;
-    // This bit raises the revision in a row's key above the newest one.
-    for offset in (0..image.len()).filter(|at| (1..64).contains(&image[*at])) {
+    // One bit raises the revision in a row's key above the newest one. The other lowers it, which misleads a search.
+    let offsets = (0..image.len()).filter(|at| (30..=61).contains(&image[*at]) && image[*at - 1] == 0);
+    for (offset, bit) in offsets.flat_map(|offset| [(offset, 64), (offset, 32)]) {
         disk.set_contents(Path::new(FILE), image.clone());
-        disk.flip(Path::new(FILE), offset, 64);
-        match Store::open_on(&disk, Path::new(FILE), options.clone()).map(|store| hash(&store)) {
-            Ok(Ok(found)) => assert_eq!(found, truth, "byte {offset}"),
-            Ok(Err(_)) => refused += 1,
-            Err(_) => {}
+        disk.flip(Path::new(FILE), offset, bit);
+        let Ok(store) = Store::open_on(&disk, Path::new(FILE), options.clone()) else { continue };
+        match hash(&store) {
+            Ok(found) => assert_eq!(found, truth, "byte {offset}"),
+            Err(_) => refused += 1,
+        }
+        for (from, rows) in (30..=61).filter_map(|from| Some((from, rows_from(&store, from).ok()?))) {
+            assert_eq!(rows, Vec::from_iter(from..=61), "byte {offset}");
         }
     }
-    assert!(refused > 500, "{refused}");
+    assert!(refused >= 2 * 31, "{refused}");
 }
 
 /// A store with rows in the tables that only a sum or a count protects.
