@@ -93,12 +93,21 @@ async fn outlast_anonymous_access(examiner: &Examiner) -> Verdict {
     let root = json!({"name": "root", "password": "secret"});
     examiner.ask(Method::UserAdd, &root).await?;
     examiner.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
+    // The member reads one piece ahead, so there must be three.
+    for key in 5..10 {
+        examiner.answer(Method::Put, put(&format!("k{key}"), 840_000)).await?;
+    }
     let keys = json!({"key": base64("k"), "range_end": base64("l")});
     let mut range = examiner.with_window(64 << 10).begin(Method::RangeStream, &keys).await?;
     range.more().await?;
     examiner.ask(Method::AuthEnable, &json!({})).await?;
-    range.read::<pb::RangeStreamResponse>().await?;
-    same("the rest of the range", range.next().await.map(drop), Err(Error::UserEmpty.into()))?;
+    let end = loop {
+        match range.next().await {
+            Ok(Some(_piece)) => {}
+            end => break end.err(),
+        }
+    };
+    same("the end of the range", end, Some(Error::UserEmpty.into()))?;
     // The clients that follow an exam do not log in.
     let pb::AuthenticateResponse { token, .. } = examiner.call(Method::Authenticate, &root).await?;
     examiner.with("token", &token).ask(Method::AuthDisable, &json!({})).await?;

@@ -13,7 +13,7 @@ use quorate_member::Credentials;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use quorate_runtime::bug;
 use quorate_runtime::net::ClientCertificate;
-use quorate_store::AuthInfo;
+use quorate_store::{Auth, AuthInfo};
 use quorate_types::Error;
 use tonic::Status;
 
@@ -142,22 +142,26 @@ impl Api {
         }
     }
 
-    /// Ends a stream unless its user may still read a range. A stream outlives its token, so only the name counts.
-    pub(crate) fn require_still_reads(&self, username: &str, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
-        let auth = self.member.auth();
-        let user = AuthInfo { username: self.user_of_stream(username).to_owned(), revision: auth.revision() };
+    /// The user of an open stream, with the rights of `auth`. A stream outlives its token, so only the name counts.
+    fn still_logged_in(&self, auth: &Auth, username: &str) -> Result<AuthInfo, Status> {
+        let username = self.user_of_stream(username);
         // The stream began before authentication was switched on. After this error a client logs in and tries again.
-        if auth.is_enabled() && user.username.is_empty() && !bug!("stream-without-a-user-lacks-a-right") {
+        if auth.is_enabled() && username.is_empty() && !bug!("stream-without-a-user-lacks-a-right") {
             return Err(status(Error::UserEmpty));
         }
-        auth.check_range(&user, key, range_end).map_err(status)
+        Ok(AuthInfo { username: username.to_owned(), revision: auth.revision() })
+    }
+
+    /// Ends a stream unless its user may still read a range.
+    pub(crate) fn require_still_reads(&self, username: &str, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        let auth = self.member.auth();
+        auth.check_range(&self.still_logged_in(&auth, username)?, key, range_end).map_err(status)
     }
 
     /// Ends a stream unless its user still has the role `root`.
     pub(crate) fn require_still_admin(&self, username: &str) -> Result<(), Status> {
         let auth = self.member.auth();
-        let user = AuthInfo { username: self.user_of_stream(username).to_owned(), revision: auth.revision() };
-        auth.check_admin(&user).map_err(|_| status(Error::PermissionDenied))
+        auth.check_admin(&self.still_logged_in(&auth, username)?).map_err(|_| status(Error::PermissionDenied))
     }
 
     /// Writes the caller into a proposal. Members check the caller's rights when they apply it.
