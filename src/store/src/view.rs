@@ -401,6 +401,14 @@ impl View {
         self.compaction_hashes.want();
     }
 
+    /// Fails if the database lacks rows, which no checksum of a row can show. Reads all of them.
+    #[doc(hidden)]
+    pub fn check_row_count(&self) -> Result<(), StoreError> {
+        let mut scan = self.rows.scan(self.revision)?;
+        while scan.next_len()?.is_some() {}
+        Ok(())
+    }
+
     /// The hash that the compaction at `revision` has left, if any. Then [`View::hash_kv`] need not compute it.
     pub fn compaction_hash(&self, revision: Revision) -> Option<&CompactionHash> {
         self.compaction_hashes.left().iter().find(|stored| stored.hash_revision == revision)
