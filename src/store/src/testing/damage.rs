@@ -99,15 +99,17 @@ fn a_flipped_bit_never_leads_to_wrong_data() {
     assert!(refused_open > 30 && refused_read > 30, "{refused_open} {refused_read} {harmless}");
 }
 
+/// The revisions of the rows that a scan finds.
+fn scanned(store: &Store, from: i64, until: i64) -> Result<Vec<i64>, StoreError> {
+    let (mut scan, mut rows) = (store.reader().view().rows().scan_from(from, until)?, Vec::new());
+    while scan.next(|row| rows.push(row.revision.main))?.is_some() {}
+    Ok(rows)
+}
+
 #[test]
 fn a_flipped_bit_never_shortens_a_scan() {
     let bench = filled();
     let hash = |store: &Store| store.reader().view().hash_kv(Revision(0));
-    let rows_from = |store: &Store, from| {
-        let (mut scan, mut rows) = (store.reader().view().rows().scan_from(from, 61)?, Vec::new());
-        while scan.next(|row| rows.push(row.revision.main))?.is_some() {}
-        Ok::<_, StoreError>(rows)
-    };
     let truth = hash(&bench.store).expect("undamaged");
     let (disk, options) = closed(bench);
     let image = disk.contents(Path::new(FILE));
@@ -122,11 +124,35 @@ fn a_flipped_bit_never_shortens_a_scan() {
             Ok(found) => assert_eq!(found, truth, "byte {offset}"),
             Err(_) => refused += 1,
         }
-        for (from, rows) in (30..=61).filter_map(|from| Some((from, rows_from(&store, from).ok()?))) {
+        for (from, rows) in (30..=61).filter_map(|from| Some((from, scanned(&store, from, 61).ok()?))) {
             assert_eq!(rows, Vec::from_iter(from..=61), "byte {offset}");
         }
     }
     assert!(refused >= 2 * 31, "{refused}");
+}
+
+#[test]
+fn an_outdated_page_never_shortens_a_scan() {
+    const PAGE_BYTES: usize = 4096;
+    let has_row_61 = |page: &[u8]| page.windows(50).any(|bytes| bytes == [59; 50]);
+    // With few new rows, the outdated page is the last one of the table. With many, other pages follow it.
+    for last in [64u8, 200] {
+        let mut bench = filled();
+        let old = bench.disk.contents(Path::new(FILE));
+        for revision in 62..=last {
+            let put = PutRequest { key: "new".into(), value: vec![revision; 50].into(), ..PutRequest::default() };
+            bench.apply(entry(|request| request.put = Some(put)));
+        }
+        bench.run_jobs().expect("a healthy disk");
+        let (disk, options) = closed(bench);
+        let mut image = disk.contents(Path::new(FILE));
+        let outdated = old.chunks(PAGE_BYTES).find(|page| has_row_61(page)).expect("the row was written");
+        image.chunks_mut(PAGE_BYTES).filter(|page| has_row_61(page)).for_each(|page| page.copy_from_slice(outdated));
+        disk.set_contents(Path::new(FILE), image);
+        let store = Store::open_on(&disk, Path::new(FILE), options).expect("values are not read at start");
+        let error = scanned(&store, 60, last.into()).expect_err("rows are missing");
+        assert!(error.to_string().contains("row 62") && error.to_string().contains("missing"), "{error}");
+    }
 }
 
 /// A store with rows in the tables that only a sum or a count protects.
