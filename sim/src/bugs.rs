@@ -574,6 +574,8 @@ pub const ALL: &[Bug] = bugs! {
         "a stream that began while authentication was off ends with \"permission denied\", whatever its caller may do";
     "unseen-alarm-stays", EXPECT, "found here: seed 17990834340649":
         "a member without room for a snapshot never applies its own NOSPACE alarm, and so never takes it back";
+    "wanted-alarm-is-cleared", EXPECT, "found here: on real processes":
+        "the others clear the NOSPACE alarm of a member that finds no majority without it, and it raises the alarm again";
     "damage-waits-for-a-client", "member_health", "found here: on real processes":
         "a member reads damage in the background, and goes on as if it were sound";
     "empty-member-keeps-its-id", "raft_safety", "F-14":

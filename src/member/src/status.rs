@@ -66,6 +66,8 @@ pub struct PublishedStatus {
     pub(crate) rest_percent: AtomicU32,
     /// True once a peer has asked for this member's vote.
     pub was_asked_to_vote: AtomicBool,
+    /// True while this member lacks room, and has found no majority without it.
+    pub(crate) is_needed_without_room: AtomicBool,
     /// The bytes that a waiting flush or compaction lacks on the database's volume; 0 if none waits.
     pub flush_lacks_bytes: AtomicU64,
     /// Counts the beginnings and the ends of the store's jobs, so it is odd while one is out.
@@ -114,6 +116,7 @@ impl PublishedStatus {
             writes: Arc::default(),
             rest_percent: AtomicU32::default(),
             was_asked_to_vote: AtomicBool::default(),
+            is_needed_without_room: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),
             job_edges: AtomicU64::default(),
             is_apply_queue_full: AtomicBool::default(),

@@ -1,13 +1,14 @@
 //! Answers the questions that other members put with `others`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use http::HeaderValue;
 use quorate_runtime::bug;
 use quorate_types::MemberId;
 
-use super::others::{ALARM_OF, ENOUGH, ENOUGH_WITHOUT_LEADER, MAJORITY_WITHOUT_YOU, NO_ROOM, Others, ask};
-use super::{free_bytes, reserve_bytes};
+use super::others::{ALARM_OF, ENOUGH, ENOUGH_WITHOUT_LEADER, KEEP_ALARM, MAJORITY_WITHOUT_YOU, NO_ROOM, Others, ask};
+use super::{free_bytes, is_raised_by, reserve_bytes};
 use crate::health::Room;
 use crate::parts::{Core, MemberParts};
 use crate::readers::ReadLength;
@@ -26,9 +27,12 @@ pub async fn own(parts: &MemberParts) -> &'static str {
     }
 }
 
-/// The answer to `question`. It is `own_answer`, unless the question names voters, and they are not needed.
+/// The answer to `question`. It is `own_answer`, unless this member keeps its alarm, or the named voters are not needed.
 pub async fn to(parts: &MemberParts, question: &HeaderValue, own_answer: &'static str) -> &'static str {
     let Core { rt, config, status, reader, own, .. } = &parts.core;
+    if question == KEEP_ALARM && status.is_needed_without_room.load(Ordering::Relaxed) && is_raised_by(reader, *own) {
+        return if bug!("wanted-alarm-is-cleared") { own_answer } else { KEEP_ALARM };
+    }
     let members = reader.view().members().to_vec();
     let alarmed = question.to_str().ok().and_then(|text| text.strip_prefix(ALARM_OF)?.parse().ok()).map(MemberId);
     if let Some(alarmed) = alarmed.filter(|id| members.iter().any(|member| member.id == *id)) {

@@ -142,6 +142,7 @@ impl DiskRoomMonitor {
         }
         let is_needed = if lacks_room { self.is_needed(state).await } else { Some(true) };
         let Some(is_needed) = is_needed else { return Ok(free_bytes) };
+        self.status.is_needed_without_room.store(lacks_room && is_needed, Ordering::Relaxed);
         let in_use_bytes = self.reader.view().db_size_in_use_bytes();
         let lowest_bytes = state.needed_at_bytes.map(|bytes| bytes.min(in_use_bytes));
         state.needed_at_bytes = if is_needed { lacks_room.then_some(in_use_bytes) } else { lowest_bytes };

@@ -29,6 +29,8 @@ pub(super) const ENOUGH_WITHOUT_LEADER: &str = "enough, no leader";
 pub(super) const MAJORITY_WITHOUT_YOU: &str = "majority without you";
 /// Instead of a question: the member whose ID follows has an alarm for its disk.
 pub(super) const ALARM_OF: &str = "alarm of ";
+/// The question to a member with an alarm, and its answer if it would raise the alarm again.
+pub(super) const KEEP_ALARM: &str = "keep alarm";
 
 /// What the other voters are without this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +87,12 @@ async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Opti
 
 /// The answer of `member`, if it gives one.
 pub async fn answer_of(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<HeaderValue> {
-    let headers = headers_of(rt, member, &[], limit).await?;
+    answer_to(rt, member, "?", limit).await
+}
+
+/// To a question that it does not know, a member answers with its room.
+pub async fn answer_to(rt: &Rt, member: &StoredMember, question: &'static str, limit: Duration) -> Option<HeaderValue> {
+    let headers = put_question(rt, member, HeaderValue::from_static(question), limit).await?;
     Some(headers.get(ROOM_HEADER).cloned().unwrap_or(HeaderValue::from_static(ENOUGH)))
 }
 

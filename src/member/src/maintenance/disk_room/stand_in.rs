@@ -15,7 +15,7 @@ use quorate_runtime::{Rt, bug, mark, select};
 use quorate_types::MemberId;
 
 use super::monitor::{DiskRoomMonitor, NOTE, remove_note, write_note};
-use super::others::{self, NO_ROOM, Others};
+use super::others::{self, KEEP_ALARM, NO_ROOM, Others};
 use super::{DiskRoom, LOOK_INTERVAL, is_raised_by};
 use crate::config::MemberConfig;
 
@@ -57,8 +57,10 @@ async fn look_at(monitor: &DiskRoomMonitor, accused: MemberId, known_at: MonoTim
     let (rt, limit) = (&monitor.rt, monitor.config.peer_dial_timeout());
     let (members, stands) = (monitor.reader.view().members().to_vec(), is_raised_by(&monitor.reader, accused));
     let trouble = match members.iter().find(|member| stands && member.id == accused) {
-        Some(member) => match others::answer_of(rt, member, limit).await {
+        Some(member) => match others::answer_to(rt, member, KEEP_ALARM, limit).await {
             None => Some("is down"),
+            // It sees the cluster differently, and would raise the alarm again at once.
+            Some(answer) if answer == KEEP_ALARM => return Some(rt.mono_now()),
             Some(answer) => (answer == NO_ROOM && !bug!("unseen-alarm-stays")).then_some("lacks room"),
         },
         None => None,
