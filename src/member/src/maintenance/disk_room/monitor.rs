@@ -112,11 +112,13 @@ impl DiskRoomMonitor {
                         interval = CLOSE_LOOK_INTERVAL;
                     }
                 }
-                Err(error) if !had_failed => {
-                    had_failed = true;
-                    tracing::warn!(error = %error, "cannot watch the room on the disk; trying again");
+                Err(error) => {
+                    // While its looks fail, this member cannot take its alarm back. So the others must be free to.
+                    self.status.is_needed_without_room.store(false, Ordering::Relaxed);
+                    if !std::mem::replace(&mut had_failed, true) {
+                        tracing::warn!(error = %error, "cannot watch the room on the disk; trying again");
+                    }
                 }
-                Err(_again) => {}
             }
         }
     }
