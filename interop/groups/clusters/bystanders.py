@@ -13,7 +13,7 @@ OWN_MOUNTS = ["unshare", "--map-root-user", "--mount"]
 
 
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:
-    environment = {**gotests.with_both_servers(options, work), "QUORATE_CTL": str(options.ctl)}
+    environment = {**gotests.with_both_servers(options, work), "QUORATE_CTL": str(options.ctl), "QUORATE_STRACE": str(install.strace())}
     if options.full:
         environment["QUORATE_APISERVER"] = str(install.kubernetes_server() / "kube-apiserver")
     select = [] if options.full else ["-test.skip=^Test(APIServerRestarts|Memory.*|Overload.*|TenantsBesideAFlood|TenantsEventsOfKubernetes)$"]

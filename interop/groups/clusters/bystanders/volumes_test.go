@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -140,6 +141,30 @@ func TestFullVolumes(t *testing.T) {
 	keepsServing(t, c, time.Second, voters...)
 	c.Members = voters
 	c.EqualHashes()
+}
+
+// A member that cannot measure its volume any more cannot take its alarm back either. The others must.
+func TestFullVolumeCannotBeMeasured(t *testing.T) {
+	c := cluster.New(t, nil, q, q, q)
+	v := mount(t, c, "m3", 256*mb)
+	c.Start()
+	witness, absent, full := c.Members[0], c.Members[1], c.Members[2]
+	c.MoveLeader(witness)
+	c.Must(absent.Kill())
+	v.fill()
+	awaitAlarm(c, witness, true)
+	c.Beside(exec.Command(cluster.Program(t, "QUORATE_STRACE"), "-f", "-qq", "-o", os.DevNull, "-p", strconv.Itoa(full.Pid()),
+		"-e", "trace=statfs", "-e", "inject=statfs:error=EIO"))
+	c.Eventually("the measurement fails", func(context.Context) error {
+		if !full.HasLogged("cannot watch the room on the disk") {
+			return errors.New("no warning yet")
+		}
+		return nil
+	})
+	c.Must(absent.Spawn())
+	c.Must(absent.AwaitReady())
+	awaitAlarm(c, witness, false)
+	keepsServing(t, c, 2*time.Second, witness, absent)
 }
 
 func TestFullLearnerOfEtcd(t *testing.T) {
