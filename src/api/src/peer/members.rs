@@ -87,11 +87,13 @@ async fn check_admin(member: &Member, credentials: &Credentials) -> Result<(), E
     if bug!("promotions-without-a-login") {
         return Ok(());
     }
-    let caller = member.auth_info(credentials).await?.unwrap_or_default();
-    if member.auth().check_admin(&caller).is_ok() {
+    let caller = member.auth_info(credentials).await?;
+    if member.auth().check_admin(&caller.unwrap_or_default()).is_ok() {
         return Ok(());
     }
     // The member that forwards the call may have applied a change of the rights that this one has not applied yet.
     member.linearize().await?;
-    member.auth().check_admin(&caller)
+    // The token may have been withdrawn meanwhile.
+    let caller = member.auth_info(credentials).await?;
+    member.auth().check_admin(&caller.unwrap_or_default())
 }
