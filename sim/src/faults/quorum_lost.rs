@@ -86,6 +86,13 @@ impl QuorumLost {
         if dice.percent(50) {
             stage.act(&Action::Crash(survivor.machine));
         }
+        // A sole voter keeps its quorum, so the others may have joined it again. The forced start removes them, and a
+        // removed member returns only with an empty volume.
+        if others_return && sound.len() == 1 {
+            for lost in cluster.members().iter().filter(|other| other.machine != survivor.machine) {
+                stage.act(&Action::Mishap(lost.machine, Mishap::VolumeIsLost));
+            }
+        }
         // By now the calls under way wait for a quorum.
         stage.strike(NAME);
         let Some(kept) = force(stage, survivor).await else { return };
