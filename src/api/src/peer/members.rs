@@ -87,13 +87,14 @@ async fn check_admin(member: &Member, credentials: &Credentials) -> Result<(), E
     if bug!("promotions-without-a-login") {
         return Ok(());
     }
-    let caller = member.auth_info(credentials).await?;
-    if member.auth().check_admin(&caller.unwrap_or_default()).is_ok() {
+    let check = || async {
+        let caller = member.auth_info(credentials).await?;
+        member.auth().check_admin(&caller.unwrap_or_default())
+    };
+    if check().await.is_ok() {
         return Ok(());
     }
     // The member that forwards the call may have applied a change of the rights that this one has not applied yet.
     member.linearize().await?;
-    // The token may have been withdrawn meanwhile.
-    let caller = member.auth_info(credentials).await?;
-    member.auth().check_admin(&caller.unwrap_or_default())
+    check().await
 }
