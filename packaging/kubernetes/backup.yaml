@@ -1,5 +1,6 @@
 # Saves a snapshot of the cluster in cluster.yaml each hour, checks it, and removes those that are older than a week. If the
 # volume is too small for a week, the oldest go earlier. A week needs 260 times the size of a snapshot.
+# The last snapshot from before each bootstrap, restore or forced start stays as last-*.snapshot until you remove it.
 # It also fits a release of the Helm chart whose Service is named quorate. docs/kubernetes.md explains how to restore one.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -63,7 +64,7 @@ spec:
             - name: save
               image: quorate:0.4.0
               # The name of the pod contains the time.
-              command: [quoratectl, --endpoints=quorate:2379, snapshot, save, /backup/$(NAME).db]
+              command: [quoratectl, --endpoints=quorate:2379, snapshot, save, --keep-last, /backup/$(NAME).db]
               env: &name
                 - name: NAME
                   valueFrom:

@@ -126,7 +126,7 @@ pub enum Deed {
         /// The members of the restored cluster. `None` means those in `on`.
         among: Option<MachineSelector>,
         /// How much the revision rises.
-        bump: u64,
+        bump: Option<u64>,
         /// True if the end of the file is missing.
         is_cut_short: bool,
     },

@@ -62,13 +62,13 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
         has_rest = "[leased]" in tools.do(cluster.endpoints, "lease", "timetolive", lease, "--keys") and "ann" in tools.do(cluster.endpoints, "user", "list")
         report.check(f"{name}: leases, users and large values are back", has_rest and tools.pairs(cluster.endpoints, "large/5") == {"large/5": "5" * 1_000_000})
         revision = tools.revision(cluster.endpoints)
-        report.check(f"{name}: the revision is raised", revision == 2_000_000_000, revision)
+        report.check(f"{name}: the revision is raised", revision > 10**12, revision)
         tools.do(cluster.endpoints, "put", "after", "x")
         tools.await_archived(archive, revision + 1)
     command = ["snapshot", "restore", "--archive", archive, "--data-dir", f"{name}-again", "-w", "json"]
     report.check(f"{name}: a restore does not guess between the old cluster and the new one", tools.utl(*command).refuses("two clusters"))
     again = tools.utl(*command, "--series", tools.series(archive)[-1]["clusterId"]).json()
-    is_new = (again["revision"], again["newRevision"]) == (revision + 1, 4_000_000_000) and not again["series"].startswith("1-")
+    is_new = again["revision"] == revision + 1 and not again["series"].startswith("1-")
     report.check(f"{name}: the restored cluster writes a series of its own to the old place", is_new, again)
 
 

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from groups.restore import utl_clusters, utl_kills, utl_large, utl_old, utl_v2
-from groups.restore.utl_tools import Tools, compare, convert, fill, fill_many, kept_files
+from groups.restore.utl_tools import Tools, compare, compare_restored, convert, fill, fill_many, kept_files
 from harness.report import Problem, Report
 
 # Each of these must end with the same exit status and the same first lines as in etcdutl. `text`, `dir` and `full` exist.
@@ -127,15 +127,21 @@ def check_server(report, tools, work, kind):
         report.check(f"{title}: the same HashKV as with etcdutl", hashes["ours"] == hashes["theirs"], hashes)
         tools.ours("check", "--data-dir", restored)
         with tools.server("quorate", restored).start() as server:
-            if bump:
-                found = tools.state(server)
-                report.check(f"{title}: the revision rises", found["revision"] == expected["revision"] + 1000, found["revision"])
-                report.check(f"{title}: the keys stay", found["keys"] == expected["keys"], f"{found}\n{expected}")
-            else:
-                compare(report, f"{title}: keys, revisions, leases and HashKV", tools.state(server), expected)
+            compare_restored(report, f"{title}: the revision rises, and keys and leases stay", tools.state(server), expected)
             server.stop()
         for program in ("ours", "theirs"):
             shutil.rmtree(work / f"{name}-{program}")
+
+    tools.ours("snapshot", "restore", snapshot, *tools.restore_flags(restored), "--bump-revision=0")
+    with tools.server("quorate", restored).start() as server:
+        compare(report, f"{kind}: restored with its keys, revisions, leases and HashKV", tools.state(server), expected)
+        server.stop()
+    shutil.rmtree(restored)
+    tools.ours("snapshot", "restore", data_dir / "member/snap/db", *tools.restore_flags(restored), "--bump-revision=0", "--skip-hash-check")
+    with tools.server("quorate", restored).start() as server:
+        compare(report, f"{kind}: the database of a killed member is restored with its WAL", tools.state(server), later)
+        server.stop()
+    shutil.rmtree(restored)
 
     if kind == "quorate":
         check_restored_by_etcd(report, tools, work, snapshot, expected)
@@ -165,7 +171,7 @@ def check_restored_by_etcd(report, tools, work, snapshot, expected):
     version 3.7, also those of etcd 3.7. So its snapshot is saved after a downgrade was announced."""
     restored, older = work / "restored-by-etcd", work / "older.db"
     if "etcd 3.6" in tools.restoring:
-        tools.ours("snapshot", "restore", snapshot, *tools.restore_flags(restored))
+        tools.ours("snapshot", "restore", snapshot, *tools.restore_flags(restored), "--bump-revision=0")
         with tools.server("quorate", restored).start() as server:
             tools.ctl(server, "downgrade", "enable", "3.6")
             deadline = time.monotonic() + 20
@@ -231,7 +237,7 @@ def check_scripts(report: Report, tools: Tools, work: Path, snapshot: Path, expe
         elif (done := tools.run(tools.etcdutl, "snapshot", "restore", snapshot, *tools.restore_flags(data_dir))).status != 0:
             raise Problem(f"etcdutl refuses the directory that a killed member has left: {done.err}")
         with tools.server("quorate", data_dir, flags).start() as server:
-            compare(report, f"a script restores with {tool}, and starts {'with' if flags else 'without'} --wal-dir", tools.state(server), expected)
+            compare_restored(report, f"a script restores with {tool}, and starts {'with' if flags else 'without'} --wal-dir", tools.state(server), expected)
             server.kill()
         shutil.rmtree(data_dir / "member")
 

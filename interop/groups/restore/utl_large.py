@@ -29,7 +29,7 @@ def check(report, tools, work):
 
     restored = work / "large-restored"
     started = time.monotonic()
-    shown = on_terminal([tools.quorateutl, "snapshot", "restore", snapshot, *tools.restore_flags(restored)])
+    shown = on_terminal([tools.quorateutl, "snapshot", "restore", snapshot, *tools.restore_flags(restored), "--bump-revision=0"])
     took = time.monotonic() - started
     report.check(f"{KEYS} keys: a restore shows its progress", "verifying" in shown and "restoring" in shown, shown[-2000:])
     again = work / "large-again.db"

@@ -410,8 +410,8 @@ def check_lost_voters(patient: Patient) -> None:
         for name in (leader, other):
             cluster.members[name].kill()
         patient.finds("no-quorum", sorted([leader, other]), 2, ["member-down", "not-examined"])
-        saved = until(lambda: patient.run("snapshot", "save", patient.work / "survivor.db"), lambda done: "WARNING" in done.stderr)
-        patient.check("snapshot save warns without a leader", saved.returncode == 0 and "has no leader" in saved.stderr, saved)
+        refused, rescued = (patient.run("snapshot", "save", *flags, patient.work / "survivor.db") for flags in ([], ["--rescue"]))
+        patient.check("without a quorum only a rescue copy is saved", refused.returncode == 5 and rescued.returncode == 0, (refused, rescued))
         cluster.members[survivor].kill()
         patient.flags = [f"--endpoints={cluster.endpoint('m4')}"]
         answer = until(lambda: patient.json("doctor", "--sample=1s"), lambda answer: answer["exit"] == 2)

@@ -109,11 +109,11 @@ mod tests {
             let is_reported =
                 |lost: &Evidence| AutoCompactionsChecker.check(&Case::of(lost)).unwrap_err().contains(why);
             assert!(is_reported(&lost), "{kept:?}");
-            lost.losses = vec![DeclaredLoss { at: at(500), revision: hides }];
+            lost.losses = vec![DeclaredLoss::unraised(at(500), hides)];
             assert_eq!(AutoCompactionsChecker.check(&Case::of(&lost)), Ok(()), "{kept:?}");
-            lost.losses = vec![DeclaredLoss { at: at(500), revision: does_not }];
+            lost.losses = vec![DeclaredLoss::unraised(at(500), does_not)];
             assert!(is_reported(&lost), "the survivor held that: {kept:?}");
-            lost.losses = vec![DeclaredLoss { at: at(1), revision: hides }];
+            lost.losses = vec![DeclaredLoss::unraised(at(1), hides)];
             assert!(is_reported(&lost), "it was decided afterwards: {kept:?}");
         }
     }

@@ -54,6 +54,9 @@ impl<'a> Truth<'a> {
         if !(1..=last).contains(&revision) {
             return Err(format!("told of revision {revision}, but the newest is {last}"));
         }
+        if revision > 1 && self.replay.at(revision).is_none() {
+            return Err(format!("told of revision {revision}, which was skipped"));
+        }
         if self.existence.begun(revision) > end {
             let late = self.replay.from(1).find(|(_, made)| made.start > end).map_or(revision, |(late, _)| late);
             return Err(format!(

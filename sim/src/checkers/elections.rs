@@ -133,7 +133,7 @@ impl ElectionJudge<'_> {
     }
 
     fn refused(&self, call: &ElectionCall, message: &str) -> Result<(), String> {
-        let mut window = self.truth.existence.window(call.start, call.end);
+        let mut window = self.truth.replay.among(self.truth.existence.window(call.start, call.end));
         let was_so = match &call.request {
             ElectionRequest::Leader(asked) if message == NO_LEADER => {
                 window.any(|revision| self.first_of(&asked.name, revision).is_none())

@@ -159,7 +159,7 @@ impl KvJudge<'_> {
             Err(error) => error.message() == message,
             Ok(_) => false,
         };
-        if (low..=high).any(refuses) {
+        if self.truth.replay.among(low..=high).any(refuses) {
             Ok(())
         } else {
             Err(format!("refused without a reason between revisions {low} and {high}: {}", operation.describe()))
@@ -355,7 +355,7 @@ mod tests {
         let refused = history.last().clone();
         history.put("a", "3");
         let verdict_if_lost = |at, revision| {
-            let losses = vec![DeclaredLoss { at, revision }];
+            let losses = vec![DeclaredLoss::unraised(at, revision)];
             LinearizableChecker.check(&Case::of(&Evidence { losses, ..history.evidence() }))
         };
         assert_eq!(verdict_if_lost(refused.end, 3), Ok(()), "by a compaction that was lost, too");
@@ -365,7 +365,7 @@ mod tests {
         assert!(is_unexplained(refused.start, 3), "the survivor itself refused it");
         history.call(KvRequest::Range(pb::RangeRequest { revision: 2, ..everything() }));
         history.last().outcome = Outcome::Refused { code: 3, message: Error::EmptyKey.message().to_owned() };
-        let losses = vec![DeclaredLoss { at: history.last().end, revision: 3 }];
+        let losses = vec![DeclaredLoss::unraised(history.last().end, 3)];
         let verdict = LinearizableChecker.check(&Case::of(&Evidence { losses, ..history.evidence() }));
         assert!(verdict.unwrap_err().contains("without a reason"), "any other refusal needs one as before");
     }

@@ -198,6 +198,8 @@ pub struct Evidence {
     pub compacted_before: i64,
     /// The declared losses, in order.
     pub losses: Vec<DeclaredLoss>,
+    /// For each loss that Quorate has survived: the highest revision in an answer before it.
+    pub told_before_losses: Vec<i64>,
     /// Calls that ended before this time rest only on entries that no loss has taken back. `None` if it is not known.
     #[doc(hidden)]
     pub kept_until: Option<SimTime>,
@@ -245,7 +247,21 @@ impl Evidence {
     /// Every compaction that may have happened, including the one of a restored backup.
     fn compactions(&self) -> impl Iterator<Item = PossibleCompaction<'_>> {
         let before = PossibleCompaction { revision: self.compacted_before, start: SimTime::default(), asked: None };
-        compaction::all(&self.operations, &self.auto_compactions).chain((before.revision > 0).then_some(before))
+        let raises = self.losses.iter().filter_map(|loss| loss.raised_to);
+        let raises = raises.map(move |revision| PossibleCompaction { revision, ..before });
+        compaction::all(&self.operations, &self.auto_compactions)
+            .chain((before.revision > 0).then_some(before))
+            .chain(raises)
+    }
+
+    /// The revisions before and after each raise that no later loss has taken back.
+    fn raises(&self) -> BTreeMap<i64, i64> {
+        let mut raises = BTreeMap::new();
+        for loss in &self.losses {
+            raises.retain(|_, to| *to <= loss.revision);
+            raises.extend(loss.raised_to.map(|to| (loss.revision, to)));
+        }
+        raises
     }
 
     /// True if `call` may have seen an entry that a declared loss has taken back.

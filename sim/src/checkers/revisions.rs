@@ -1,5 +1,5 @@
 //! The checker `revisions`: the revision never goes back, the term of a member never goes back, and no two writes get
-//! the same revision.
+//! the same revision. That holds across a loss of writes, too.
 //!
 //! It works without the model. If a linearizable call begins after another one has ended, its answer does not contain a
 //! smaller revision. Terms are compared for each member separately, because a member that campaigns without success can
@@ -23,6 +23,11 @@ impl Checker for RevisionsChecker {
 
     fn check(&self, case: &Case) -> Result<(), String> {
         let evidence = case.evidence;
+        for (loss, &told) in evidence.losses.iter().zip(&evidence.told_before_losses) {
+            if told > loss.revision && loss.raised_to.is_none_or(|to| to <= told) {
+                return Err(format!("a client was told of revision {told}, which is used again after {loss:?}"));
+            }
+        }
         let mut writers: BTreeMap<i64, &Operation> = BTreeMap::new();
         for operation in &evidence.operations {
             let Some(revision) = operation.written_revision() else { continue };
@@ -58,6 +63,17 @@ mod tests {
         assert_eq!(RevisionsChecker.check(&Case::of(&history.evidence())), Ok(()));
         history.doctor_last(|answer| answer.header_mut().as_mut().unwrap().revision -= 1);
         assert!(RevisionsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("revision went back"));
+    }
+
+    #[test]
+    fn a_lost_revision_that_is_used_again_is_reported() {
+        use crate::checkers::Evidence;
+        use crate::history::DeclaredLoss;
+        let verdict = |raised_to| {
+            let losses = vec![DeclaredLoss { at: Default::default(), revision: 1, raised_to }];
+            RevisionsChecker.check(&Case::of(&Evidence { losses, told_before_losses: vec![9], ..Evidence::default() }))
+        };
+        assert_eq!([None, Some(9), Some(10)].map(|to| verdict(to).is_ok()), [false, false, true]);
     }
 
     #[test]

@@ -426,7 +426,7 @@ impl Recorder {
     pub fn declare_lost(&self, loss: DeclaredLoss) {
         let mut state = lock(&self.state);
         state.taps.retain(|&revision, _| revision <= loss.revision);
-        state.newest_revision = state.newest_revision.min(loss.revision);
+        state.newest_revision = loss.raised_to.unwrap_or(state.newest_revision.min(loss.revision));
         state.losses.push(loss);
     }
 
@@ -438,6 +438,16 @@ impl Recorder {
             let beyond = state.applied.range(index + 1..).map(|(_, at)| *at);
             beyond.chain(state.kept_until).chain([clock::now()]).min()
         });
+    }
+
+    /// For each loss, the highest revision in an answer before it.
+    pub(crate) fn told_before_losses(&self) -> Vec<i64> {
+        let state = lock(&self.state);
+        let told = |loss: &DeclaredLoss| {
+            let earlier = state.operations.iter().filter(|operation| operation.end < loss.at);
+            earlier.filter_map(Operation::answer).map(KvAnswer::revision).max().unwrap_or(0)
+        };
+        state.losses.iter().map(told).collect()
     }
 
     pub(crate) fn kept_until(&self) -> Option<SimTime> {
@@ -485,12 +495,14 @@ impl Recorder {
         lock(&self.state).untapped_until
     }
 
-    /// The revisions in `from..=to` that no answered write claims and whose changes were not read yet.
-    pub fn unexplained(&self, from: i64, to: i64) -> Vec<i64> {
+    /// The revisions in `from..=to` that no answered write claims and whose changes were not read yet. After a raise they
+    /// are too many to be listed.
+    pub fn unexplained(&self, from: i64, to: i64) -> impl DoubleEndedIterator<Item = i64> + use<> {
         let state = lock(&self.state);
         let kept = state.operations.iter().filter(|operation| !state.may_be_lost(operation));
-        let claimed: std::collections::BTreeSet<i64> = kept.filter_map(Operation::written_revision).collect();
-        (from..=to).filter(|revision| !claimed.contains(revision) && !state.taps.contains_key(revision)).collect()
+        let claimed = kept.filter_map(Operation::written_revision);
+        let explained: std::collections::BTreeSet<i64> = claimed.chain(state.taps.keys().copied()).collect();
+        (from..=to).filter(move |revision| !explained.contains(revision))
     }
 
     /// All calls of the KV service, in the order in which they began. Calls whose answers tell of lost revisions are
@@ -655,15 +667,15 @@ mod tests {
             recorder.tap(4, RevisionDiff::new());
             recorder.saw_revision(4);
             second().await;
-            recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 2 });
+            recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 2));
             assert_eq!((recorder.operations().len(), recorder.newest_revision()), (1, 2));
-            assert_eq!(recorder.unexplained(2, 4), [3, 4], "another call may have made them since");
+            assert_eq!(Vec::from_iter(recorder.unexplained(2, 4)), [3, 4], "another call may have made them since");
             assert_eq!(recorder.watches().len(), 1, "its part before the loss stays");
             second().await;
             recorder.begin_watch(1, 2, pb::WatchCreateRequest::default());
             put_at(3);
             assert_eq!((recorder.operations().len(), recorder.watches().len()), (2, 2));
-            assert_eq!(recorder.unexplained(2, 3), Vec::<i64>::new());
+            assert_eq!(Vec::from_iter(recorder.unexplained(2, 3)), Vec::<i64>::new());
         });
     }
 
@@ -680,12 +692,12 @@ mod tests {
             recorder.end(compact(), Outcome::Answered(compacted(2)));
             let (kept, on_its_way) = (put(), put());
             clock::sleep(std::time::Duration::from_secs(1)).await;
-            recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 2 });
+            recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 2));
             recorder.end(kept, Outcome::Answered(made(2)));
             recorder.end(on_its_way, Outcome::Answered(made(3)));
             let is_certain = |operation: &Operation| operation.answer().is_some();
             assert_eq!(recorder.operations().iter().map(is_certain).collect::<Vec<_>>(), [true, false, true, false]);
-            assert_eq!(recorder.unexplained(2, 3), [3], "the survivor makes another");
+            assert_eq!(Vec::from_iter(recorder.unexplained(2, 3)), [3], "the survivor makes another");
         });
     }
 
@@ -702,7 +714,7 @@ mod tests {
                 clock::sleep(std::time::Duration::from_secs(1)).await;
             }
             recorder.keep_entries(Some(13));
-            recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 1 });
+            recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 1));
             assert_eq!(Vec::from_iter(recorder.operations().iter().filter_map(Operation::written_revision)), [2, 3]);
         });
     }
@@ -719,7 +731,7 @@ mod tests {
             recorder.end(renewed, Outcome::Answered(lease::LeaseAnswer::KeepAlive(renewal)));
             assert!(recorder.leases().iter().all(|call| call.answer().is_some()));
             clock::sleep(std::time::Duration::from_secs(1)).await;
-            recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 1 });
+            recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 1));
             let calls = recorder.leases();
             assert_eq!((calls[0].lease(), &calls[0].outcome), (Some(77), &Outcome::Unknown));
             assert!(calls[1].answer().is_some());
@@ -734,7 +746,7 @@ mod tests {
             let unlocked = || Outcome::Answered(lock::LockAnswer::Unlock(Default::default()));
             recorder.end(recorder.begin(1, unlock()), unlocked());
             clock::sleep(std::time::Duration::from_secs(1)).await;
-            recorder.declare_lost(DeclaredLoss { at: clock::now(), revision: 1 });
+            recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 1));
             recorder.end(recorder.begin(1, unlock()), unlocked());
             let answered: Vec<bool> = recorder.locks().iter().map(|call| call.answer().is_some()).collect();
             assert_eq!(answered, [false, true]);

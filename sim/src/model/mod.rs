@@ -94,6 +94,11 @@ impl Model {
         }
     }
 
+    /// Makes `revision` the newest one, without a change.
+    pub fn skip_to(&mut self, revision: i64) {
+        self.revision = revision;
+    }
+
     /// Lets keys be attached to a lease from now on.
     pub fn grant(&mut self, lease: i64) {
         self.leases.insert(lease);

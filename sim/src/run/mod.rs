@@ -350,6 +350,7 @@ async fn play(
         auto_compactions: log.auto_compactions().into_iter().filter(|by| by.at <= audited_at).collect(),
         compacted_before: if plan.is_restored { restored::COMPACTED } else { 0 },
         losses: recorder.losses(),
+        told_before_losses: recorder.told_before_losses(),
         kept_until: recorder.kept_until(),
         clocks: cluster.machines.iter().fold(ClockErrors::default(), |worst, machine| worst.or(machine.clock.errors())),
         taps: recorder.taps(),

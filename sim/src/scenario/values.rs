@@ -57,10 +57,10 @@ pub const RELEASE: Value<u64> = Value {
     write: |minor| format!("3.{minor}"),
 };
 
-/// How much a restore raises the revision.
-pub const BUMP: Value<u64> = Value {
-    read: |words| if words.take("bumped by") { words.number("a number of revisions") } else { Ok(0) },
-    write: |bump| if *bump == 0 { String::new() } else { format!("bumped by {bump}") },
+/// The `--bump-revision` of a restore.
+pub const BUMP: Value<Option<u64>> = Value {
+    read: |words| words.take("bumped by").then(|| words.number("a number of revisions")).transpose(),
+    write: |bump| bump.map(|bump| format!("bumped by {bump}")).unwrap_or_default(),
 };
 
 /// The revision from which a watch starts.

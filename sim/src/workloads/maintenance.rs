@@ -109,8 +109,10 @@ impl Maintenance {
 
     async fn save(&self, client: &mut SimClient) {
         let Some(connection) = client.connection().await else { return };
-        let ticket = client.begin(KvRequest::Range(everything()));
-        let saving = self.receive(client, &connection);
+        // Only etcd's clients, which cannot ask for more, may get an old state.
+        let is_current = client.dice.percent(50);
+        let ticket = client.begin(KvRequest::Range(pb::RangeRequest { serializable: !is_current, ..everything() }));
+        let saving = self.receive(client, &connection, is_current);
         let file = match within(PATIENCE, saving).await {
             Some(Ok(file)) => file,
             failed => {
@@ -137,9 +139,14 @@ impl Maintenance {
         &self,
         client: &mut SimClient,
         connection: &Connection,
+        is_current: bool,
     ) -> Result<Result<Vec<u8>, String>, Status> {
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
-        let mut messages = maintenance.snapshot(pb::SnapshotRequest {}).await?.into_inner();
+        let mut request = tonic::Request::new(pb::SnapshotRequest {});
+        if is_current {
+            request.metadata_mut().insert("quorate-snapshot", tonic::metadata::MetadataValue::from_static("current"));
+        }
+        let mut messages = maintenance.snapshot(request).await?.into_inner();
         let (mut file, mut remaining_bytes, mut digest) = (Vec::new(), None, None);
         while let Some(message) = messages.message().await? {
             if digest.is_some() {

@@ -46,7 +46,7 @@ async fn explain_since(client: &mut SimClient, to: i64, losses: usize) -> Result
     // one is the state after the earlier one.
     let mut last: Option<(i64, StoreContents)> = None;
     let deadline = clock::now().plus(READING_LIMIT);
-    for revision in client.recorder.unexplained((client.recorder.untapped_until() + 1).max(2), to).into_iter().rev() {
+    for revision in client.recorder.unexplained((client.recorder.untapped_until() + 1).max(2), to).rev() {
         if clock::now() > deadline {
             client.recorder.leave_untapped(revision);
             break;

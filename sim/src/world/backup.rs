@@ -29,8 +29,8 @@ pub struct KeptBackup {
 pub struct SnapshotRestore {
     /// The members of the new cluster, each as `name=url`.
     pub members: Vec<String>,
-    /// How much the revision rises.
-    pub bump: u64,
+    /// The value of `--bump-revision`.
+    pub bump: Option<u64>,
     /// True if the last page of the file is missing.
     pub is_cut_short: bool,
 }
@@ -77,9 +77,9 @@ impl KeptBackup {
         ];
         match self.as_snapshot {
             None => words.push("--skip-hash-check".to_owned()),
-            Some(SnapshotRestore { bump: 0, .. }) => {}
-            Some(SnapshotRestore { bump, .. }) => {
-                words.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
+            Some(SnapshotRestore { bump: None, .. }) => {}
+            Some(SnapshotRestore { bump: Some(bump), .. }) => {
+                words.extend([format!("--bump-revision={bump}"), format!("--mark-compacted={}", bump > 0)]);
             }
         }
         (&self.snapshot, words)

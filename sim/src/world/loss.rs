@@ -10,13 +10,19 @@ use crate::world::clock::SimTime;
 pub struct DeclaredLoss {
     /// When the survivor began to serve alone.
     pub at: SimTime,
-    /// The survivor's revision at that time.
+    /// The survivor's revision at that time, or before it raised the revision.
     pub revision: i64,
+    /// The revision to which the survivor has raised it. etcd and a sole voter raise nothing.
+    pub raised_to: Option<i64>,
 }
 
 impl DeclaredLoss {
-    /// True if a member may have told a client of `revision` at the time `at`, and that revision is now lost. The
-    /// survivor will reuse the number for a revision with other contents.
+    /// The loss of a survivor that goes on from `revision`.
+    pub fn unraised(at: SimTime, revision: i64) -> Self {
+        Self { at, revision, raised_to: None }
+    }
+
+    /// True if a member may have told a client of `revision` at the time `at`, and that revision is now lost.
     pub fn may_have_lost(&self, at: SimTime, revision: i64) -> bool {
         at < self.at && revision > self.revision
     }

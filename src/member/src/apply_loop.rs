@@ -471,6 +471,7 @@ impl ApplyLoop {
         let token_change = TokenChange::of(&command);
         let operation = operation(&command);
         let is_told = witness::note(|| testify::is_told(index, &command)).unwrap_or(false);
+        let raised_from = (operation == Some(Operation::RaiseRevision)).then(|| self.store.revision());
         let mut progress = self.store.start(index, term, command)?;
         let ApplyOutcome { result, over_quota } = loop {
             match progress {
@@ -485,7 +486,15 @@ impl ApplyLoop {
         if id != 0 {
             self.store.note_request(id);
         }
-        if let Some((before, Payload::Request(request))) = noted
+        if let Some(Revision(from)) = raised_from {
+            let to = self.store.revision().0;
+            witness::raises(self.context.own.0, from, to);
+            tracing::info!(
+                from_revision = from,
+                to_revision = to,
+                "raised the revision after a restore or a forced start"
+            );
+        } else if let Some((before, Payload::Request(request))) = noted
             && self.store.revision() != before
         {
             witness::makes(self.context.own.0, self.store.revision().0, &request);

@@ -745,6 +745,11 @@ impl Member {
         self.parts.core.cluster_id
     }
 
+    /// The id of the last bootstrap, restore or forced start; 0 while it is unknown.
+    pub fn history_id(&self) -> u64 {
+        self.parts.core.history.lock().id()
+    }
+
     /// Raft's state, as this member knows it.
     pub fn raft_status(&self) -> RaftStatus {
         self.parts.core.status.raft()

@@ -419,6 +419,7 @@ impl RaftLoop {
                 self.node.on_snapshot_sent(peer, arrived);
                 self.outbox.on_snapshot_sent();
             }
+            PeerReport::CannotApply(index) => self.node.replace_by_snapshot(index),
             PeerReport::Removed { by } => self.on_removed(by),
         }
     }

@@ -6,6 +6,7 @@ mod belonging;
 pub(crate) mod data_dir;
 pub(crate) mod new_log;
 pub(crate) mod publish;
+pub(crate) mod raise;
 pub(crate) mod start_error;
 pub(crate) mod waiting;
 
@@ -81,6 +82,7 @@ pub async fn start(
         record,
         pinned,
         lock,
+        awaits_raise,
     } = bootstrap::open(&rt, &config, &flush_worker, admitted).await?;
     let applied = store.applied();
     let core = Core {
@@ -159,7 +161,7 @@ pub async fn start(
     let guarded = Arc::downgrade(&pinned);
     let files = HeldFiles { flush_worker: Arc::clone(&flush_worker), _pinned: pinned, _lock: lock };
     run_loops(&parts, raft_loop, apply_loop.run(), archiver_ended, transport, files);
-    background::spawn(&parts, ready, guarded);
+    background::spawn(&parts, ready, guarded, awaits_raise);
     background::spawn_mending(&parts, flush_worker, history_file);
     Ok(parts)
 }

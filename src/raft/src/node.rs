@@ -444,6 +444,13 @@ impl Node {
         self.raw.mut_store().offer_snapshot(position, wire::conf_state_to_raft(conf_state));
     }
 
+    /// Gives up the entries up to `index`, if a snapshot can take their place.
+    pub fn replace_by_snapshot(&mut self, index: LogIndex) {
+        if index.0 <= self.raw.store().offered_index() {
+            self.release_to(index);
+        }
+    }
+
     /// Asks `to` to take over as the leader. Raft takes no proposals until `to` leads, or an election timeout has
     /// passed.
     pub fn transfer_leader(&mut self, to: MemberId) {

@@ -39,6 +39,10 @@ mod plain {
     #[inline(always)]
     pub fn makes(_member: u64, _revision: i64, _request: &[u8]) {}
 
+    /// Reports that the revision was raised. Does nothing outside the simulator.
+    #[inline(always)]
+    pub fn raises(_member: u64, _from: i64, _to: i64) {}
+
     /// Reports an applied request about v2 keys. Does nothing outside the simulator.
     #[inline(always)]
     pub fn applies_v2(_member: u64, _entry: u64, _index: u64, _request: &[u8]) {}
@@ -86,6 +90,8 @@ mod simulated {
         leaders: BTreeMap<u64, u64>,
         entries: BTreeMap<u64, Entry>,
         made: BTreeMap<i64, Vec<u8>>,
+        /// For a member and a revision to which it has raised: the revision before, until `take_raise` has it.
+        raises: BTreeMap<(u64, i64), Option<i64>>,
         v2_requests: BTreeMap<u64, V2Applied>,
         promises: BTreeMap<u64, Promise>,
         /// The context of each request for a read index, with the member that sent it.
@@ -257,6 +263,21 @@ mod simulated {
                 state.made.insert(revision, request.to_vec());
             }
         });
+    }
+
+    /// Reports that `member` has raised the revision. After a restart it may report that again.
+    pub fn raises(member: u64, from: i64, to: i64) {
+        record(|state| _ = state.raises.entry((member, to)).or_insert(Some(from)));
+    }
+
+    /// The revisions before and after all that `member` has raised since the last call.
+    pub fn take_raise(member: u64) -> Option<(i64, i64)> {
+        STATE.with_borrow_mut(|state| {
+            let raises = state.raises.range_mut((member, 0)..=(member, i64::MAX));
+            raises
+                .filter_map(|((_, to), from)| Some((from.take()?, *to)))
+                .reduce(|all, next| (all.0.min(next.0), next.1))
+        })
     }
 
     /// The encoded request that made each revision.
@@ -533,10 +554,12 @@ mod simulated {
 pub type Held = StateReport;
 
 #[cfg(not(feature = "simulation"))]
-pub use plain::{applies, applies_v2, asks, confirms, holds, ignore_all, leads, makes, note, recovers, repairs, votes};
+pub use plain::{
+    applies, applies_v2, asks, confirms, holds, ignore_all, leads, makes, note, raises, recovers, repairs, votes,
+};
 #[cfg(feature = "simulation")]
 pub use simulated::{
     StateReport, V2Applied, applies, applies_v2, asks, confirms, contradiction_count, forget, forget_after, held,
-    holds, ignore_all, is_noting, leaders_since, leads, makes, newest_entry, note, promised, recovers, release,
-    repairs, requests, set_apart, take, take_repair, v2_requests, votes,
+    holds, ignore_all, is_noting, leaders_since, leads, makes, newest_entry, note, promised, raises, recovers, release,
+    repairs, requests, set_apart, take, take_raise, take_repair, v2_requests, votes,
 };

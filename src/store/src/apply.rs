@@ -18,7 +18,7 @@
 
 use quorate_proto::etcdserverpb::{
     AlarmResponse, AlarmType, CompactionResponse, InternalRaftRequest, LeaseGrantResponse, LeaseRevokeResponse,
-    Request as V2Request,
+    RaiseRevisionRequest, Request as V2Request,
 };
 use quorate_proto::membershippb::DowngradeInfoSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState};
@@ -32,7 +32,7 @@ use crate::mvcc::limits::{ReadLimits, SLICE_ROWS};
 use crate::mvcc::lookahead::Lookahead;
 use crate::mvcc::range::header;
 use crate::mvcc::txn::{self, TxnExecution};
-use crate::mvcc::write::{EntryWrites, RangeDelete, check_put};
+use crate::mvcc::write::{EntryWrites, RangeDelete, check_put, skip_to};
 use crate::options::StoreOptions;
 use crate::quota;
 use crate::response::Response;
@@ -305,6 +305,10 @@ fn start_request(
         return start_sliced(state, writes, SlicedRequest::Delete(RangeDelete::new(delete)), fits, show);
     } else if let Some(compaction) = request.compaction {
         compact(state, Revision(compaction.revision)).map(Response::Compaction)
+    } else if let Some(RaiseRevisionRequest { to, by }) = request.raise_revision {
+        let raised = if to > state.revision { to } else { state.revision.saturating_add(by.max(1)) };
+        skip_to(state, raised);
+        compact(state, Revision(if bug!("history-before-a-bump-stays") { 0 } else { raised })).map(|_| Response::Empty)
     } else if let Some(grant) = request.lease_grant {
         let ttl = state.leases.grant(LeaseId(grant.id), grant.ttl, options.lease_ttl_min_secs);
         ttl.map(|ttl| {

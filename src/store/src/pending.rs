@@ -129,16 +129,13 @@ impl GenerationPrefix {
     /// The row with this revision.
     pub(crate) fn find(&self, revision: RowRevision) -> Option<&KeyValueRow> {
         let first = self.first()?;
-        // Each revision since the first one has at least one row, so the row cannot be before this position. If every
-        // transaction made one write, the row is exactly here.
-        let mut low = usize::try_from(revision.main.checked_sub(first.main)?).ok()?;
-        if low >= self.len {
-            return None;
-        }
-        let guess = self.generation.get(low);
-        if guess.revision == revision {
-            return Some(guess);
-        }
+        // If every transaction made one write, and no revision was skipped, the row is exactly here.
+        let place = usize::try_from(revision.main.checked_sub(first.main)?).ok()?;
+        let mut low = match self.row(place) {
+            Some(guess) if guess.revision == revision => return Some(guess),
+            Some(guess) if guess.revision < revision => place,
+            _ => 0,
+        };
         let mut high = self.len;
         while low < high {
             let middle = low + (high - low) / 2;

@@ -305,8 +305,8 @@ fn convert_options(values: &Values) -> Outcome<ConvertOptions> {
 }
 
 fn restore_options(values: &Values) -> Outcome<RestoreOptions> {
-    let (revision_bump, mark_compacted) =
-        (values.number("bump-revision")?.unwrap_or(0), values.switch("mark-compacted")?);
+    let revision_bump = values.number("bump-revision")?;
+    let mark_compacted = values.switch("mark-compacted")?;
     let skip_hash_check = values.switch("skip-hash-check")?;
     values.number("initial-memory-map-size")?;
     let bad = |what| Err(Failure::with_status(ExitStatus::BadArguments, what));
@@ -321,7 +321,7 @@ fn restore_options(values: &Values) -> Outcome<RestoreOptions> {
         [snapshot] => snapshot,
         _ => return bad("snapshot restore requires exactly one argument"),
     };
-    if (revision_bump > 0) != mark_compacted && !has_archive {
+    if (revision_bump > Some(0)) != mark_compacted && !has_archive {
         return bad("--mark-compacted required if --revision-bump > 0");
     }
     Ok(RestoreOptions {

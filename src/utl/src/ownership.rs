@@ -2,7 +2,7 @@
 //! container of the pod, and the member as a user of its own.
 //!
 //! A new file gets the member's owner at once, so an interrupted command leaves no other. On a volume that belongs to
-//! root and that its group may write (`fsGroup` in Kubernetes), the member is known only by that group.
+//! root and that passes its group on to new files (`fsGroup` in Kubernetes), the member is known only by that group.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -14,6 +14,7 @@ use quorate_runtime::Rt;
 use crate::hooks::{DiskHooks, with_hooks};
 
 const GROUP_WRITES: u32 = 0o020;
+const PASSES_GROUP_ON: u32 = 0o2000;
 const STICKY: u32 = 0o1000;
 
 /// The user and the group of a member.
@@ -34,13 +35,11 @@ impl MemberOwner {
         let traces = [data_dir.join("member"), data_dir.join("quorate.lock")];
         let mut places = traces.iter().map(|path| path.as_path()).chain(data_dir.ancestors());
         let found = places.find_map(|path| fs::metadata(path).ok())?;
-        let is_shared = found.mode() & (GROUP_WRITES | STICKY) == GROUP_WRITES;
-        Some(Self {
-            user: found.uid(),
-            group: found.gid(),
-            is_shared,
-            has_files: traces.iter().any(|path| path.exists()),
-        })
+        let has_files = traces.iter().any(|path| path.exists());
+        // That a group may write to a folder above does not mean that it may read the data.
+        let sharing = if has_files { GROUP_WRITES } else { GROUP_WRITES | PASSES_GROUP_ON };
+        let is_shared = found.mode() & (sharing | STICKY) == sharing;
+        Some(Self { user: found.uid(), group: found.gid(), is_shared, has_files })
     }
 
     /// Gives `path` to the member, as far as this process may. A process that may not give files away is usually the

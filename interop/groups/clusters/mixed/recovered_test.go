@@ -74,6 +74,52 @@ func TestQuorateJoinsARestoredCluster(t *testing.T) {
 	}
 }
 
+// A forced start raises the revision by an entry that etcd cannot apply. So an etcd that joins gets a snapshot, although
+// the log is complete.
+func TestEtcdJoinsAForcedCluster(t *testing.T) {
+	c := cluster.New(t, nil, cluster.Quorate, cluster.Quorate)
+	c.Start()
+	fewPuts(&steps{t: t, c: c}, 10)
+	c.Stop()
+	survivor := c.Members[0]
+	c.Members, survivor.Flags = c.Members[:1], []string{"--force-new-cluster"}
+	c.Start()
+	joiner := c.JoinAsVoter(cluster.Etcd37)
+	if !joiner.HasLogged(installedLine) {
+		t.Errorf("%s was not brought up by a snapshot", joiner)
+	}
+	fewPuts(&steps{t: t, c: c}, 4)
+	if hash := c.EqualHashes(); hash.CompactRevision < 1_000_000_000 {
+		t.Errorf("%+v, although the revision was raised", hash)
+	}
+}
+
+// The members of a restored cluster agree on its revision, whichever programs they run.
+func TestARestoredClusterWithEtcdMembers(t *testing.T) {
+	for _, second := range []cluster.Kind{cluster.Quorate, cluster.Etcd37} {
+		c := cluster.New(t, nil, cluster.Quorate, second, cluster.Etcd37)
+		c.Start()
+		fewPuts(&steps{t: t, c: c}, 10)
+		file := save(t, c, c.Members[0], "backup.db")
+		c.Stop()
+		var initial []string
+		for _, m := range c.Members {
+			initial = append(initial, m.Name+"="+m.PeerURL)
+		}
+		for _, m := range c.Members {
+			c.Must(os.RemoveAll(m.DataDir))
+			c.Must(snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
+				SnapshotPath: file, Name: m.Name, OutputDataDir: m.DataDir, PeerURLs: []string{m.PeerURL},
+				InitialCluster: strings.Join(initial, ","), InitialClusterToken: "restored",
+			}))
+		}
+		c.Start()
+		fewPuts(&steps{t: t, c: c}, 4)
+		c.EqualHashes()
+		c.Stop()
+	}
+}
+
 // An etcd that was killed may know a lower commit index than its database contains. It sends that index together with
 // the database. Until the new member has accepted the database, nothing more can be committed.
 func TestQuorateJoinsAnEtcdThatWasKilled(t *testing.T) {

@@ -28,7 +28,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 
 use super::case::Truth;
-use super::replay::{Replay, RevisionMaker};
+use super::replay::RevisionMaker;
 use super::{Case, Checker, Evidence, judges};
 use crate::history::lease::{LeaseAnswer, LeaseCall, LeaseRequest, attached_to};
 use crate::history::{KvAnswer, Operation, Outcome, is_filled, revision_of};
@@ -53,7 +53,7 @@ impl Checker for LeasesChecker {
         evidence.leases.iter().try_for_each(|call| judge.check_call(call))?;
         judge.check_attachments()?;
         evidence.operations.iter().try_for_each(|operation| judge.check_refused_put(operation))?;
-        let reads = latest_reads(evidence, &truth.replay);
+        let reads = latest_reads(evidence);
         judge.lives.values().try_for_each(|life| {
             judge.check_not_early(life)?;
             judge.check_not_late(life, &reads)
@@ -62,14 +62,13 @@ impl Checker for LeasesChecker {
 }
 
 /// For each revision, the last linearizable call whose answer names it as the newest revision.
-fn latest_reads<'a>(evidence: &'a Evidence, replay: &Replay) -> Vec<Option<&'a Operation>> {
-    let mut latest: Vec<Option<&Operation>> = vec![None; replay.last() as usize + 1];
+fn latest_reads(evidence: &Evidence) -> BTreeMap<i64, &Operation> {
+    let mut latest = BTreeMap::new();
     for operation in evidence.operations.iter().filter(|operation| !operation.request.is_serializable()) {
-        let at = operation.answer().map(KvAnswer::revision).and_then(|revision| usize::try_from(revision).ok());
-        if let Some(latest) = at.and_then(|at| latest.get_mut(at))
-            && latest.is_none_or(|latest| latest.start < operation.start)
+        if let Some(revision) = operation.answer().map(KvAnswer::revision)
+            && latest.get(&revision).is_none_or(|latest: &&Operation| latest.start < operation.start)
         {
-            *latest = Some(operation);
+            latest.insert(revision, operation);
         }
     }
     latest
@@ -289,7 +288,7 @@ impl LeaseJudge<'_> {
         Ok(())
     }
 
-    fn check_not_late(&self, life: &LeaseLife, reads: &[Option<&Operation>]) -> Result<(), String> {
+    fn check_not_late(&self, life: &LeaseLife, reads: &BTreeMap<i64, &Operation>) -> Result<(), String> {
         let Some(grant) = life.only_grant() else { return Ok(()) };
         let limit_ns = self.evidence.recovery_limit_ns;
         // By then there is a leader that counts the time of leases.
@@ -300,8 +299,8 @@ impl LeaseJudge<'_> {
         let slow = self.evidence.clock_losses.iter().filter(|loss| refreshed <= loss.to);
         let ttl_ns = life.ttl_ns(-(slow.map(|loss| loss.rate_ppm).max().unwrap_or(0) as i64));
         let due = refreshed.plus_nanos(ttl_ns).plus_nanos(limit_ns);
-        let shown = life.intervals.iter().flat_map(|&(from, to)| &reads[from as usize..to as usize]);
-        if let Some(read) = shown.flatten().find(|read| read.start > due) {
+        let mut shown = life.intervals.iter().flat_map(|&(from, to)| reads.range(from..to));
+        if let Some((_, read)) = shown.find(|(_, read)| read.start > due) {
             let (lease, read) = (life.lease, read.describe());
             return Err(format!("lease {lease} should have ended by {due}, and its keys are there: {read}"));
         }

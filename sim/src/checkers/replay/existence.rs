@@ -11,6 +11,8 @@ use crate::world::clock::SimTime;
 /// For each revision the earliest and the latest time at which it can have come to exist. A revision exists only if all
 /// lower ones do.
 pub struct RevisionTimes {
+    /// The revisions that were made.
+    numbers: Vec<i64>,
     /// For each revision, the time at which the makers of this revision and of all lower ones had begun.
     begun: Vec<SimTime>,
     /// For each revision, the time at which it or a higher one was first in an answer or an event.
@@ -26,38 +28,41 @@ impl RevisionTimes {
         }
         let mut existed: Vec<SimTime> = replay.made.iter().map(MadeRevision::effective_end).collect();
         for (revision, at) in evidence.sightings() {
-            if let Some(existed) = index(revision).and_then(|index| existed.get_mut(index)) {
-                *existed = (*existed).min(at);
+            if let Ok(index) = replay.numbers.binary_search(&revision) {
+                existed[index] = existed[index].min(at);
             }
         }
         for index in (1..existed.len()).rev() {
             existed[index - 1] = existed[index - 1].min(existed[index]);
         }
-        Self { begun, existed }
+        Self { numbers: replay.numbers.clone(), begun, existed }
     }
 
     /// The latest time at which `revision` can have come to exist.
     pub fn by(&self, revision: i64) -> SimTime {
-        index(revision).and_then(|index| self.existed.get(index)).copied().unwrap_or(SimTime::NEVER)
+        // A skipped revision is passed when the next one is made.
+        let index = (revision >= FIRST_WRITE).then(|| self.numbers.partition_point(|number| *number < revision));
+        index.and_then(|index| self.existed.get(index)).copied().unwrap_or(SimTime::NEVER)
     }
 
     /// The earliest time at which `revision` can have come to exist.
     pub fn begun(&self, revision: i64) -> SimTime {
-        index(revision).and_then(|index| self.begun.get(index)).copied().unwrap_or_default()
+        self.numbers.binary_search(&revision).map(|index| self.begun[index]).unwrap_or_default()
     }
 
     /// The newest revision that may have existed at `at`.
     pub fn newest(&self, at: SimTime) -> i64 {
-        FIRST_WRITE - 1 + self.begun.partition_point(|&begun| begun <= at) as i64
+        self.last_of(self.begun.partition_point(|&begun| begun <= at))
     }
 
     /// The revisions whose state a linearizable call between these times may see.
     pub fn window(&self, start: SimTime, end: SimTime) -> RangeInclusive<i64> {
-        let oldest = FIRST_WRITE - 1 + self.existed.partition_point(|&existed| existed < start) as i64;
+        let oldest = self.last_of(self.existed.partition_point(|&existed| existed < start));
         oldest..=self.newest(end).max(oldest)
     }
-}
 
-fn index(revision: i64) -> Option<usize> {
-    usize::try_from(revision - FIRST_WRITE).ok()
+    /// The newest revision after `count` were made.
+    fn last_of(&self, count: usize) -> i64 {
+        self.numbers[..count].last().copied().unwrap_or(FIRST_WRITE - 1)
+    }
 }

@@ -28,6 +28,7 @@ pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<
     });
     let may_be_hidden = is_doubted
         || evidence.is_untapped
+        || evidence.raises().values().any(|to| *to > revision)
         || revision <= evidence.untapped_until
         || evidence.auto_compactions.iter().any(|compaction| compaction.revision >= revision);
     let encoded = evidence.committed.get(&revision).filter(|_| may_be_hidden).ok_or_else(unread)?;

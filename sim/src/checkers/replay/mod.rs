@@ -11,13 +11,14 @@
 //!
 //! Some revisions have no KV request. The end of a lease deletes all its keys and nothing else, once for each time that
 //! the lease was granted. The lock service and the election service write for their callers: a Lock puts a key, and
-//! deletes it again if it fails.
+//! deletes it again if it fails. After a declared loss the revision is raised, and the revisions between do not exist.
 
 mod existence;
 mod hidden;
 mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
@@ -43,6 +44,8 @@ pub(super) struct Replay<'a> {
     pub(super) model: Model,
     /// The revisions from [`FIRST_WRITE`] on.
     pub(super) made: Vec<MadeRevision<'a>>,
+    /// The number of each revision in `made`.
+    numbers: Vec<i64>,
 }
 
 /// One revision of the replayed history, with its maker and its changes.
@@ -70,6 +73,8 @@ pub(super) enum RevisionMaker<'a> {
     Service(ServiceCall<'a>),
     /// The end of this lease. If `certain` is true, no call could have had the same effect.
     LeaseEnd { lease: i64, certain: bool },
+    /// The survivor of a loss has raised the revision.
+    Raise,
 }
 
 /// A call of a service that writes for its callers.
@@ -107,7 +112,10 @@ impl MadeRevision<'_> {
     pub(super) fn effective_end(&self) -> SimTime {
         match self.by {
             RevisionMaker::Answered(operation) => operation.end,
-            RevisionMaker::Unknown(_) | RevisionMaker::Service(_) | RevisionMaker::LeaseEnd { .. } => SimTime::NEVER,
+            RevisionMaker::Unknown(_)
+            | RevisionMaker::Service(_)
+            | RevisionMaker::LeaseEnd { .. }
+            | RevisionMaker::Raise => SimTime::NEVER,
         }
     }
 
@@ -117,6 +125,7 @@ impl MadeRevision<'_> {
             RevisionMaker::Answered(operation) | RevisionMaker::Unknown(operation) => operation.describe(),
             RevisionMaker::Service(call) => call.describe(),
             RevisionMaker::LeaseEnd { lease, .. } => format!("the end of lease {lease}"),
+            RevisionMaker::Raise => "the raise after a loss".to_owned(),
         }
     }
 }
@@ -135,11 +144,22 @@ impl<'a> Replay<'a> {
         }
         let last_logged = evidence.committed.keys().next_back().filter(|_| evidence.is_untapped);
         let last_tapped = evidence.taps.keys().next_back().max(last_logged).copied().unwrap_or(0);
-        let last = claimed.keys().next_back().copied().unwrap_or(0).max(last_tapped);
+        let raises = evidence.raises();
+        let last = claimed.keys().chain(raises.values()).copied().fold(last_tapped, i64::max);
         let mut model = Model::with_leases(lease::granted(&evidence.leases));
-        let mut claims: Vec<Option<(&Operation, KeyChanges)>> = Vec::new();
-        let mut gaps = UnclaimedRevisions::new(evidence, last);
-        for revision in FIRST_WRITE..=last {
+        let mut claims: Vec<(i64, Option<MadeRevision>)> = Vec::new();
+        let mut gaps = UnclaimedRevisions::new(evidence);
+        while model.revision() < last {
+            let revision = model.revision() + 1;
+            if let Some(&to) = raises.get(&model.revision()) {
+                if let Some((skipped, write)) = claimed.range(revision..=to).next() {
+                    return Err(format!("revision {skipped} was skipped, but is claimed by {}", write.describe()));
+                }
+                model.skip_to(to);
+                let (by, start) = (RevisionMaker::Raise, SimTime::default());
+                claims.push((to, Some(MadeRevision { by, start, changes: Vec::new(), is_in_order: true })));
+                continue;
+            }
             let claimed_by = claimed.get(&revision).copied();
             if claimed_by.is_none() && !evidence.is_untapped {
                 judges!("replay: unclaimed revisions", evidence.taps.contains_key(&revision));
@@ -150,7 +170,12 @@ impl<'a> Replay<'a> {
                     if let Some(diff) = diff {
                         check_tap(&model, revision, &changes, diff)?;
                     }
-                    Some((write, changes))
+                    Some(MadeRevision {
+                        by: RevisionMaker::Answered(write),
+                        start: write.start,
+                        changes,
+                        is_in_order: true,
+                    })
                 }
                 (None, Some(diff)) => {
                     gaps.note(&model, revision, diff)?;
@@ -164,30 +189,26 @@ impl<'a> Replay<'a> {
                     None
                 }
             };
-            claims.push(claim);
+            claims.push((revision, claim));
         }
         let mut makers = gaps.match_all(evidence)?;
         let mut gaps = gaps.gaps.into_iter();
-        let made = claims.into_iter().zip(FIRST_WRITE..).map(|(claim, revision)| {
-            if let Some((write, changes)) = claim {
-                return MadeRevision {
-                    by: RevisionMaker::Answered(write),
-                    start: write.start,
-                    changes,
-                    is_in_order: true,
-                };
+        let numbers = claims.iter().map(|(revision, _)| *revision).collect();
+        let made = claims.into_iter().map(|(revision, claim)| {
+            if let Some(made) = claim {
+                return made;
             }
             let gap = gaps.next().expect("each revision is claimed or a gap");
             let ChangeOrder { changes, is_known } = order::choose(gap.orders, &evidence.watches, revision);
             let (by, start) = makers.remove(&revision).expect("each gap was matched");
             MadeRevision { by, start, changes, is_in_order: is_known }
         });
-        Ok(Self { made: made.collect(), model })
+        Ok(Self { made: made.collect(), numbers, model })
     }
 
     /// The revision number `revision`, if there is one.
     pub(super) fn at(&self, revision: i64) -> Option<&MadeRevision<'a>> {
-        self.made.get(usize::try_from(revision - FIRST_WRITE).ok()?)
+        Some(&self.made[self.numbers.binary_search(&revision).ok()?])
     }
 
     /// The newest revision.
@@ -197,7 +218,14 @@ impl<'a> Replay<'a> {
 
     /// All revisions from `first` on, with their numbers.
     pub(super) fn from(&self, first: i64) -> impl Iterator<Item = (i64, &MadeRevision<'a>)> {
-        (FIRST_WRITE..).zip(&self.made).skip(usize::try_from(first - FIRST_WRITE).unwrap_or(0))
+        self.numbers.iter().copied().zip(&self.made).skip(self.numbers.partition_point(|number| *number < first))
+    }
+
+    /// The revisions in `range` that exist.
+    pub(super) fn among(&self, range: RangeInclusive<i64>) -> impl Iterator<Item = i64> {
+        let empty_store = range.contains(&(FIRST_WRITE - 1)).then_some(FIRST_WRITE - 1);
+        let made = self.from(*range.start()).map(|(revision, _)| revision);
+        empty_store.into_iter().chain(made.take_while(move |revision| revision <= range.end()))
     }
 }
 
@@ -234,8 +262,8 @@ struct UnclaimedRevisions<'a> {
     service_writes_of: BTreeMap<Bytes, Vec<usize>>,
     /// How often each lease may have been granted.
     grants: BTreeMap<i64, usize>,
-    /// Indexed by revision: when a client first saw this revision or a later one. Its maker had begun by then.
-    seen: Vec<SimTime>,
+    /// For each revision that a client saw: when one first saw it or a later one. Its maker had begun by then.
+    seen: BTreeMap<i64, SimTime>,
     gaps: Vec<UnclaimedRevision>,
 }
 
@@ -258,20 +286,19 @@ enum MakerCandidate {
 }
 
 impl<'a> UnclaimedRevisions<'a> {
-    fn new(evidence: &'a Evidence, last: i64) -> Self {
+    fn new(evidence: &'a Evidence) -> Self {
         let operations = &evidence.operations;
         let mut grants: BTreeMap<i64, usize> = BTreeMap::new();
         lease::grants(&evidence.leases).for_each(|lease| *grants.entry(lease).or_default() += 1);
         let unknown = operations.iter().filter(|operation| operation.outcome == Outcome::Unknown).collect();
-        let mut seen = vec![SimTime::NEVER; usize::try_from(last).unwrap_or(0) + 1];
+        let mut seen = BTreeMap::new();
         for (revision, at) in evidence.sightings() {
-            if let Some(earliest) = usize::try_from(revision).ok().and_then(|index| seen.get_mut(index)) {
-                *earliest = (*earliest).min(at);
-            }
+            seen.entry(revision).and_modify(|earliest| *earliest = at.min(*earliest)).or_insert(at);
         }
-        for index in (1..seen.len()).rev() {
-            seen[index - 1] = seen[index - 1].min(seen[index]);
-        }
+        seen.values_mut().rev().fold(SimTime::NEVER, |later, at| {
+            *at = later.min(*at);
+            *at
+        });
         let locks = evidence.locks.iter().map(ServiceCall::Lock);
         let calls = locks.chain(evidence.elections.iter().map(ServiceCall::Election));
         let service_writes: Vec<(ServiceCall, KvRequest)> =
@@ -287,7 +314,7 @@ impl<'a> UnclaimedRevisions<'a> {
 
     /// Adds `revision`, which changed `diff`. `model` is in the state before it.
     fn note(&mut self, model: &Model, revision: i64, diff: &RevisionDiff) -> Result<(), String> {
-        let seen = self.seen[revision as usize];
+        let seen = self.seen.range(revision..).next().map_or(SimTime::NEVER, |(_, at)| *at);
         let (mut candidates, mut orders) = (Vec::new(), Vec::new());
         let mut add = |order: ChangeOrder| {
             if !orders.contains(&order) {

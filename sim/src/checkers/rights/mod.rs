@@ -141,8 +141,10 @@ impl RightsJudge<'_> {
             Some(RevisionMaker::LeaseEnd { lease: ended, .. }) => ended == *lease,
             _ => false,
         };
-        let mut before_its_end =
-            truth.existence.window(access.start, access.end).take_while(|revision| !ends(*revision));
+        let mut before_its_end = truth
+            .replay
+            .among(truth.existence.window(access.start, access.end))
+            .take_while(|revision| !ends(*revision));
         before_its_end.any(|revision| truth.replay.model.keys_of_lease(*lease, revision).is_empty())
     }
 
@@ -193,9 +195,9 @@ impl RightsJudge<'_> {
                 if !judges!("rights: keys of leases", !self.evidence.losses.iter().any(meets)) {
                     return true;
                 }
-                let last = window.clone().find(ends).map_or(*window.end(), |end| end - 1);
+                let last = truth.replay.among(window.clone()).find(ends).map_or(*window.end(), |end| end - 1);
                 covers(true, &everything())
-                    || (*window.start()..=last).any(|revision| {
+                    || truth.replay.among(*window.start()..=last).any(|revision| {
                         let keys = truth.replay.model.keys_of_lease(*lease, revision);
                         keys.iter().all(|key| covers(true, &KeyRange::single(key)))
                     })
@@ -261,8 +263,8 @@ impl RightsJudge<'_> {
         let mut newest = 0;
         for (&revision, encoded) in &self.evidence.committed {
             let Ok(request) = InternalRaftRequest::decode(&encoded[..]) else { continue };
-            // Members end leases by themselves. And a revision that was lost may never have been made anew.
-            if request.lease_revoke.is_some() || revision > truth.replay.last() {
+            // Members end leases by themselves. And a revision that was lost is not in the history.
+            if request.lease_revoke.is_some() || truth.replay.at(revision).is_none() {
                 continue;
             }
             let header = request.header.unwrap_or_default();

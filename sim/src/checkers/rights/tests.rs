@@ -192,7 +192,7 @@ fn a_lease_is_revoked_only_by_users_who_may_write_its_keys() {
         history.accesses.push(Access { client: CLIENT, caller, needs, is_local: false, start, end, verdict });
         let mut evidence = history.evidence();
         // A loss before the call excuses nothing.
-        evidence.losses.push(super::DeclaredLoss { at: if is_lost { end } else { start }, revision: 1 });
+        evidence.losses.push(super::DeclaredLoss::unraised(if is_lost { end } else { start }, 1));
         super::RightsChecker.check(&Case::of(&evidence))
     };
     assert_eq!((revoke("ann", "b", false), revoke(ROOT, "a", false)), (Ok(()), Ok(())));

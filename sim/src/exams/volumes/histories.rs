@@ -7,16 +7,18 @@ use quorate_runtime::witness;
 
 use super::ledger;
 use crate::checkers::{self, Violation, judges};
-use crate::history::Recorder;
+use crate::history::{DeclaredLoss, Recorder};
+use crate::world::clock::SimTime;
 
 #[derive(Default)]
 pub struct Histories {
-    /// True once a restore may have raised the revision.
-    pub is_raised: bool,
+    /// The highest revision that a client of the cluster was told of.
+    pub highest_revision: i64,
     pub may_differ: bool,
     /// The ids that the cluster nearby may use. Their reports do not count.
     nearby: Vec<u64>,
-    served: Vec<u64>,
+    /// The writes of the last answer, each with its revision.
+    served: Vec<(u64, i64)>,
     found: Vec<Violation>,
 }
 
@@ -49,17 +51,32 @@ impl Histories {
     }
 
     /// Notes an answer, which lists all writes of its history in their order.
-    pub fn answered(&mut self, is_nearby: bool, writes: Vec<u64>) {
+    pub fn answered(&mut self, is_nearby: bool, writes: Vec<(u64, i64)>) {
         judges!("raft_safety: writes of volumes runs", !self.may_differ && !is_nearby);
         self.served = writes;
+        if !is_nearby {
+            self.highest_revision = self.highest_revision.max(self.last_revision());
+        }
+    }
+
+    /// The revision of the last answer.
+    pub fn last_revision(&self) -> i64 {
+        self.served.last().map_or(1, |(_, revision)| *revision)
     }
 
     /// Tells the run's checkers of the writes in the history that is left. Returns the violations so far.
     pub fn hand_over(self, recorder: &Recorder) -> Vec<Violation> {
-        if !judges!("linearizable: volumes runs", !self.is_raised) {
-            recorder.give_up_revisions();
-        }
-        for (write, revision) in self.served.into_iter().zip(2..) {
+        let mut before = 1;
+        for (write, revision) in self.served {
+            if revision > before + 1 {
+                // No recorded call is older than this loss, so it excuses none.
+                recorder.declare_lost(DeclaredLoss {
+                    at: SimTime::default(),
+                    revision: before,
+                    raised_to: Some(revision - 1),
+                });
+            }
+            before = revision;
             let put = Some(pb::PutRequest { key: ledger::key(write).into(), ..Default::default() });
             witness::makes(0, revision, &pb::InternalRaftRequest { put, ..Default::default() }.encode_to_vec());
         }

@@ -245,7 +245,6 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
         Mishap::Restored => restore(site, struck, backup, "").await.map(|()| count == HOSTS.len()),
         Mishap::RestoredApart => {
             let newer = site.back_up().await?;
-            site.histories.is_raised = true;
             for (hosts, backup) in [(&hosts[1..], &newer[..]), (&hosts[..1], backup)] {
                 // Each write has made one revision.
                 let bump = 1_000_000 - ledger::Writes::from_iter(ledger::writes_in(backup)).len();
@@ -328,6 +327,8 @@ async fn recover(site: &mut Site, backup: &[u8]) -> Verdict {
             return demand(site.settles(&HOSTS, HEALS_SECS).await?, "nobody joins the forced member");
         }
     }
+    let seen = site.histories.highest_revision;
     restore(site, &HOSTS, backup, "").await?;
-    demand(site.settles(&HOSTS, HEALS_SECS).await?, "the restored cluster does not serve")
+    demand(site.settles(&HOSTS, HEALS_SECS).await?, "the restored cluster does not serve")?;
+    demand(site.histories.last_revision() > seen, &format!("the restored cluster is not above the revision {seen}"))
 }

@@ -194,7 +194,7 @@ impl Platform<'_> {
     async fn lose_all(&mut self, round: u32) -> Verdict {
         let saved = self.site.ledger.held[0].clone();
         *lock(&self.projections[0].backup) = self.site.back_up().await?;
-        (self.site.acknowledged, self.site.histories.is_raised) = (saved, true);
+        self.site.acknowledged = saved;
         self.change("restore", json!({"snapshot": format!("/backup-{round}.db"), "flags": ["--skip-hash-check"]}), &[]);
         self.site.end_history();
         HOSTS.into_iter().try_for_each(|host| self.site.mount(host, None).map(drop))?;

@@ -268,12 +268,13 @@ impl Site {
         let answers = join_all(asked.iter().map(|&(host, write)| Box::pin(self.write(host, write)))).await;
         let mut answered = Vec::new();
         for ((host, write), writes) in asked.into_iter().zip(answers) {
-            let Some(writes) = writes else { continue };
+            let Some(made) = writes else { continue };
+            let writes = Vec::from_iter(made.iter().map(|(write, _)| *write));
             let has_root = host == NEARBY || self.root.is_none_or(|root| writes.contains(&root));
             demand(has_root, "an empty cluster was bootstrapped beside an archive with data")?;
             self.ledger.answered(host, host == NEARBY, &writes)?;
             self.acknowledged.insert(write);
-            self.histories.answered(host == NEARBY, writes);
+            self.histories.answered(host == NEARBY, made);
             answered.push(host);
         }
         self.bucket.iter().try_for_each(|bucket| self.ledger.check_archive(&bucket.objects()))?;
@@ -297,12 +298,20 @@ impl Site {
         Some(client.with("token", &token))
     }
 
-    async fn write(&self, host: usize, write: u64) -> Option<Vec<u64>> {
+    /// Returns all writes that the member has after this one, each with its revision.
+    async fn write(&self, host: usize, write: u64) -> Option<Vec<(u64, i64)>> {
         let all =
             json!({"key": base64("w"), "range_end": base64("x"), "sort_target": "CREATE", "sort_order": "ASCEND"});
         let txn = json!({"success": [{"request_put": {"key": base64(ledger::key(write))}}, {"request_range": all}]});
         let answer: pb::TxnResponse =
             within(Duration::from_millis(500), self.client(host, USER).await?.call(Method::Txn, &txn)).await?.ok()?;
-        Some(ledger::writes_in(&prost::Message::encode_to_vec(&answer)).collect())
+        let Some(pb::response_op::Response::ResponseRange(all)) = &answer.responses.last()?.response else {
+            return None;
+        };
+        let made = |row: &bytes::Bytes| {
+            let revision = <quorate_proto::mvccpb::KeyValue as prost::Message>::decode(&row[..]).ok()?.mod_revision;
+            Some((ledger::writes_in(row).next()?, revision))
+        };
+        Some(all.kvs.iter().filter_map(made).collect())
     }
 }

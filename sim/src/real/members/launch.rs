@@ -27,6 +27,9 @@ const CLOCK_SETTINGS: usize = 100;
 /// The words with which etcd and quorate end after their removal. The timeline may learn of it only later.
 const REMOVED: &str = "permanently removed";
 
+/// The words with which quorate logs that it has skipped revisions.
+const RAISED: &str = "raised the revision";
+
 impl Members {
     /// Starts the member, unless it runs. Does not wait for it.
     pub(super) async fn launch(&self, number: MachineId, flags: &[Setting], may_refuse: bool) -> Result<(), String> {
@@ -35,7 +38,7 @@ impl Members {
             return Ok(());
         }
         machine.is_free().await;
-        self.restore_if_asked(number, flags).await?;
+        let was_restored = self.restore_if_asked(number, flags).await?;
         let mut command = self.command(number, flags).await;
         let disk = abilities::needs_disk_calls(&self.scenario).then(|| Arc::clone(&machine.disk));
         machine.disk.set_fuse(Fuse::Out);
@@ -46,17 +49,18 @@ impl Members {
         let path = &self.programs.of(number).path;
         let process = Arc::new(process.map_err(|error| format!("cannot start {path} as {}: {error}", machine.name))?);
         let forces = flags.iter().any(|flag| flag.name == FORCE_NEW_CLUSTER && flag.value == "true");
+        let loses = forces || (was_restored && self.programs.of(number).is_quorate);
         {
             let mut state = lock(&machine.state);
             (state.process, state.has_ended, state.paused) = (Some(Arc::clone(&process)), false, None);
-            state.kept_when_forced = state.kept_when_forced.filter(|_| !forces);
+            state.kept_when_forced = state.kept_when_forced.filter(|_| !loses);
         }
         self.links.runs(number, process.id());
         let with = flags.iter().filter_map(|flag| self.programs.of(number).flag_for(flag));
         let with: String = with.map(|flag| format!(" {flag}")).collect();
         self.tell(number, &format!("starts{with} (process {} of {path})", process.id()));
         let members = self.shared();
-        tokio::spawn(async move { members.attend(number, process, may_refuse, forces).await });
+        tokio::spawn(async move { members.attend(number, process, may_refuse, loses).await });
         Ok(())
     }
 
@@ -114,10 +118,10 @@ impl Members {
     }
 
     /// Serves the addresses of a process for as long as it lives, and judges its end.
-    async fn attend(&self, number: MachineId, process: Arc<Process>, may_refuse: bool, forces: bool) {
+    async fn attend(&self, number: MachineId, process: Arc<Process>, may_refuse: bool, loses: bool) {
         let machine = self.machine(number);
         let clients = async {
-            if forces {
+            if loses {
                 self.note_what_was_kept(machine).await;
             }
             self.links.serve(number, machine.ports.clients, false).await
@@ -167,15 +171,18 @@ impl Members {
         }
     }
 
-    /// Waits until a member that was forced to be a cluster has applied its whole log, and notes its revision. No
+    /// Waits until a member that was forced or restored serves and has applied its whole log, and notes its revision. No
     /// client can have reached it yet.
     async fn note_what_was_kept(&self, machine: &Machine) {
         loop {
             if let Ok(status) = machine.observer.status().await
-                && status.header.as_ref().is_some_and(|header| header.member_id == status.leader)
+                && status.leader != 0
                 && status.raft_applied_index >= status.raft_index
             {
-                let kept = DeclaredLoss { at: clock::now(), revision: revision_of(status.header.as_ref()) };
+                let line =
+                    serde_json::from_str::<serde_json::Value>(&machine.last_words(Some(RAISED))).unwrap_or_default();
+                let revision = line["from-revision"].as_i64().unwrap_or(revision_of(status.header.as_ref()));
+                let kept = DeclaredLoss { at: clock::now(), revision, raised_to: line["to-revision"].as_i64() };
                 lock(&machine.state).kept_when_forced = Some(kept);
                 return;
             }

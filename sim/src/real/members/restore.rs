@@ -14,9 +14,10 @@ use crate::real::lock;
 
 impl Members {
     /// Restores the backup that the timeline has given the machine, if there is one. `flags` are those of its start.
-    pub(super) async fn restore_if_asked(&self, number: MachineId, flags: &[Setting]) -> Result<(), String> {
+    /// False if there is none.
+    pub(super) async fn restore_if_asked(&self, number: MachineId, flags: &[Setting]) -> Result<bool, String> {
         let machine = self.machine(number);
-        let Some(backup) = lock(&machine.state).backup.take() else { return Ok(()) };
+        let Some(backup) = lock(&machine.state).backup.take() else { return Ok(false) };
         let config = self.cluster().settings(self.cluster().machine(number), flags);
         let config = MemberConfig { data_dir: machine.data_dir.clone(), ..config };
         let is_quorate = self.programs.of(number).is_quorate;
@@ -41,8 +42,8 @@ impl Members {
             })
         };
         let revision = spawn_blocking(restore).await.expect("it does not panic")?;
-        lock(&machine.state).kept_when_forced = Some(DeclaredLoss { at: clock::now(), revision });
+        lock(&machine.state).kept_when_forced = Some(DeclaredLoss::unraised(clock::now(), revision));
         self.tell(number, "is restored from the backup");
-        Ok(())
+        Ok(true)
     }
 }

@@ -25,7 +25,10 @@ impl MemberMachine {
     pub(super) fn on_ready(&self, member: &Member) {
         let (mut state, view) = (lock(&self.state), member.view());
         if state.forced == ForcedStart::Asked {
-            state.forced = ForcedStart::Done(DeclaredLoss { at: clock::now(), revision: view.revision().0 });
+            state.forced = ForcedStart::Done(match quorate_runtime::witness::take_raise(member.id().0) {
+                Some((revision, to)) => DeclaredLoss { at: clock::now(), revision, raised_to: Some(to) },
+                None => DeclaredLoss::unraised(clock::now(), view.revision().0),
+            });
         }
     }
 

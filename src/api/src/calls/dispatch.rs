@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue, Request, Response};
-use quorate_proto::etcdserverpb::DefragmentRequest;
+use quorate_proto::etcdserverpb::{DefragmentRequest, SnapshotRequest};
 use tonic::Status;
 
 use crate::body::ApiBody;
@@ -18,10 +18,14 @@ use crate::calls::request_body::RequestBody;
 use crate::grpc::compression::Encoding;
 use crate::grpc::respond;
 use crate::limits::stream_pieces::BodyInPieces;
+use crate::services::snapshot::WantedState;
 use crate::state::{Api, ClientAddress};
 
 /// With this header a defragmentation also erases the log. The response repeats it, because etcd ignores it.
 const ERASE: HeaderName = HeaderName::from_static("quorate-erase");
+
+/// In a request for a snapshot: `current` or `rescue`. The response has the id of the member's history in it.
+const SNAPSHOT: HeaderName = HeaderName::from_static("quorate-snapshot");
 
 /// Answers a gRPC call from a listener.
 pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody>) -> ResponseFuture {
@@ -86,6 +90,22 @@ fn erase(call: GrpcCall) -> ResponseFuture {
     })
 }
 
+/// A learner sends snapshots too.
+fn snapshot(call: GrpcCall) -> ResponseFuture {
+    let wanted = match call.request.headers().get(SNAPSHOT) {
+        None => WantedState::Unsaid,
+        Some(value) if value == "rescue" => WantedState::Rescue,
+        Some(_) => WantedState::Current,
+    };
+    let history = (wanted != WantedState::Unsaid).then(|| format!("{:x}", call.api.member.history_id()));
+    let answer = server_stream(call, |_| true, move |api, _: SnapshotRequest| api.snapshot(wanted));
+    Box::pin(async move {
+        let mut response = answer.await?;
+        response.headers_mut().extend(history.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (SNAPSHOT, id)));
+        Ok(response)
+    })
+}
+
 /// Runs the handler of the method that is called.
 fn answer_method(mut call: GrpcCall) -> ResponseFuture {
     match call.method {
@@ -118,7 +138,7 @@ fn answer_method(mut call: GrpcCall) -> ResponseFuture {
         }
         Method::HashKv => unary(call, never, Api::hash_kv),
         Method::Hash => unary(call, never, Api::hash),
-        Method::Snapshot => server_stream(call, |_| true, Api::snapshot),
+        Method::Snapshot => snapshot(call),
         Method::Defragment if call.request.headers().contains_key(ERASE) => erase(call),
         Method::Defragment => unary(call, never, Api::defragment),
         Method::Downgrade => unary(call, never, Api::downgrade),

@@ -1,5 +1,7 @@
 //! Maintenance.Snapshot. Sends the state as etcd's database file, in messages of 32 KiB, and then its SHA-256.
 //!
+//! The member catches up first, so that the file has every write that was acknowledged before the call.
+//!
 //! If clients must log in, the user needs the role `root` until the last message.
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/maintenance.go`.
@@ -9,24 +11,40 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream;
 use quorate_member::{SavedSnapshot, SnapshotPiece};
-use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use quorate_proto::etcdserverpb::SnapshotResponse;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::tunable;
-use quorate_types::{GoDuration, HumanBytes};
+use quorate_runtime::{select, tunable};
+use quorate_types::{Error, GoDuration, HumanBytes};
 use tonic::Status;
 
 use crate::calls::messages::{Chunk, Messages};
+use crate::errors::status;
 use crate::pages::version::storage_version;
 use crate::state::Api;
 
 /// How much of the file one message has, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 
+/// A member that has no leader after this many election timeouts stops waiting for one.
+const ELECTIONS_AWAITED: u32 = 2;
+
+/// Which state a client wants in its snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WantedState {
+    /// All acknowledged writes, or an error.
+    Current,
+    /// What the member has, at once.
+    Rescue,
+    /// All acknowledged writes while there is a leader. etcd's clients cannot say more, and must be able to rescue the data
+    /// of a survivor.
+    Unsaid,
+}
+
 /// The part of a snapshot that remains to be sent.
 enum SnapshotStream {
     Nothing,
     /// The whole file. It has not been made yet.
-    All(Arc<Api>),
+    All(Arc<Api>, WantedState),
     OpenSnapshot(Box<OpenSnapshot>),
 }
 
@@ -43,22 +61,54 @@ struct OpenSnapshot {
 
 impl Api {
     /// Maintenance.Snapshot. A learner answers it, too.
-    pub fn snapshot(self: Arc<Self>, _: SnapshotRequest) -> Result<Messages, Status> {
-        Ok(Box::pin(stream::try_unfold(SnapshotStream::All(self), |sending| async move {
+    pub fn snapshot(self: Arc<Self>, wanted: WantedState) -> Result<Messages, Status> {
+        Ok(Box::pin(stream::try_unfold(SnapshotStream::All(self, wanted), |sending| async move {
             let part = match sending {
                 SnapshotStream::Nothing => return Ok(None),
-                SnapshotStream::All(api) => OpenSnapshot::begin(api).await?,
+                SnapshotStream::All(api, wanted) => OpenSnapshot::begin(api, wanted).await?,
                 SnapshotStream::OpenSnapshot(part) => *part,
             };
             let (response, rest) = part.next().await?;
             Ok(Some((Chunk::encode(&response)?, rest)))
         })))
     }
+
+    /// Waits until the member's state is the `wanted` one.
+    async fn reach(&self, wanted: WantedState) -> Result<(), Error> {
+        let caught_up = async {
+            loop {
+                match self.member.linearize().await {
+                    Err(Error::LeaderChanged) => {}
+                    done => return done,
+                }
+            }
+        };
+        let lacks_leader = || self.member.raft_status().leader.is_none();
+        let no_election_helps = async {
+            loop {
+                self.rt.sleep(ELECTIONS_AWAITED * self.member.config().election_timeout()).await;
+                if lacks_leader() {
+                    return Err(Error::NoLeader);
+                }
+            }
+        };
+        if wanted == WantedState::Rescue {
+            return Ok(());
+        }
+        match select! { biased; done = caught_up => done, done = no_election_helps => done } {
+            Err(_) if wanted == WantedState::Unsaid && lacks_leader() => {
+                tracing::warn!("this member has no leader, so its snapshot may lack acknowledged writes");
+                Ok(())
+            }
+            done => done,
+        }
+    }
 }
 
 impl OpenSnapshot {
-    async fn begin(api: Arc<Api>) -> Result<Self, Status> {
+    async fn begin(api: Arc<Api>, wanted: WantedState) -> Result<Self, Status> {
         api.require_admin().await?;
+        Box::pin(api.reach(wanted)).await.map_err(status)?;
         let username = api.caller().await?.username;
         let begun_at = api.rt.mono_now();
         let saved = api.member.save().await.map_err(|failure| api.read_failed(failure))?;

@@ -137,7 +137,9 @@ async fn of_snapshot(client: &GrpcClient, options: &GlobalOptions, query: &Usage
         std::env::temp_dir().display()
     );
     let with_advice = |text: String| if text.starts_with("could not") { format!("{text}. {advice}") } else { text };
-    download(client, options, &path, None).await.map_err(|failure| failure.map_text(with_advice))?;
+    let file = std::fs::OpenOptions::new().write(true).open(&path);
+    let file = file.map_err(|error| Failure::error(format!("could not open {}: {error}. {advice}", path.display())))?;
+    download(client, options, (&file, &path), None, "rescue").await.map_err(|failure| failure.map_text(with_advice))?;
     usage::of_files(client.rt(), &path, query.clone()).await.map_err(Failure::error)
 }
 

@@ -1,28 +1,29 @@
 //! The command `snapshot save`: downloads a snapshot of a member. `quoratectl` runs it through the command table in
 //! `commands`.
 //!
-//! A snapshot is written to `FILE.part`, and renamed when it is complete and its checksum is right. So a file with the
-//! given name is always a whole snapshot.
+//! Success means that the file is whole, and has every write that was acknowledged before the command began.
 
-use std::fs::{self, File, OpenOptions};
+mod part_file;
+
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_archive::Recipients;
-use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse, StatusResponse};
+use quorate_proto::etcdserverpb::{RangeRequest, SnapshotRequest, SnapshotResponse};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::select;
-use quorate_types::io_error_text;
+use quorate_types::Error;
 use sha2::{Digest, Sha256};
+use tonic::metadata::MetadataValue;
 
+use self::part_file::PartFile;
 use super::AVAILABLE;
 use super::endpoint::status_of;
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
-use crate::client::{GrpcClient, status_text, with_client};
-use crate::doctor::look::Look;
+use crate::client::{GrpcClient, GrpcLink, status_text, with_client};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
 use crate::screen::say;
@@ -30,6 +31,17 @@ use crate::signals::Interrupt;
 
 static RECIPIENTS: Flag<String> =
     Flag::text("recipients", "", "encrypt the snapshot to these age public keys, or to the keys in these files");
+static RESCUE: Flag<bool> = Flag::switch(
+    "rescue",
+    "take what a member without a quorum has, which may lack acknowledged writes; replaces no file",
+);
+static KEEP_LAST: Flag<bool> = Flag::switch(
+    "keep-last",
+    "also link the file as last-HISTORY.snapshot, so that a rotation leaves the last snapshot from before each bootstrap or restore",
+);
+
+/// The request says in this header which state it wants. A server that obeys answers with the id of its history.
+const WANTED: &str = "quorate-snapshot";
 
 const EXAMPLES: &str = "  # Save a snapshot to a file
   {program} snapshot save /backup/etcd-snapshot.db
@@ -54,7 +66,7 @@ static SAVE: Command = Command {
     usage: "<filename> [flags]",
     short: "Stores an etcd node backend snapshot to a given file",
     examples: EXAMPLES,
-    flags: &[&RECIPIENTS.definition],
+    flags: &[&KEEP_LAST.definition, &RECIPIENTS.definition, &RESCUE.definition],
     body: Body::Run(save),
     ..Command::EMPTY
 };
@@ -75,73 +87,118 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
         return Err(interrupted(text));
     }
     let interrupt = Interrupt::catch().map_err(|error| interrupted(error.to_string()))?;
-    let part = format!("{shown}.part");
-    let version = with_client(&options, async |client| {
+    let (path, is_rescue) = (Path::new(&*shown), invocation.flag(&RESCUE));
+    if is_rescue && invocation.flag(&KEEP_LAST) {
+        return Err(Failure::arguments("--rescue replaces no file, so it cannot be used with --keep-last"));
+    }
+    if is_rescue && path.exists() {
+        return Err(interrupted(format!(
+            "{shown} exists, and may have newer data than a rescue copy: choose another name"
+        )));
+    }
+    let (part, Received { version, history }) = with_client(&options, async |client| {
         // An empty value must not give a plain file: a script's variable may be unset.
         let read = || Recipients::read(client.rt(), &invocation.flag(&RECIPIENTS)).map_err(Failure::arguments);
         let recipients = invocation.flags.has(&RECIPIENTS.definition).then(read).transpose()?;
-        let saved = select! {
-            saved = download(&client, &options, Path::new(&part), recipients) => saved,
-            () = interrupt.came() => Err(interrupted("interrupted")),
+        let part = PartFile::claim(path).map_err(interrupted)?;
+        let received = select! {
+            received = fetch(&client, &options, &part, recipients, is_rescue) => received?,
+            () = interrupt.came() => return Err(interrupted("interrupted")),
         };
-        if saved.is_err() {
-            let _ = fs::remove_file(&part);
-        }
-        saved
+        Ok((part, received))
     })?;
-    let renamed = fs::rename(&part, &*shown).and_then(|()| sync_directory(Path::new(&*shown)));
-    renamed.map_err(|error| interrupted(format!("could not rename {part} to {shown} ({})", io_error_text(&error))))?;
-    say!("Snapshot saved at {shown}");
+    part.finish(path).map_err(interrupted)?;
+    if invocation.flag(&KEEP_LAST) {
+        let last = path.with_file_name(format!("last-{}.snapshot", history.as_deref().unwrap_or("unknown")));
+        part_file::link(path, &last).map_err(|why| interrupted(format!("{shown} is saved, but {why}")))?;
+    }
+    match is_rescue {
+        true => say!("Rescue copy saved at {shown}. It lacks the writes that have not reached this member"),
+        false => say!("Snapshot saved at {shown}"),
+    }
     if !version.is_empty() {
         say!("Server version {version}");
     }
     Ok(())
 }
 
-/// Syncs the directory that contains `path`, so that a rename to `path` is durable.
-fn sync_directory(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent)?.sync_all()
+/// What a server tells with its snapshot.
+pub struct Received {
+    version: String,
+    /// The id of its history. Only a server that has sent the wanted state names it.
+    history: Option<String>,
 }
 
-/// Writes a snapshot to `path`, encrypted if there are `recipients`, and returns the server's version.
+/// Downloads a snapshot with all acknowledged writes, unless it `is_rescue`.
+async fn fetch(
+    client: &GrpcClient,
+    options: &GlobalOptions,
+    part: &PartFile,
+    recipients: Option<Recipients>,
+    is_rescue: bool,
+) -> Result<Received, Failure> {
+    let unconfirmed = |why: &str| {
+        interrupted(format!(
+            "the member cannot confirm that it has all acknowledged writes: {why}. Use another member. If the quorum is lost, \
+             add --rescue to take what this one has"
+        ))
+    };
+    // This call checks within the time limit that the server answers.
+    status_of(client).await.map_err(|error| interrupted(error.text()))?;
+    let mut is_learner = false;
+    if !is_rescue {
+        // etcd sends what it has. A linearizable read makes it catch up.
+        let request = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
+        match client.read(async |link| link.kv().range(request.clone()).await).await.map_err(|error| error.text()) {
+            Err(why) if why.contains(Error::NotSupportedForLearner.message()) => is_learner = true,
+            // The request for the snapshot gets the same refusal.
+            Err(why) if [Error::PermissionDenied, Error::UserEmpty].iter().any(|it| why.contains(it.message())) => {}
+            read => drop(read.map_err(|why| unconfirmed(&why))?),
+        }
+    }
+    let wanted = if is_rescue { "rescue" } else { "current" };
+    let received = download(client, options, (&part.file, &part.path), recipients, wanted).await?;
+    match received.history {
+        None if is_learner => Err(unconfirmed("it is a learner of etcd or of an older Quorate")),
+        _ => Ok(received),
+    }
+}
+
+/// Writes a snapshot to `file`, encrypted if there are `recipients`. `wanted` is `current` or `rescue`. By default there is
+/// no time limit: a snapshot takes as long as it needs.
 pub async fn download(
     client: &GrpcClient,
     options: &GlobalOptions,
-    path: &Path,
+    (mut file, path): (&File, &Path),
     recipients: Option<Recipients>,
-) -> Result<String, Failure> {
-    let failed = |what: &str, error: &io::Error| {
-        interrupted(format!("could not {what} {0} ({what} {0}: {1})", path.display(), io_error_text(error)))
-    };
-    let mut open = OpenOptions::new();
-    let file = open.write(true).create(true).truncate(true).mode(0o600).open(path);
-    let file = file.map_err(|error| failed("open", &error))?;
-    let encrypting = recipients.map(|recipients| recipients.encrypt(&file)).transpose();
+    wanted: &'static str,
+) -> Result<Received, Failure> {
+    let failed = |what: &str, error: &io::Error| interrupted(part_file::could_not(what, path, error));
+    let encrypting = recipients.map(|recipients| recipients.encrypt(file)).transpose();
     let mut encrypting = encrypting.map_err(|error| failed("write", &error))?;
-    // This call checks within the time limit that the server answers. By default the download has no limit: a snapshot
-    // takes as long as it needs.
-    let status = status_of(client).await.map_err(|error| interrupted(error.text()))?;
-    // No failure, because after the loss of a quorum this snapshot is the rescue.
-    if let Some(why) = why_behind(status) {
-        eprintln!("WARNING: this member {why}, so its snapshot may lack the newest changes.");
-    }
     let receiving = async {
-        let client = client.within(None);
-        let opened = client.read(async |link| link.maintenance().snapshot(SnapshotRequest {}).await).await;
-        let mut parts = opened.map_err(|error| interrupted(error.text()))?;
+        let open = async |link: GrpcLink| {
+            let mut request = tonic::Request::new(SnapshotRequest {});
+            request.metadata_mut().insert(WANTED, MetadataValue::from_static(wanted));
+            let response = link.maintenance().snapshot(request).await?;
+            // It becomes a part of a file name.
+            let history =
+                response.metadata().get(WANTED).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
+            Ok(response.map(|parts| (parts, history.map(|id| format!("{id:x}")))))
+        };
+        let (mut parts, history) = client.within(None).read(open).await.map_err(|error| interrupted(error.text()))?;
         let mut received = SnapshotDownload::default();
         while let Some(part) = parts.message().await.map_err(|status| interrupted(status_text(&status)))? {
             received.take(&part);
             let written = match &mut encrypting {
                 Some(encrypting) => encrypting.write_all(&part.blob),
-                None => (&file).write_all(&part.blob),
+                None => file.write_all(&part.blob),
             };
             written.map_err(|error| failed("write", &error))?;
         }
-        received.finish().map_err(interrupted)
+        Ok(Received { version: received.finish().map_err(interrupted)?, history })
     };
-    let version = match options.has_command_timeout {
+    let received = match options.has_command_timeout {
         false => receiving.await?,
         true => timeout(&**client.rt(), options.limits.command, receiving)
             .await
@@ -149,18 +206,7 @@ pub async fn download(
     };
     encrypting.map(|encrypting| encrypting.finish()).transpose().map_err(|error| failed("write", &error))?;
     file.sync_all().map_err(|error| failed("fsync", &error))?;
-    Ok(version)
-}
-
-/// Why a member may not have all that is committed.
-fn why_behind(status: StatusResponse) -> Option<&'static str> {
-    let look = Look { status: Some(status), ..Look::default() };
-    let reasons = [
-        (look.has_stepped_aside(), "has stepped aside"),
-        (!look.has_leader(), "has no leader"),
-        (look.is_learner(), "is a learner"),
-    ];
-    reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
+    Ok(received)
 }
 
 /// The checksum and the progress of a snapshot that is being received. The last 32 bytes of a snapshot are the SHA-256
@@ -211,16 +257,6 @@ fn bar(bytes: u64) -> ProgressBar {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_voter_with_a_leader_gives_a_snapshot_without_a_warning() {
-        let sound = StatusResponse { leader: 1, ..StatusResponse::default() };
-        assert_eq!(why_behind(sound.clone()), None);
-        assert_eq!(why_behind(StatusResponse::default()), Some("has no leader"));
-        assert_eq!(why_behind(StatusResponse { is_learner: true, ..sound.clone() }), Some("is a learner"));
-        let errors = vec!["this member has stepped aside: full".to_owned()];
-        assert_eq!(why_behind(StatusResponse { errors, ..sound }), Some("has stepped aside"));
-    }
 
     #[test]
     fn the_last_bytes_are_the_checksum_of_the_others() {

@@ -64,7 +64,7 @@ impl Reason {
                 "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. After a change of users or roles, clients must log in again. With JWT, all members need the same key."),
             // Programs know the next seven under the names of their causes.
             Self::Restore => (Cause::ForcedNewCluster.name(), "a restore from a snapshot",
-                "Writes after the snapshot are gone. All members must be restored from the same file: compare `endpoint hashkv --cluster`. Restart the programs that watch keys, unless the restore had --bump-revision and --mark-compacted."),
+                "Writes after the snapshot are gone. All members must be restored from the same file: compare `endpoint hashkv --cluster`. Restart the programs that watch keys, unless the restore has raised the revision."),
             Self::RefusedMemory => (Cause::OutOfMemory.name(), "a refused request for memory",
                 "Check its limits of address space and of locked memory (`ulimit -v` and `-l`; LimitAS, LimitMEMLOCK), vm.overcommit_memory and the free memory."),
             Self::Unusable => (Cause::BadConfiguration.name(), "an address or a file that cannot be used", Cause::BadConfiguration.advice()),

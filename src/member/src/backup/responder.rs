@@ -1,8 +1,5 @@
 //! The member's side of a backup: a background task that looks for a tool's request file, and writes a snapshot into
 //! that file. `background` spawns the task.
-//!
-//! The snapshot is the member's own state. No quorum confirms it, because a backup must also work when the quorum is
-//! lost.
 
 use std::io;
 use std::sync::Arc;
@@ -14,6 +11,7 @@ use quorate_store::StoreReader;
 use quorate_types::{ClusterId, Error};
 
 use super::request_file::{self, CONTENT_OFFSET, SnapshotAnswer};
+use crate::calls::linearizer::Linearizer;
 use crate::maintenance::disk_room::DiskRoom;
 use crate::maintenance::save::{self, SnapshotPiece};
 use crate::metrics::DatabaseMetrics;
@@ -28,6 +26,7 @@ pub struct BackupResponder {
     pub disk_room: DiskRoom,
     pub cluster_id: ClusterId,
     pub reader: StoreReader,
+    pub linearizer: Arc<Linearizer>,
     pub metrics: DatabaseMetrics,
     pub stopping: Arc<StopSignal>,
 }
@@ -66,6 +65,12 @@ impl BackupResponder {
     }
 
     async fn write_snapshot(&self, file: &Arc<dyn File>) -> SnapshotAnswer {
+        self.linearizer.linearize().await.map_err(|error| {
+            format!(
+                "it cannot confirm that it has all acknowledged writes ({error}). If the quorum is lost, stop the member and \
+                 run the command again, or use `quoratectl snapshot save --rescue`"
+            )
+        })?;
         self.disk_room.check_copy(&self.reader).await?;
         let saving = save::save(&self.disk_room.rt, self.reader.view(), &self.metrics, &self.stopping);
         let mut snapshot = saving.await.map_err(|error| error.to_string())?;

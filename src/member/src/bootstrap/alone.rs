@@ -6,7 +6,8 @@
 //!    is the only voter, every entry in its log counts as committed, because no other member had to agree. So the flag
 //!    does no harm if it stays set for later starts.
 //! 2. *Drop the entries after it.* The other members may never have had them.
-//! 3. *Remove the other members, in the log.* One entry for each other member, voter or learner, is appended and counts
+//! 3. *Raise the revision,* unless this member was the only voter. The others may have given out later revisions.
+//! 4. *Remove the other members, in the log.* One entry for each other member, voter or learner, is appended and counts
 //!    as committed at once. So the next start, without the flag, finds a cluster of one, to which members can be added.
 //!
 //! Before the others are removed, this member must be a voter. A learner is promoted. A member that the log does not
@@ -37,6 +38,7 @@ use quorate_types::{ClusterId, MemberId};
 use super::RecoveredLog;
 use crate::config::MemberConfig;
 use crate::start::data_dir::DataDirError;
+use crate::start::raise;
 use crate::start::start_error::StartError;
 
 /// The peer URL of a member whose own log does not have it (etcd `server/storage/util.go`).
@@ -116,7 +118,10 @@ pub fn force(
     let dropped = membership.members().iter().map(|member| member.id).filter(|id| *id != own).collect();
     log.hard_state.commit = Some(commit);
     if !changes.is_empty() && !bug!("forced-in-memory-only") {
-        append(rt, config, own, log, &changes)?;
+        let raise = (!is_only_voter(&membership, own)).then(|| raise::request(rt.wall_now()).encode_to_vec());
+        let raise = raise.map(|data| (raftpb::EntryType::EntryNormal, data));
+        let changes = changes.iter().map(|change| (raftpb::EntryType::EntryConfChange, change.encode_to_vec()));
+        append(rt, config, own, log, raise.into_iter().chain(changes))?;
     }
     remove_marker(rt, config)?;
     tracing::info!(
@@ -171,28 +176,27 @@ fn changes(membership: &Membership, own: MemberId) -> Vec<raftpb::ConfChange> {
     own_change.into_iter().chain(removals).collect()
 }
 
-/// Writes `changes` after the log's last entry, as committed entries.
+/// Writes entries with these `contents` after the log's last entry, as committed entries.
 fn append(
     rt: &Rt,
     config: &MemberConfig,
     own: MemberId,
     log: &mut RecoveredLog,
-    changes: &[raftpb::ConfChange],
+    contents: impl Iterator<Item = (raftpb::EntryType, Vec<u8>)>,
 ) -> Result<(), StartError> {
     let commit = log.hard_state.commit();
     let term = log.hard_state.term() + 1;
-    let entries: Vec<raftpb::Entry> = changes
-        .iter()
+    let entries: Vec<raftpb::Entry> = contents
         .zip(commit + 1..)
-        .map(|(change, index)| raftpb::Entry {
-            r#type: Some(raftpb::EntryType::EntryConfChange as i32),
+        .map(|((kind, data), index)| raftpb::Entry {
+            r#type: Some(kind as i32),
             term: Some(term),
             index: Some(index),
-            data: Some(change.encode_to_vec().into()),
+            data: Some(data.into()),
         })
         .collect();
     let hard_state =
-        raftpb::HardState { term: Some(term), vote: Some(own.0), commit: Some(commit + changes.len() as u64) };
+        raftpb::HardState { term: Some(term), vote: Some(own.0), commit: Some(commit + entries.len() as u64) };
     set_marker(rt, config)?;
     log.wal.append(&Batch { hard_state: Some(hard_state), entries: entries.clone(), sync: true })?;
     log.entries.extend(entries);

@@ -50,6 +50,7 @@ use crate::maintenance::files_guard::{self, PinnedDirs};
 use crate::mending::record::Record;
 use crate::peers::incoming;
 use crate::start::data_dir::{self, DataDirError, DirContent};
+use crate::start::raise;
 use crate::start::start_error::StartError;
 pub use alone::{FORCING_NEW_CLUSTER, UNKNOWN_PEER_URL, check_finished};
 pub use founding::{FoundingPlan, plan as plan_founding, plan_restored};
@@ -82,6 +83,8 @@ pub struct MemberData {
     pub pinned: Arc<PinnedDirs>,
     /// Keeps other processes from using the directory.
     pub lock: Box<dyn FileLock>,
+    /// True if the data were restored, and the revision must rise before the member serves.
+    pub awaits_raise: bool,
 }
 
 /// The way in which a member starts: it restarts, founds a cluster or joins one.
@@ -366,7 +369,16 @@ fn restart(rt: &Rt, config: &MemberConfig, lock: Box<dyn FileLock>) -> Result<Me
         log.entries.iter().filter(|entry| (durable.0 + 1..=log.hard_state.commit()).contains(&entry.index()));
     unapplied.filter_map(alone::conf_change).for_each(|change| _ = membership.apply(&change, config.max_learners));
     let members = membership.members().to_vec();
-    Ok(MemberData { dropped, members, history, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
+    let marker = raise::keeps_revisions_marker(config);
+    let keeps_revisions = rt.exists(&marker).map_err(|source| DataDirError::Io { path: marker, source })?;
+    let awaits_raise = raise::is_due(&store) && !keeps_revisions && !bug!("restore-keeps-the-old-revision");
+    Ok(MemberData {
+        dropped,
+        members,
+        history,
+        awaits_raise,
+        ..assemble(rt, config, (id, cluster_id), store, log, lock)?
+    })
 }
 
 /// The saved history, with what the log and the database add to it.
@@ -475,6 +487,7 @@ fn assemble(
         record: Record::default(),
         pinned: Arc::new(files_guard::pin(rt, config).unwrap_or_default()),
         lock,
+        awaits_raise: false,
     })
 }
 

@@ -16,6 +16,7 @@ use crate::config::MemberConfig;
 use crate::config::desired::Restore;
 use crate::history;
 use crate::start::data_dir;
+use crate::start::raise::keeps_revisions_marker;
 
 /// Where the tool writes.
 fn staged(config: &MemberConfig) -> MemberConfig {
@@ -58,8 +59,7 @@ pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<
         format!("--initial-cluster-token={volume}"),
     ];
     match from.snapshot {
-        // Clients must not take their caches for current.
-        Some(file) => words.extend([file, "--bump-revision=1000000000".to_owned(), "--mark-compacted".to_owned()]),
+        Some(file) => words.push(file),
         None => words.push(format!("--archive={}", from.archive.unwrap_or_else(|| source.archive()))),
     }
     words.extend(from.identity.map(|file| format!("--identity={file}")).into_iter().chain(from.flags));
@@ -108,8 +108,12 @@ fn move_in(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
         return Err(io::Error::other("a volume with data has appeared"));
     }
     rt.sync_dir(&config.wal_path())?;
-    if rt.exists(&history::file::path(&staged))? {
-        rt.rename(&history::file::path(&staged), &history::file::path(config))?;
+    // An interrupted restore with other flags may have left it.
+    remove_all(&**rt, &keeps_revisions_marker(config))?;
+    for path in [history::file::path, keeps_revisions_marker] {
+        if rt.exists(&path(&staged))? {
+            rt.rename(&path(&staged), &path(config))?;
+        }
     }
     rt.sync_dir(&config.member_dir())?;
     rt.rename(&staged.database_path(), &config.database_path())?;

@@ -78,6 +78,8 @@ pub enum Operation {
     AuthUserList,
     /// A client asks for all roles.
     AuthRoleList,
+    /// The revision is raised after a restore or a forced start.
+    RaiseRevision,
     /// A request of any other kind.
     Unknown,
 }
@@ -117,6 +119,7 @@ impl Operation {
             auth_role_delete,
             auth_user_list,
             auth_role_list,
+            raise_revision,
             ..
         } = request;
         let kinds = [
@@ -149,6 +152,7 @@ impl Operation {
             (auth_role_delete.is_some(), Self::AuthRoleDelete),
             (auth_user_list.is_some(), Self::AuthUserList),
             (auth_role_list.is_some(), Self::AuthRoleList),
+            (raise_revision.is_some(), Self::RaiseRevision),
         ];
         kinds.into_iter().find_map(|(is, kind)| is.then_some(kind)).unwrap_or(Self::Unknown)
     }
@@ -186,6 +190,7 @@ impl Operation {
             Self::AuthRoleDelete => "AuthRoleDelete",
             Self::AuthUserList => "AuthUserList",
             Self::AuthRoleList => "AuthRoleList",
+            Self::RaiseRevision => "RaiseRevision",
             Self::Unknown => "unknown",
         }
     }

@@ -13,8 +13,8 @@ use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_store::{StoreOptions, StoreReader};
-use quorate_types::MemberId;
 use quorate_types::history::History;
+use quorate_types::{LogIndex, MemberId};
 
 use crate::history::OwnHistory;
 use crate::metrics::Metrics;
@@ -38,6 +38,8 @@ pub enum PeerReport {
         /// True if the snapshot arrived.
         arrived: bool,
     },
+    /// A peer cannot apply the entry at this index, and needs a snapshot in its place.
+    CannotApply(LogIndex),
     /// A peer says that this member was removed from the cluster.
     Removed {
         /// The peer.

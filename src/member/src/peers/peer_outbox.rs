@@ -9,10 +9,13 @@ use quorate_proto::raftpb;
 use quorate_raft::transport::Transport;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
+use quorate_types::{LogIndex, MemberId};
 
 use crate::apply_loop::testify::testify;
+use crate::peers::peer_inbox::PeerReport;
 use crate::peers::snapshot_sender::SnapshotSender;
 use crate::raft_loop::late_heartbeats::LateHeartbeats;
+use crate::start::raise;
 use crate::status::PublishedStatus;
 
 /// After a snapshot was sent, the entries that its receiver needs next are kept for this long (etcd
@@ -70,6 +73,21 @@ impl PeerOutbox {
             keep_entries_until: MonoTime::from_nanos(0),
         }
     }
+
+    /// Ends an append before an entry that raises the revision, unless the receiver is known to apply it. Raft sends the
+    /// rest again.
+    fn withhold_raise(&self, message: &mut raftpb::Message) {
+        if message.r#type() == raftpb::MessageType::MsgApp
+            && let Some(place) = message.entries.iter().position(raise::is_raise)
+            && let reads @ (None | Some(false)) = self.transport.reads_raises(MemberId(message.to()))
+        {
+            if reads.is_some() {
+                // The raft loop, which receives the report, owns this outbox.
+                let _ = self.snapshots.reports.send(PeerReport::CannotApply(LogIndex(message.entries[place].index())));
+            }
+            message.entries.truncate(place);
+        }
+    }
 }
 
 impl Outbox for PeerOutbox {
@@ -79,6 +97,7 @@ impl Outbox for PeerOutbox {
             self.snapshots_under_way += 1;
             self.snapshots.send(snapshot);
         }
+        messages.iter_mut().for_each(|message| self.withhold_raise(message));
         messages.iter().for_each(testify);
         self.heartbeats.watch(&*self.rt, &messages, &self.heartbeat_failures);
         if !messages.is_empty() {

@@ -4,7 +4,7 @@
 //! | task | what it does |
 //! |---|---|
 //! | `watches` | tells watchers of changes, one task for each reactor |
-//! | `publish` | tells the cluster this member's name and client URLs |
+//! | `publish` | tells the cluster this member's name and client URLs; after a restore, `raise` comes first |
 //! | `cluster_version` | decides on the cluster's version |
 //! | `waiting` | logs what a member that cannot serve yet waits for |
 //! | `corruption` | compares the members' rows |
@@ -39,12 +39,18 @@ use crate::maintenance::{defragment, files_guard};
 use crate::mending::{monitor, scrub};
 use crate::parts::{Core, MemberParts};
 use crate::start::publish::Publisher;
+use crate::start::raise;
 use crate::start::waiting::StartReporter;
 use crate::v2::ExpiryProposer;
 use crate::versions::cluster_version::VersionMonitor;
 
-/// Spawns all tasks. `ready` is set once the member may serve.
-pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<files_guard::PinnedDirs>) {
+/// Spawns all tasks. `ready` is set once the member may serve, which is after the raise if it `awaits_raise`.
+pub fn spawn(
+    parts: &Arc<MemberParts>,
+    ready: watch::Sender<bool>,
+    pinned: Weak<files_guard::PinnedDirs>,
+    awaits_raise: bool,
+) {
     let Core { rt, config, metrics, .. } = &parts.core;
     let (own, cluster_id) = (parts.core.own, parts.core.cluster_id);
     let (status, stopping) = (|| Arc::clone(&parts.core.status), || Arc::clone(&parts.core.stopping));
@@ -63,7 +69,17 @@ pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<
         stopping: stopping(),
         ready: if config.desired.is_some() { spawn_desired(Arc::clone(parts), ready) } else { ready },
     };
-    rt.spawn(Box::pin(publisher.run()));
+    let restored = awaits_raise.then(|| Arc::clone(parts));
+    rt.spawn(Box::pin(async move {
+        if let Some(parts) = restored {
+            select! {
+                biased;
+                () = parts.core.stopping.asked() => return,
+                () = Box::pin(raise::see_to_it(&parts)) => {}
+            }
+        }
+        publisher.run().await;
+    }));
     let version_monitor = VersionMonitor {
         rt: rt.clone(),
         own,
@@ -149,6 +165,7 @@ pub fn spawn(parts: &Arc<MemberParts>, ready: watch::Sender<bool>, pinned: Weak<
         disk_room: parts.defragmenter.disk_room.clone(),
         cluster_id,
         reader: reader(),
+        linearizer: linearizer(),
         metrics: metrics.database.clone(),
         stopping: stopping(),
     };

@@ -230,6 +230,11 @@ impl LogStorage {
         self.offer = Some(offer);
     }
 
+    /// The position of the last [`LogStorage::offer_snapshot`]; 0 before the first one.
+    pub fn offered_index(&self) -> u64 {
+        self.offer.as_ref().map_or(0, |offer| offer.get_metadata().index)
+    }
+
     /// The hard state that raft-rs has handed out last.
     pub fn hard_state(&self) -> &HardState {
         &self.hard_state

@@ -134,6 +134,7 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
     }
     peer.set_names_program(PeerProgram::is_named_in(headers));
     peer.set_reads_packed(headers.contains_key(headers::READS_PACKED));
+    peer.set_reads_raises(headers.contains_key(headers::READS_RAISES));
     StreamBody::attach(peer, kind, PeerProgram::of_request(headers)).ok_or(not_found)
 }
 

@@ -34,6 +34,8 @@ pub const QUORATE: HeaderName = HeaderName::from_static("x-quorate");
 pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-quorate-history");
 /// Says that the reader of a stream also reads packed snapshots.
 pub const READS_PACKED: HeaderName = HeaderName::from_static("x-quorate-reads-packed");
+/// Says that the reader of a stream applies the entry that raises the revision.
+pub const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
 
 /// The header with which a member asks at `/version` whether another one can read entries about v2 keys. If it can, its
 /// answer has the same header.
@@ -229,6 +231,7 @@ impl OwnHeaders {
     pub fn stream_request(&self, url: &PeerUrl, path: &str, to: MemberId) -> Request<RequestBody> {
         let mut request = plain_request(Method::GET, url, path, RequestBody::Empty);
         request.headers_mut().insert(READS_PACKED, HeaderValue::from_static("true"));
+        request.headers_mut().insert(READS_RAISES, HeaderValue::from_static("true"));
         self.add_to(request.headers_mut());
         request.headers_mut().insert(TO, hex(to));
         request

@@ -341,6 +341,12 @@ impl Transport {
         self.peer(peer).is_some_and(|peer| peer.reads_packed())
     }
 
+    /// Whether `peer` applies the entry that raises the revision. `None` while its program is unknown.
+    pub fn reads_raises(&self, peer: MemberId) -> Option<bool> {
+        // A carrier connects only members of this program.
+        if self.local.carrier.is_some() { Some(true) } else { self.peer(peer)?.reads_raises() }
+    }
+
     /// The status of each peer, in order of their ids.
     pub fn status(&self) -> BTreeMap<MemberId, PeerStatus> {
         let peers: Vec<_> = {

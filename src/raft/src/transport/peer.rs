@@ -84,6 +84,8 @@ struct Reachability {
     names_program: bool,
     /// True if that program reads packed snapshots.
     reads_packed: bool,
+    /// True if that program applies the entry that raises the revision.
+    reads_raises: bool,
 }
 
 impl Peer {
@@ -191,6 +193,15 @@ impl Peer {
 
     pub(super) fn set_reads_packed(&self, reads: bool) {
         self.activity().reads_packed = reads;
+    }
+
+    /// `None` while the peer reads no stream: another program may have taken its place.
+    pub(super) fn reads_raises(&self) -> Option<bool> {
+        self.message.is_attached().then(|| self.activity().reads_raises)
+    }
+
+    pub(super) fn set_reads_raises(&self, reads: bool) {
+        self.activity().reads_raises = reads;
     }
 
     pub(super) fn set_program(&self, program: PeerProgram) {

@@ -169,6 +169,17 @@ impl EntryWrites {
     }
 }
 
+/// Makes `revision` the current one without a change of keys. As after `etcdutl snapshot restore --bump-revision`, it gets
+/// a row without bytes, because etcd takes the current revision from the last row of a snapshot.
+pub(crate) fn skip_to(state: &mut StoreState, revision: i64) {
+    if revision > state.revision {
+        let at = RowRevision::new(revision, 0);
+        state.index.put_nameless(at);
+        append(state, KeyValueRow { revision: at, tombstone: false, encoded: Bytes::new() });
+        state.revision = revision;
+    }
+}
+
 fn append(state: &mut StoreState, row: KeyValueRow) {
     let bytes = row.encoded.len() as u64 + ROW_OVERHEAD_BYTES;
     state.pending.row_bytes += bytes;

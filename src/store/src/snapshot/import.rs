@@ -296,16 +296,12 @@ fn import_for(
         from.copy_leases(database, to)?;
         let forgets_bumps = sent.is_some() && bug!("row-of-a-bumped-revision-dropped");
         let mut rows = from.copy_rows(database, to, |row| forgets_bumps && row.encoded.is_empty())?;
-        if let ImportPurpose::Restored(Restoration { revision_bump: bump @ 1.., .. }) = purpose
-            && !bug!("restore-keeps-the-old-revision")
-        {
+        if let ImportPurpose::Restored(Restoration { revision_bump: bump @ 1.., .. }) = purpose {
             let bumped = i64::try_from(*bump).ok().and_then(|bump| rows.newest.checked_add(bump));
             let bumped =
                 bumped.ok_or_else(|| from.invalid(KEY, format!("revision {} plus {bump}: too large", rows.newest)))?;
             rows.add_bump(database, to, bumped)?;
-            if !bug!("history-before-a-bump-stays") {
-                meta.compact_scheduled = bumped;
-            }
+            meta.compact_scheduled = bumped;
         }
         // An etcd passes our own bucket on unchanged. Only keys that it has itself are newer.
         let has_bucket = from.reader.bucket(V2.as_bytes()).is_some();

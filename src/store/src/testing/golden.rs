@@ -7,7 +7,7 @@
 //! | `del KEY [END] [prev_kv]` | deletes keys |
 //! | `get KEY [END] [rev=N limit=N order=N target=N min_mod=N ..] [keys_only,count_only]` | reads a range |
 //! | `> txn COMPARE & .. ? OP ; .. : OP ; ..` | a transaction; `{ .. }` is a nested one |
-//! | `compact REV`, `grant ID TTL`, `revoke ID`, `checkpoint ID TTL`, `alarm ACTION MEMBER KIND` | applies an entry |
+//! | `compact REV`, `raise TO BY`, `grant ID TTL`, `revoke ID`, `checkpoint ID TTL`, `alarm ACTION MEMBER KIND` | applies an entry |
 //! | `as USER REVISION` | the following entries are made by this user at this auth revision |
 //! | `auth on\|off\|status`, `login USER` | applies an entry |
 //! | `user add\|del\|passwd\|grant\|revoke\|get\|list ..` | applies an entry |
@@ -566,6 +566,12 @@ impl goldenscript::Runner for Runner {
             "compact" => {
                 let compaction = CompactionRequest { revision: position(&mut args, "a revision")?, physical: false };
                 self.apply(|request| request.compaction = Some(compaction))
+            }
+            "raise" => {
+                let (to, by) = (position(&mut args, "a revision")?, position(&mut args, "an amount")?);
+                self.apply(|request| {
+                    request.raise_revision = Some(quorate_proto::etcdserverpb::RaiseRevisionRequest { to, by })
+                })
             }
             "grant" => {
                 let (id, ttl) = (position(&mut args, "an id")?, position(&mut args, "a time to live")?);

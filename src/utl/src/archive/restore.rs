@@ -19,10 +19,6 @@ use crate::output::Format;
 use crate::snapshot::restore::{self, RestoreOptions};
 use crate::terminal::{command, shell_word, wrapped};
 
-/// The revision is raised to a multiple of this, and by at least this much above all revisions in the archive. It is
-/// rounded so that it hardly ever depends on the moment at which a member is restored.
-const REVISION_STEP: i64 = 1_000_000_000;
-
 /// The flags that mean something only with `--archive`.
 pub const FLAGS: [&str; 4] = ["to-time", "to-revision", "to-index", "series"];
 
@@ -47,17 +43,16 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     let exported = config.snap_dir().join(restore::EXPORTED);
     crate::snapshot::write(rt, store.reader().view().snapshot_source(), &exported, "writing")?;
     drop(store);
-    let raised = (catalog.highest_revision() / REVISION_STEP).saturating_add(2).saturating_mul(REVISION_STEP);
-    let bump = if values.is_given("bump-revision") { options.revision_bump } else { raised.abs_diff(reached.revision) };
+    let bump = options.revision_bump.unwrap_or(0);
     config.initial_cluster_token = format!("{}/{}/{}/{bump}", options.initial_cluster_token, series.id, reached.index);
     let founding = restore::plan(rt, &config).await?;
     let (owner, parent) = ((founding.own, founding.cluster_id), archive.history(series.id).await?.id());
     begin_restored_history(rt, &config, owner, parent)
         .map_err(crate::failure::Failure::io("write in", &config.member_dir()))?;
-    let revision = restore::write_member(rt, &config, &founding, new, &exported, bump)?;
+    let revision = restore::write_member(rt, &config, &founding, new, &exported, options.revision_bump)?;
 
-    let exact =
-        [format!("--series {}", series.id), format!("--to-index {}", reached.index), format!("--bump-revision {bump}")];
+    let mut exact = vec![format!("--series {}", series.id), format!("--to-index {}", reached.index)];
+    exact.extend(options.revision_bump.map(|bump| format!("--bump-revision {bump}")));
     if format == Format::Json {
         return say(json!({
             "series": series.id.to_string(), "index": reached.index, "revision": reached.revision,
@@ -69,7 +64,9 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     let flag = |name: &str, value: &str| format!("--{name} {}", shell_word(value));
     let data_dir = flag("data-dir", &options.data_dir.to_string_lossy());
     say(wrapped(&format!("Restored {reached}, from series {}.", series.id)))?;
-    say(format!("The new cluster {} begins at revision {revision}.", founding.cluster_id))?;
+    let then =
+        if options.revision_bump == Some(0) { "keeps the revision" } else { "raises the revision at its first start" };
+    say(format!("The new cluster {} {then}.", founding.cluster_id))?;
     flaws.iter().try_for_each(|flaw| say(wrapped(&format!("Note: {flaw}."))))?;
     if config.initial_cluster.len() > 1 {
         say("\nRestore the same state on each other member:".to_owned())?;

@@ -13,7 +13,7 @@ use crate::stopped::{self, ClaimedMember};
 use crate::{files, progress};
 
 /// The suffixes of the files that are copied. Other files are temporary.
-const COPIED: [&str; 4] = [".redb", ".wal", ".history", ".mending"];
+const COPIED: [&str; 5] = [".redb", ".wal", ".history", ".mending", "keeps-revisions"];
 
 /// Copies the member.
 pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outcome {

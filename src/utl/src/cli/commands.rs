@@ -158,9 +158,7 @@ fn explain() -> Command {
 fn restore() -> Command {
     command("restore", "Restores a snapshot or an archive into the data directory of a new cluster's member")
         .arg(words("FILENAME"))
-        .arg(archive().help(
-            "Point-in-time recovery: restore from this archive, by default its latest state, and bump the revision",
-        ))
+        .arg(archive().help("Point-in-time recovery: restore from this archive, by default its latest state"))
         .arg(value(
             "to-time",
             "TIME",
@@ -200,14 +198,12 @@ fn restore() -> Command {
             "skip-hash-check",
             "Skip the integrity check, as is needed for a file that was copied from a data directory",
         ))
-        .arg(
-            value(
-                "bump-revision",
-                "NUMBER",
-                "Increase the revision by this amount, so that clients never see it decrease",
-            )
-            .default_value("0"),
-        )
+        .arg(value(
+            "bump-revision",
+            "NUMBER",
+            "0 keeps the revision and the old revisions. Otherwise the first start raises the revision above all that \
+                 clients have seen, and by at least this amount",
+        ))
         .arg(switch(
             "mark-compacted",
             "Mark all revisions before the new revision as compacted. Required with --bump-revision",

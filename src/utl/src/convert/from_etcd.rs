@@ -184,6 +184,12 @@ impl EtcdMember {
             _wal: log_in_use,
         })
     }
+
+    /// The database, the term of its last entry, and the entries after that one. `None` unless there are both.
+    pub fn unapplied(&self) -> Option<(&Path, Term, &[raftpb::Entry])> {
+        let database = self.database.as_deref().filter(|_| !self.entries.is_empty())?;
+        Some((database, self.identity.applied_term, &self.entries))
+    }
 }
 
 /// Refuses the data of a later release than this program stands for. The member could not start on it.

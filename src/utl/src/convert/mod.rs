@@ -40,7 +40,9 @@ use peers::Incompatible;
 use swap::{NewFiles, Swap};
 
 pub use at_start::prepare_start;
+pub(crate) use from_etcd::EtcdMember;
 pub use swap::Original;
+pub(crate) use to_v3::apply as apply_entry;
 
 /// Space for small files.
 const SMALL_FILES_BYTES: u64 = 1 << 20;

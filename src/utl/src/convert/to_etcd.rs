@@ -54,6 +54,9 @@ impl QuorateMember {
         }
         let (id, cluster, last) = (member.id, member.cluster_id, member.last_index());
         member.entries.retain(|entry| entry.index() > applied.0);
+        if member.entries.iter().any(offline::is_raise) {
+            return Err(Failure::new("the log ends with an entry that etcd cannot read").advise(RUN_ONCE));
+        }
         let committed = member.entries.partition_point(|entry| entry.index() <= member.hard_state.commit());
         for entry in &member.entries[..committed] {
             to_v3::apply(&mut member.store, entry)?;

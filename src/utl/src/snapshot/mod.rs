@@ -7,6 +7,7 @@ pub mod restore;
 pub mod status;
 #[cfg(test)]
 mod tests;
+mod with_log;
 
 use std::path::Path;
 

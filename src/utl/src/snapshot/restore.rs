@@ -17,6 +17,7 @@ use quorate_types::{LogIndex, Revision, Term, Url};
 
 use super::checksum::{self, Checksum};
 use super::encrypted::Decrypted;
+use super::with_log;
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
 use crate::new_dir::NewDir;
@@ -37,8 +38,8 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// The files with the private keys, if the snapshot is encrypted.
     pub identity: String,
-    /// How much the revision rises; 0 if it stays.
-    pub revision_bump: u64,
+    /// How much the revision rises now. The first leader raises it further, unless this is 0.
+    pub revision_bump: Option<u64>,
 }
 
 /// The name of a snapshot that a restore makes for itself, in the new directory.
@@ -55,6 +56,7 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
     let new = NewDir::begin(rt, &config)?;
     let exported = config.snap_dir().join(EXPORTED);
     let snapshot = match kind {
+        _ if with_log::export(rt, &file.path, kind, &exported).await? => &exported,
         DatabaseKind::Bolt => &file.path,
         DatabaseKind::Redb => export(rt, &file.path, &exported).map(|()| &exported)?,
     };
@@ -101,10 +103,14 @@ pub fn write_member(
     founding: &FoundingPlan,
     new: NewDir<'_>,
     snapshot: &Path,
-    revision_bump: u64,
+    revision_bump: Option<u64>,
 ) -> Outcome<Revision> {
     check_version(rt, snapshot)?;
-    let (revision, conf_state) = write_database(rt, founding, snapshot, &config.database_path(), revision_bump)?;
+    let (revision, conf_state) =
+        write_database(rt, founding, snapshot, &config.database_path(), revision_bump.unwrap_or(0))?;
+    if revision_bump == Some(0) {
+        files::write(rt, &offline::keeps_revisions_marker(config), b"")?;
+    }
     let old_ids = member_ids_of_file(rt, snapshot)?;
     files::remove(rt, &config.snap_dir().join(EXPORTED))?;
     write_log(rt, founding, conf_state, &config.wal_path(), config.wal_segment_bytes)?;
@@ -179,6 +185,16 @@ fn check_file(rt: &Rt, path: &Path, skip_hash_check: bool) -> Outcome<DatabaseKi
 
 /// Writes the snapshot of a copy of Quorate's database. The member may have written to it during the copy.
 pub fn export(rt: &Rt, database: &Path, snapshot: &Path) -> Outcome {
+    let store = open_verified(rt, database)?;
+    if store.durable_index() == LogIndex(0) {
+        return Err(Failure::new(format!("{} is empty: its member had not written to it yet", database.display()))
+            .advise("Copy the whole data directory instead, with `quorateutl backup`"));
+    }
+    super::write(rt, store.reader().view().snapshot_source(), snapshot, "reading")
+}
+
+/// Opens a database of Quorate, after reading all of it. Changes stay in memory.
+pub(super) fn open_verified(rt: &Rt, database: &Path) -> Outcome<Store> {
     let damaged = |what: &dyn std::fmt::Display| {
         Failure::new(format!("{} is no whole database: {what}", database.display()))
             .advise("Copy it again while its member is stopped, or use `quoratectl snapshot save`")
@@ -187,12 +203,7 @@ pub fn export(rt: &Rt, database: &Path, snapshot: &Path) -> Outcome {
     if let Some(fault) = verify_database(&above, database).map_err(|error| damaged(&error))?.first() {
         return Err(damaged(fault));
     }
-    let store = Store::open(&above, database, StoreOptions::default()).map_err(|error| damaged(&error))?;
-    if store.durable_index() == LogIndex(0) {
-        return Err(Failure::new(format!("{} is empty: its member had not written to it yet", database.display()))
-            .advise("Copy the whole data directory instead, with `quorateutl backup`"));
-    }
-    super::write(rt, store.reader().view().snapshot_source(), snapshot, "reading")
+    Store::open(&above, database, StoreOptions::default()).map_err(|error| damaged(&error))
 }
 
 /// Refuses a snapshot that a later release has written.

@@ -45,7 +45,7 @@ fn options(snapshot: &Path, data_dir: &Path) -> RestoreOptions {
         initial_advertise_peer_urls: "http://127.0.0.1:1".to_owned(),
         skip_hash_check: false,
         identity: String::new(),
-        revision_bump: 0,
+        revision_bump: None,
     }
 }
 
@@ -57,7 +57,7 @@ fn a_restored_member_has_the_data_and_the_new_cluster() {
         let (dir, wal_dir) = (work.path().join("restored"), work.path().join("log"));
         let status = serde_json::to_value(status::read(&rt, &snapshot).unwrap()).unwrap();
         let with_log =
-            RestoreOptions { wal_dir: Some(wal_dir.clone()), revision_bump: 500, ..options(&snapshot, &dir) };
+            RestoreOptions { wal_dir: Some(wal_dir.clone()), revision_bump: Some(500), ..options(&snapshot, &dir) };
         restore::run(&rt, &with_log).await.unwrap();
 
         let config = MemberConfig { wal_dir: Some(wal_dir), ..MemberConfig::single("", &dir, "", "") };

@@ -83,6 +83,11 @@ impl KeyHistory {
         Self::new(row, Some(KeyMetadata { create: row.main, version: 1, lease }))
     }
 
+    /// Gives the newest row the create revision and the version that a row without bytes has.
+    pub(super) fn clear_metadata(&mut self) {
+        (self.create, self.version) = (0, 0);
+    }
+
     /// The revision of the newest row.
     pub(super) fn row(&self) -> RowRevision {
         RowRevision::new(self.main, self.sub)

@@ -78,6 +78,12 @@ impl KeyIndex {
         })
     }
 
+    /// Records row `at`, which has no bytes. It belongs to the key without a name, and has no create revision or version.
+    pub(crate) fn put_nameless(&mut self, at: RowRevision) {
+        self.put(b"", at, LeaseId::NONE);
+        self.tree.edit(b"", |edit| edit.leaf.histories[edit.found.expect("it was just put")].clear_metadata());
+    }
+
     /// Records row `at` as the tombstone of `key`, and returns the previous state. Does nothing if the key does not
     /// exist. `at` must be above all rows of this key.
     pub fn delete(&mut self, key: &[u8], at: RowRevision) -> Option<KeyState> {
