@@ -8,7 +8,7 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Mutex;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use quorate_runtime::clock::MonoTime;
@@ -39,12 +39,12 @@ impl Timer {
 
 impl hyper::rt::Timer for Timer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        Box::pin(TimerSleep { sleep: Mutex::new(self.rt.sleep(duration)) })
+        Box::pin(TimerSleep { sleep: Mutex::new(Some(self.rt.sleep(duration))) })
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
         let deadline = self.start + deadline.saturating_duration_since(self.start_instant);
-        Box::pin(TimerSleep { sleep: Mutex::new(self.rt.sleep_until(deadline)) })
+        Box::pin(TimerSleep { sleep: Mutex::new(Some(self.rt.sleep_until(deadline))) })
     }
 
     fn now(&self) -> Instant {
@@ -60,7 +60,9 @@ impl fmt::Debug for Timer {
 
 /// One sleep. hyper requires it to be `Sync`, and the mutex makes it so. No code ever locks the mutex.
 struct TimerSleep {
-    sleep: Mutex<BoxFuture<'static, ()>>,
+    /// `None` once the time has passed. hyper polls the sleep of a ping's timeout again after that, which tokio's sleep
+    /// allows and a future in general does not.
+    sleep: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 impl Future for TimerSleep {
@@ -68,8 +70,27 @@ impl Future for TimerSleep {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let sleep = self.sleep.get_mut().unwrap_or_else(|poisoned| poisoned.into_inner());
-        sleep.as_mut().poll(context)
+        if let Some(running) = sleep {
+            ready!(running.as_mut().poll(context));
+            *sleep = None;
+        }
+        Poll::Ready(())
     }
 }
 
 impl hyper::rt::Sleep for TimerSleep {}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    #[test]
+    fn a_sleep_that_has_ended_stays_ready() {
+        let mut sleep = TimerSleep { sleep: Mutex::new(Some(Box::pin(async {}))) };
+        for _ in 0..2 {
+            assert!(Pin::new(&mut sleep).poll(&mut Context::from_waker(Waker::noop())).is_ready());
+        }
+    }
+}
