@@ -38,7 +38,8 @@ while :; do register /services/web; sleep 1; done
 
 TWO_WORKERS = """
 work() { "$CTL" lock --ttl 5 jobs -- sh -c 'while :; do "$CTL" put work 1; sleep 1; done'; }
-work &
+"$CTL" lock --ttl 5 jobs &
+while :; do "$CTL" put work 1; sleep 1; done &
 sleep 1
 while :; do work; done
 """

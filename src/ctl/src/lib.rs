@@ -9,7 +9,7 @@
 //! 4. `client` finds a server and makes the call.
 //! 5. `output` prints the answer in the form that the user has chosen.
 //!
-//! `failure::Failure` carries an error with its exit status back to [`run`]. `watcher` and `queue` are for
+//! `failure::Failure` carries an error with its exit status back to [`run`]. `watcher` and `holder` are for
 //! commands that run for a long time: watches, locks and elections. `v2` has the commands for etcd's older API.
 
 /// As the standard macros, which would panic if nobody reads any more, as in `2>&1 | head`.
@@ -28,13 +28,13 @@ mod doctor;
 pub mod failure;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
+mod holder;
 mod layout;
 mod log;
 mod offline;
 mod options;
 mod output;
 mod password;
-mod queue;
 mod screen;
 mod signals;
 mod text;
@@ -63,6 +63,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let done = match words.first().map(|word| &word[..]) {
         Some(word) if word == COMPLETE.as_bytes() => complete(&ROOT, &program, &words[1..], true),
         Some(word) if word == COMPLETE_NAMES.as_bytes() => complete(&ROOT, &program, &words[1..], false),
+        Some(word) if word == holder::guard::GUARD.as_bytes() => holder::guard::run(&words[1..]),
         _ if v2::is_wanted(&words, &api) => v2::run(&program, &words),
         // Guides for etcd 2 and 3.3 ask for the version like this.
         Some(b"-v" | b"-version" | b"--version") if words.len() == 1 => {

@@ -1,4 +1,4 @@
-//! A watch that survives broken connections. The commands `watch`, `elect` and `make-mirror` use it, and `queue` waits
+//! A watch that survives broken connections. The commands `watch`, `elect` and `make-mirror` use it, and `holder` waits
 //! with it for the deletion of a key.
 
 use quorate_client::WatchStream;

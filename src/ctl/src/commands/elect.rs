@@ -7,14 +7,13 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader, W
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::select;
 
-use crate::child::Child;
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
+use crate::holder::{self, QueuePlace};
 use crate::options::GlobalOptions;
 use crate::output::{Printer, RangeAnswer, decoded};
-use crate::queue::QueuePlace;
 use crate::signals::Interrupt;
 use crate::text::prefix_end;
 use crate::watcher::Watcher;
@@ -22,8 +21,6 @@ use crate::watcher::Watcher;
 /// The time to live of a candidate's session, in seconds. A leader that does not renew its session in this time loses
 /// its leadership.
 const TTL: i64 = 60;
-
-const EXPIRED: &str = "elect: session expired";
 
 static LISTEN: Flag<bool> = Flag::switch("listen", "observation mode").letter('l');
 
@@ -39,6 +36,8 @@ With a proposal, it waits until it is elected, prints its key and the proposal, 
 A command after '--' runs while it leads. When the command ends, it resigns, and has the command's exit status:
 
   {program} elect <election-name> <proposal> -- <command>
+
+If the leadership cannot be renewed in time, it stops the command with its children, and fails.
 
 With -l it prints each new leader instead.
 ",
@@ -84,33 +83,12 @@ async fn campaign(
 ) -> Result<(), Failure> {
     let place = QueuePlace::take(client, name, proposal.clone(), TTL).await?;
     let revision = place.wait(interrupt).await?;
-    if !command.is_empty() {
-        let key = String::from_utf8_lossy(&place.key).into_owned();
-        let variables = [("ETCD_ELECT_KEY", key), ("ETCD_ELECT_REV", revision.to_string())];
-        let mut child = match Child::start(client.rt(), command, &variables) {
-            Ok(child) => child,
-            Err(failure) => return place.leave().await.and(Err(failure)),
-        };
-        let ended = select! {
-            ended = child.ended() => Some(ended),
-            () = interrupt.came() => None,
-            // The session has expired, so another client may lead now.
-            () = place.keep() => {
-                let _ = child.stop().await;
-                return Err(Failure::error(EXPIRED));
-            }
-        };
-        let ended = match ended {
-            Some(ended) => ended,
-            None => place.keep_during(child.stop()).await,
-        };
-        return ended.and(place.leave().await);
+    if command.is_empty() {
+        return holder::hold(&place, printer, interrupt).await;
     }
-    printer.print(&RangeAnswer { answer: place.read().await?, values_only: false })?;
-    select! {
-        () = interrupt.came() => place.leave().await,
-        () = place.keep() => Err(Failure::error(EXPIRED)),
-    }
+    let key = String::from_utf8_lossy(&place.key).into_owned();
+    let variables = [("ETCD_ELECT_KEY", key), ("ETCD_ELECT_REV", revision.to_string())];
+    holder::run(&place, command, &variables, interrupt.came()).await
 }
 
 /// Prints each new leader, and each new proposal of a leader.

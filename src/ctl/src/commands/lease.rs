@@ -1,5 +1,5 @@
 //! The command `lease`: grants, revokes, renews and shows leases. `quoratectl` runs it through the command table in
-//! `commands`. `queue` calls `renew` for the leases of its sessions.
+//! `commands`. `holder` calls `renew` for the leases of its sessions.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
+use crate::holder::now;
 use crate::options::GlobalOptions;
 use crate::output::{
     Confirmation, LeaseGrantAnswer, LeaseListAnswer, LeaseRenewalAnswer, OutputForm, TimeToLiveAnswer,
@@ -135,16 +136,23 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
     with_client(&options, async |client| {
         if invocation.flag(&ONCE) {
             let renewed = renew(&client, id).await.map_err(bad_connection)?;
-            let Some(renewed) = renewed else {
+            let Some((renewed, _)) = renewed else {
                 return Err(Failure::Text(Exit::BadConnection, Error::LeaseNotFound.message().into()));
             };
             return printer.print(&LeaseRenewalAnswer(renewed));
         }
-        let client = client.within(None);
-        while let Some(renewed) = renew(&client, id).await.map_err(bad_connection)? {
-            let pause = pause_between_renewals(renewed.ttl);
+        // Scripts take this command's end for the end of the lease. So it waits for no answer beyond the time to live.
+        let failed = |error| match error {
+            CallError::TimedOut(_) => bad_connection(error)
+                .map_text(|text| format!("lease {id:016x} was not renewed, and may have expired ({text})")),
+            CallError::Status(_) => bad_connection(error),
+        };
+        let mut limit = None;
+        while let Some((renewed, sent_at)) = renew(&client.within(limit), id).await.map_err(failed)? {
+            let (ttl, pause) = (Duration::from_secs(renewed.ttl.unsigned_abs()), pause_between_renewals(renewed.ttl));
             printer.print(&LeaseRenewalAnswer(renewed))?;
-            client.rt().sleep(pause).await;
+            client.rt().sleep((sent_at + pause).saturating_sub(now())).await;
+            limit = Some((sent_at + ttl).saturating_sub(now()));
         }
         if printer.form == OutputForm::Simple {
             say!("lease {id:016x} expired or revoked.");
@@ -154,19 +162,20 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 /// The pause between two renewals of a lease: a third of its time to live.
-pub fn pause_between_renewals(ttl: i64) -> Duration {
+fn pause_between_renewals(ttl: i64) -> Duration {
     Duration::from_secs(ttl.unsigned_abs().max(1)) / 3
 }
 
 /// Renews a lease; `None` if it does not exist. A renewal is safe to repeat, so it is sent again if the connection
-/// breaks.
-pub async fn renew(client: &GrpcClient, id: i64) -> Result<Option<LeaseKeepAliveResponse>, CallError> {
+/// breaks. Also returns when the answered attempt was sent, on the clock of [`now`].
+pub async fn renew(client: &GrpcClient, id: i64) -> Result<Option<(LeaseKeepAliveResponse, Duration)>, CallError> {
     let renewed = client
         .read(async |link| {
+            let sent_at = now();
             let mut stream = KeepAliveStream::with_lease(link.connection(), id).await?;
-            let answer = stream.next().await?;
-            Ok(tonic::Response::new(answer.ok_or_else(|| tonic::Status::unavailable("the stream has ended"))?))
+            let answer = stream.next().await?.ok_or_else(|| tonic::Status::unavailable("the stream has ended"))?;
+            Ok(tonic::Response::new((answer, sent_at)))
         })
         .await?;
-    Ok(Some(renewed).filter(|renewed| renewed.ttl > 0))
+    Ok(Some(renewed).filter(|(answer, _)| answer.ttl > 0))
 }

@@ -2,16 +2,13 @@
 //! command table in `commands`.
 
 use bytes::Bytes;
-use quorate_runtime::select;
 
-use crate::child;
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::Failure;
+use crate::holder::{self, QueuePlace};
 use crate::options::GlobalOptions;
-use crate::output::RangeAnswer;
-use crate::queue::QueuePlace;
 use crate::signals::Interrupt;
 
 static TTL: Flag<i64> = Flag::int("ttl", "10", "timeout for session");
@@ -36,21 +33,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     with_client(&options, async |client| {
         let place = QueuePlace::take(&client, name, Bytes::new(), ttl).await?;
         let revision = place.wait(&interrupt).await?;
-        if !command.is_empty() {
-            let key = String::from_utf8_lossy(&place.key).into_owned();
-            let variables = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.to_string())];
-            let ended = place.keep_during(child::run(client.rt(), command, &variables)).await;
-            let left = place.leave().await;
-            return ended.and(left);
+        if command.is_empty() {
+            return holder::hold(&place, options.printer, &interrupt).await;
         }
-        let answer = place.read().await?;
-        if answer.kvs.is_empty() {
-            return Err(Failure::error("lock lost on init"));
-        }
-        options.printer.print(&RangeAnswer { answer, values_only: false })?;
-        select! {
-            () = interrupt.came() => place.leave().await,
-            () = place.keep() => Err(Failure::error("session expired")),
-        }
+        let key = String::from_utf8_lossy(&place.key).into_owned();
+        let variables = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.to_string())];
+        // As in etcdctl, the program decides what Ctrl-C means: the terminal sends the signal to it too.
+        holder::run(&place, command, &variables, std::future::pending()).await
     })
 }

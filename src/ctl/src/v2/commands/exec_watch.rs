@@ -4,7 +4,7 @@
 use quorate_runtime::Rt;
 
 use super::watch::{AFTER_INDEX, Events};
-use crate::child::Child;
+use crate::child;
 use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
@@ -52,9 +52,9 @@ fn exec_watch(call: &Call) -> Result<(), Failure> {
                 ("ETCD_WATCH_KEY", event.node.key),
                 ("ETCD_WATCH_VALUE", event.node.value),
             ];
-            let mut child = Child::start(&rt, command, &variables).map_err(|failure| plain(failure.text()))?;
+            let ended = child::start(&rt, command, &variables).map_err(|failure| plain(failure.text()))?;
             // The watch does not wait for the command to end, and ignores its exit status.
-            rt.spawn(Box::pin(async move { drop(child.ended().await) }));
+            rt.spawn(Box::pin(async move { drop(ended.await) }));
         }
     })
 }

@@ -12,24 +12,31 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
-    RequestOp, TxnRequest, WatchCreateRequest,
+    Compare, DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+    WatchCreateRequest,
 };
 use quorate_proto::mvccpb::event::EventType;
-use quorate_runtime::select;
+use quorate_runtime::clock::timeout;
+use quorate_runtime::sync::watch;
+use quorate_runtime::{Rt, select};
 
+use super::session::{Deadlines, Loss, Session};
 use crate::client::{CallError, GrpcClient};
-use crate::commands::lease::{pause_between_renewals, renew};
 use crate::failure::Failure;
 use crate::signals::Interrupt;
 use crate::text::prefix_end;
 use crate::watcher::Watcher;
 
+/// How long a client that has lost its turn tries to revoke its lease. The cluster is often out of reach then.
+const ABANDON_LIMIT: Duration = Duration::from_millis(200);
+
+/// The pause before the watch of a holder's key begins again.
+const WATCH_PAUSE: Duration = Duration::from_millis(100);
+
 /// A client's place in a queue.
 pub struct QueuePlace {
     client: GrpcClient,
-    lease: i64,
-    ttl: i64,
+    session: Session,
     prefix: Vec<u8>,
     /// The client's key.
     pub key: Bytes,
@@ -42,55 +49,86 @@ impl QueuePlace {
     /// Neither this call nor the later wait in the queue has a time limit.
     pub async fn take(client: &GrpcClient, name: &[u8], value: Bytes, ttl: i64) -> Result<Self, Failure> {
         let client = client.within(None);
-        let grant = LeaseGrantRequest { ttl, id: 0 };
-        let granted = client.write(async |link| link.lease().lease_grant(grant).await).await?;
-        let lease = granted.id;
+        let session = Session::begin(&client, ttl).await?;
+        let lease = session.lease;
         let prefix = [name, b"/"].concat();
         let key: Bytes = [&prefix[..], format!("{lease:x}").as_bytes()].concat().into();
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let answer = client.write(async |link| link.kv().put(put.clone()).await).await?;
         let revision = answer.header.unwrap_or_default().revision;
-        Ok(Self { client, lease, ttl: granted.ttl, prefix, key, revision })
+        Ok(Self { client, session, prefix, key, revision })
     }
 
     /// Waits until this place is at the head of the queue. Returns a revision at which it was there.
-    pub async fn first(&self) -> Result<i64, Failure> {
+    async fn first(&self) -> Result<i64, Failure> {
         let mut has_waited = false;
         while let Some((older, revision)) = self.newest_older().await? {
             wait_for_deletion(&self.client, older, revision + 1).await?;
             has_waited = true;
         }
-        if !has_waited {
-            return Ok(self.revision);
-        }
+        // Without the key, an empty queue ahead means nothing.
         let answer = self.read().await?;
-        match answer.kvs.is_empty() {
-            true => Err(Failure::error("session expired")),
-            false => Ok(answer.header.unwrap_or_default().revision),
+        if answer.kvs.is_empty() {
+            return Err(Loss::Taken.into());
         }
+        self.session.fresh().await;
+        Ok(if has_waited { answer.header.unwrap_or_default().revision } else { self.revision })
     }
 
-    /// Completes like [`QueuePlace::first`]. If the user interrupts it or the session expires, the place is given up.
+    /// Waits for this place's turn, and returns a revision at which it had come. A client that waits holds nothing, so
+    /// it outlasts any outage that its lease survives. After a failure or an interruption, the place is given up.
     pub async fn wait(&self, interrupt: &Interrupt) -> Result<i64, Failure> {
-        let reason = select! {
-            first = self.first() => return first,
-            () = interrupt.came() => "context canceled",
-            () = self.keep() => "session expired",
+        let failure = select! {
+            first = Box::pin(self.first()) => match first {
+                Ok(revision) => return Ok(revision),
+                Err(failure) => failure,
+            },
+            () = interrupt.came() => return self.leave().await.and(Err(Failure::error("context canceled"))),
+            () = self.session.keep() => Loss::Taken.into(),
         };
-        self.leave().await?;
-        Err(Failure::error(reason))
+        self.abandon().await;
+        Err(failure)
     }
 
-    /// Renews the session until `work` is done.
-    pub async fn keep_during<T>(&self, work: impl Future<Output = T>) -> T {
-        let kept = async {
-            self.keep().await;
-            std::future::pending().await
+    /// Renews the session during this place's turn. Completes when the holder must stop.
+    pub async fn lost(&self) -> Loss {
+        let deleted = async {
+            loop {
+                select! {
+                    // A watch at a member that hangs would stay silent.
+                    () = self.session.moved.notified() => {}
+                    deleted = Box::pin(self.watch_own_key()) => match deleted {
+                        Ok(true) => return,
+                        Ok(false) | Err(_) => self.rt().sleep(WATCH_PAUSE).await,
+                    },
+                }
+            }
         };
         select! {
-            done = work => done,
-            () = kept => unreachable!("the future above never completes"),
+            biased;
+            () = self.session.keep() => Loss::Taken,
+            () = deleted => Loss::Taken,
+            () = self.session.overdue() => Loss::Unrenewed,
         }
+    }
+
+    /// Returns true when this place's key is deleted, and false if the server cancels the watch.
+    async fn watch_own_key(&self) -> Result<bool, Failure> {
+        let answer = self.read().await?;
+        if answer.kvs.first().is_none_or(|pair| crate::output::decoded(pair).create_revision != self.revision) {
+            return Ok(true);
+        }
+        wait_for_deletion(&self.client, self.key.clone(), answer.header.unwrap_or_default().revision + 1).await
+    }
+
+    /// The deadlines of the holder, which each renewal moves.
+    pub fn deadlines(&self) -> watch::Receiver<Deadlines> {
+        self.session.deadlines.subscribe()
+    }
+
+    /// The runtime of the client.
+    pub fn rt(&self) -> &Rt {
+        self.client.rt()
     }
 
     /// The key directly ahead of this place in the queue, and the revision at which it was read.
@@ -116,15 +154,7 @@ impl QueuePlace {
         Ok(self.client.read(async |link| link.kv().range(request.clone()).await).await?)
     }
 
-    /// Renews the session. Completes only when it has expired.
-    pub async fn keep(&self) {
-        let client = self.client.within(Some(Duration::from_secs(self.ttl.unsigned_abs())));
-        while let Ok(Some(_)) = renew(&client, self.lease).await {
-            client.rt().sleep(pause_between_renewals(self.ttl)).await;
-        }
-    }
-
-    /// Gives the place up: deletes the key, and ends the session.
+    /// Gives the place up: deletes the key, and ends the session. It tries for as long as the lease could last.
     pub async fn leave(&self) -> Result<(), Failure> {
         let target = TargetUnion::CreateRevision(self.revision);
         let is_ours = Compare {
@@ -137,23 +167,35 @@ impl QueuePlace {
         let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
         let delete = RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
         let request = TxnRequest { compare: vec![is_ours], success: vec![delete], failure: Vec::new() };
-        self.client.write(async |link| link.kv().txn(request.clone()).await).await?;
-        let revoke = LeaseRevokeRequest { id: self.lease };
-        // An error is ignored: the lease expires anyway.
-        let _ = self.client.write(async |link| link.lease().lease_revoke(revoke).await).await;
+        // Sent with `read`, which repeats it after an election: a repeated transaction has the same result.
+        let client = self.client.within(Some(self.session.ttl));
+        client.read(async |link| link.kv().txn(request.clone()).await).await?;
+        self.revoke(self.session.ttl).await;
         Ok(())
+    }
+
+    /// Gives the place up after a failure, if the cluster answers at once.
+    pub async fn abandon(&self) {
+        self.revoke(ABANDON_LIMIT).await;
+    }
+
+    async fn revoke(&self, limit: Duration) {
+        let revoke = LeaseRevokeRequest { id: self.session.lease };
+        let revoking = self.client.write(async |link| link.lease().lease_revoke(revoke).await);
+        // An error is ignored: the lease expires anyway.
+        let _ = timeout(&**self.rt(), limit, Box::pin(revoking)).await;
     }
 }
 
-/// Completes when `key` is deleted at or after `revision`, or when the server cancels the watch.
-async fn wait_for_deletion(client: &GrpcClient, key: Bytes, revision: i64) -> Result<(), Failure> {
+/// Returns true when `key` is deleted at or after `revision`. Returns false if the server cancels the watch, for example
+/// after a compaction: the caller must then read the keys again.
+async fn wait_for_deletion(client: &GrpcClient, key: Bytes, revision: i64) -> Result<bool, Failure> {
     let request = WatchCreateRequest { key, start_revision: revision, ..WatchCreateRequest::default() };
     let mut watcher = Watcher::new(client, request);
     loop {
         let response = watcher.next().await?;
-        // If the revision is compacted, the caller reads the queue again to find the key before its own.
         if response.canceled || response.events.iter().any(|event| event.r#type == EventType::Delete as i32) {
-            return Ok(());
+            return Ok(!response.canceled);
         }
     }
 }
