@@ -3,22 +3,30 @@
 //! - It marks an object with a `deletionTimestamp` before it deletes it, and deletes a marked value again.
 //! - Its garbage collector remembers which owners were deleted. If it sees an object before that object's owner, it looks at
 //!   the owner, and deletes it if the owner's owner is among those. So each generation must be seen before the next one.
-//! - A value that is encrypted at rest shows neither the mark nor the owners.
+//! - An *opaque* value, such as one that is encrypted at rest, shows neither the mark nor the owners.
 
 use std::collections::BTreeMap;
 
+use cbor4ii::core::Value;
+use cbor4ii::core::dec::Decode as _;
+use cbor4ii::core::utils::SliceReader;
 use prost::Message;
 use quorate_proto::mvccpb::KeyValue;
 use serde::Deserialize;
 
-/// True if the API server has encrypted `value`.
-pub(crate) fn is_encrypted(value: &[u8]) -> bool {
-    value.starts_with(b"k8s:enc:")
+/// The first bytes of an object in protobuf.
+const PROTOBUF: &[u8] = b"k8s\0";
+/// The first bytes of an object in CBOR: the tag "self-described CBOR".
+const CBOR: &[u8] = b"\xd9\xd9\xf7";
+
+/// True if `value` begins as the API server's values do, but cannot be read. Usually it is encrypted (`k8s:enc:`).
+pub(crate) fn is_opaque(value: &[u8]) -> bool {
+    [b"k8s:", PROTOBUF, CBOR].iter().any(|start| value.starts_with(start)) && metadata(value).is_none()
 }
 
 /// True if `value` is an object of Kubernetes.
 pub(crate) fn is_object(value: &[u8]) -> bool {
-    is_encrypted(value) || metadata(value).is_some_and(|metadata| !metadata.uid.is_empty())
+    is_opaque(value) || metadata(value).is_some_and(|metadata| !metadata.uid.is_empty())
 }
 
 /// True if `value` is an object of Kubernetes with a `deletionTimestamp`.
@@ -51,7 +59,7 @@ pub(crate) fn is_container(key: &[u8]) -> bool {
 
 /// For each of `pairs` its generation, which is higher than those of its owners, and whether it is an owner.
 ///
-/// Encrypted values hide their owners, so the resources give the first order: custom resources, which operators make the
+/// Opaque values hide their owners, so the resources give the first order: custom resources, which operators make the
 /// owners of all else; workloads; what those own; and the rest.
 pub(crate) fn generations(pairs: &[&KeyValue], root: Option<&[u8]>) -> (Vec<usize>, Vec<bool>) {
     /// Leaves room for chains of owners between two classes of resources.
@@ -62,7 +70,7 @@ pub(crate) fn generations(pairs: &[&KeyValue], root: Option<&[u8]>) -> (Vec<usiz
     for at in by_age {
         generations[at] = match resource(&pairs[at].key, root).unwrap_or_default() {
             // A dependent names the uid of its owner, so it is nearly always the younger one.
-            name if name.contains(&b'.') && is_encrypted(&pairs[at].value) => {
+            name if name.contains(&b'.') && is_opaque(&pairs[at].value) => {
                 let next = custom.len();
                 *custom.entry(name).or_insert(next)
             }
@@ -94,10 +102,37 @@ pub(crate) fn generations(pairs: &[&KeyValue], root: Option<&[u8]>) -> (Vec<usiz
 }
 
 fn metadata(value: &[u8]) -> Option<Metadata> {
-    match value.strip_prefix(b"k8s\0") {
-        Some(envelope) => Envelope::decode(envelope).ok()?.object?.metadata,
-        None => serde_json::from_slice::<Object>(value).ok()?.metadata,
+    if let Some(envelope) = value.strip_prefix(PROTOBUF) {
+        Envelope::decode(envelope).ok()?.object?.metadata
+    } else if let Some(object) = value.strip_prefix(CBOR) {
+        Some(cbor_metadata(&Value::decode(&mut SliceReader::new(object)).ok()?).unwrap_or_default())
+    } else {
+        serde_json::from_slice::<Object>(value).ok()?.metadata
     }
+}
+
+/// Kubernetes writes names and texts as byte strings, which serde's derived code would refuse.
+fn cbor_metadata(object: &Value) -> Option<Metadata> {
+    fn text(value: &Value) -> Option<&str> {
+        match value {
+            Value::Text(text) => Some(text),
+            Value::Bytes(bytes) => str::from_utf8(bytes).ok(),
+            Value::Tag(_, tagged) => text(tagged),
+            _ => None,
+        }
+    }
+    fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+        let Value::Map(fields) = map else { return None };
+        fields.iter().find(|(key, value)| text(key) == Some(name) && *value != Value::Null).map(|(_, value)| value)
+    }
+    let metadata = field(object, "metadata")?;
+    let uid = |of: &Value| field(of, "uid").and_then(text).unwrap_or_default().to_owned();
+    let owners = match field(metadata, "ownerReferences") {
+        Some(Value::Array(owners)) => owners.iter().map(|owner| OwnerReference { uid: uid(owner) }).collect(),
+        _ => Vec::new(),
+    };
+    let deletion_time = field(metadata, "deletionTimestamp").map(|time| text(time).unwrap_or_default().to_owned());
+    Some(Metadata { uid: uid(metadata), deletion_timestamp: None, deletion_time, owners })
 }
 
 /// `runtime.Unknown`, in which built-in objects are stored.
@@ -141,13 +176,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deletion_timestamp_is_found_in_both_encodings() {
+    fn a_deletion_timestamp_is_found_in_json_and_protobuf() {
         assert!(is_terminating(br#"{"kind":"X","metadata":{"name":"a","deletionTimestamp":"2026-01-01T00:00:00Z"}}"#));
         assert!(is_terminating(b"k8s\0\x0a\0\x12\x09\x0a\x07\x0a\x01a\x4a\x02\x08\x01"));
         for other in
             [&br#"{"metadata":{"deletionTimestamp":null}}"#[..], b"k8s\0\x12\x05\x0a\x03\x0a\x01a", b"text", b""]
         {
             assert!(!is_terminating(other));
+        }
+    }
+
+    #[test]
+    fn cbor_shows_its_mark_and_its_owners_in_byte_strings_and_in_text_strings() {
+        let in_bytes = b"\xd9\xd9\xf7\xa1\x48metadata\xa3\x43uid\x41a\x4fownerReferences\x81\xa1\x43uid\x41b\x51deletionTimestamp\x43now";
+        assert!(is_terminating(in_bytes) && has_owner(in_bytes) && is_object(in_bytes) && !is_opaque(in_bytes));
+        assert!(is_terminating(b"\xd9\xd9\xf7\xa1\x68metadata\xa1\x71deletionTimestamp\x63now"));
+        assert!(!is_terminating(b"\xd9\xd9\xf7\xa1\x48metadata\xa1\x51deletionTimestamp\xf6"));
+    }
+
+    #[test]
+    fn only_a_value_of_kubernetes_that_cannot_be_read_is_opaque() {
+        for value in [&b"k8s:enc:aescbc:v1:a:x"[..], b"k8s:zip:x", b"k8s\0\x12\x02{}", b"\xd9\xd9\xf7\xa1"] {
+            assert!(is_opaque(value), "{value:?}");
+        }
+        for value in [&b"k8s\0\x12\x05\x0a\x03\x0a\x01a"[..], b"\xd9\xd9\xf7\x01", b"{}", b"text"] {
+            assert!(!is_opaque(value), "{value:?}");
         }
     }
 

@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::deletion::is_pause;
-use crate::kubernetes::{has_owner, is_encrypted, is_object, is_terminating, resource};
+use crate::kubernetes::{has_owner, is_object, is_opaque, is_terminating, resource};
 use crate::past::{Change, KeyRange, Past, Span, UndeleteError, decoded, pair_at, successor, visit_keys};
 
 /// Encryption keeps the length of a value, up to padding. The mark adds about 15 bytes to a namespace, and with the next
@@ -96,7 +96,7 @@ impl Namespace {
         for (versions, end) in lives.iter().rev() {
             let is_plain = versions
                 .first()
-                .is_some_and(|first| !is_encrypted(&first.value) || versions.len() == 1 && first.version == 1);
+                .is_some_and(|first| !is_opaque(&first.value) || versions.len() == 1 && first.version == 1);
             // Without a mark, the key was deleted in the store, past the API server.
             match marked(versions).or(end.filter(|_| is_plain)) {
                 Some(revision) if revision > span.oldest => return Ok(Teardown::At { revision, is_undone }),
@@ -159,7 +159,7 @@ impl Namespace {
         let present = decoded(&present)?;
         let has_grown = present.value.len() >= earlier.value.len() + CONDITIONS_BYTES_MIN;
         let is_same = present.create_revision == earlier.create_revision;
-        Ok(is_terminating(&present.value) || (is_encrypted(&present.value) && is_same && has_grown))
+        Ok(is_terminating(&present.value) || (is_opaque(&present.value) && is_same && has_grown))
     }
 
     /// Calls `visit` for the namespace and each of its objects at `revision`. Of other namespaces it reads only one key
@@ -206,7 +206,7 @@ fn folder(path: &[u8]) -> KeyRange {
 fn marked(versions: &[KeyValue]) -> Option<i64> {
     let is_mark = |three: &&[KeyValue]| {
         let [before, mark, after] = [0, 1, 2].map(|at| three[at].value.len());
-        is_encrypted(&three[1].value)
+        is_opaque(&three[1].value)
             && (before..=before + MARK_BYTES_MAX).contains(&mark)
             && after >= mark + CONDITIONS_BYTES_MIN
     };

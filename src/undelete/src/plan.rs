@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_types::{Error, HumanBytes};
 
 use crate::deletion::Deletion;
-use crate::kubernetes::{is_container, is_encrypted, is_terminating};
+use crate::kubernetes::{is_container, is_opaque, is_terminating};
 use crate::live::{Live, Server, kv};
 use crate::namespace::{EarlyDeletions, Namespace};
 use crate::past::{KeyRange, Past, UndeleteError, decoded, pair_at, successor, visit_keys};
@@ -85,9 +85,9 @@ impl Planned {
         is_terminating(&self.pair.value)
     }
 
-    /// True if the value is encrypted and is not the key's first one. So Kubernetes may have marked it for deletion.
+    /// True if the value cannot be read and is not the key's first one. So Kubernetes may have marked it for deletion.
     pub fn may_be_terminating(&self) -> bool {
-        is_encrypted(&self.pair.value) && self.pair.version > 1
+        is_opaque(&self.pair.value) && self.pair.version > 1
     }
 
     /// The revision of the key's last change when the plan was made, if it is written; 0 if it was missing.
@@ -134,7 +134,7 @@ impl Plan {
             let pair = pairs[at].clone();
             let is_last_value = matches!(wanted, Wanted::Before(_));
             let is_marked_unseen =
-                is_last_value && is_encrypted(&pair.value) && pair.version > 1 && is_container(&pair.key);
+                is_last_value && is_opaque(&pair.value) && pair.version > 1 && is_container(&pair.key);
             let fate = match present {
                 // An earlier run may have written the value from before the mark, which is not a newer one.
                 _ if root.is_some() && is_terminating(&pair.value) => Fate::Terminating,

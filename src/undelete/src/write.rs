@@ -10,7 +10,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_types::{Error, Quoted};
 use tonic::Code;
 
-use crate::kubernetes::{generations, is_encrypted, is_object, is_terminating, resource};
+use crate::kubernetes::{generations, is_object, is_opaque, is_terminating, resource};
 use crate::live::{Live, Server, kv};
 use crate::past::{Change, KeyRange, Past as _, Span, UndeleteError, pair_at};
 use crate::plan::{BATCH_KEYS, Fate, Plan, Planned, get, present_pairs};
@@ -109,7 +109,7 @@ impl Plan {
             |planned: &&Planned| (planned.is_written() || planned.fate == Fate::Unchanged) && planned.lease == 0;
         let kept: Vec<_> = self.keys.iter().filter(is_kept).collect();
         let patience = |Planned { pair, .. }: &&Planned| match is_object(&pair.value) {
-            true if is_encrypted(&pair.value) && self.is_namespace(pair) => NAMESPACE_PATIENCE,
+            true if is_opaque(&pair.value) && self.is_namespace(pair) => NAMESPACE_PATIENCE,
             true => OBJECT_PATIENCE,
             false => Duration::ZERO,
         };
