@@ -66,6 +66,7 @@ fn cores() -> usize {
 fn convert(config: &Config) -> Result<(), String> {
     let options = RuntimeOptions { reactors: 1, source: config.connects_from };
     let converted = TokioRuntime::try_run(options, |rt| async move {
+        quorate_utl::check_platform(&rt, config.data_dir())?;
         // The conversion asks the other members, with this member's certificate.
         let prepare_tls = || config.server.prepare_tls(&rt).map(drop);
         quorate_utl::prepare_start(&rt, &config.server.member, config.converts, &prepare_tls).await

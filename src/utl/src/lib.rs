@@ -76,7 +76,7 @@ use stopped::Owner;
 pub use archive::parse_time;
 pub use archive::past::{ArchivedPast, Origin, PastCopy, Window};
 pub use backup::{BackupRequest, back_up};
-pub use convert::{Conversion, Original, convert_for_start, needs_conversion, prepare_start};
+pub use convert::{Conversion, Original, check_platform, convert_for_start, needs_conversion, prepare_start};
 pub use overlay::read_only;
 pub use snapshot::encrypted::{Decrypted, nameless_file};
 

@@ -106,3 +106,12 @@ fn a_grpc_proxy_logs_the_endpoints_that_it_has_synced() {
     let mut proxy = Daemon::start(quorate(dir.path()).arg("grpc-proxy").args(flags));
     assert_eq!(proxy.wait_for("set etcd endpoints by autoSync")["endpoints"], Value::from(["unix://member"]));
 }
+
+#[test]
+fn no_member_starts_under_gardener() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("safe_guard"), "shoot--a--b").unwrap();
+    let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).arg("--convert"));
+    daemon.wait_until("the refusal", |line| line["error"].as_str().is_some_and(|error| error.contains("Gardener")));
+    assert!(daemon.wait().0 == Ok(1) && !dir.path().join("data").exists());
+}

@@ -15,6 +15,7 @@ mod copied_log;
 mod from_etcd;
 mod in_place;
 mod peers;
+mod platform;
 mod swap;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ use peers::Incompatible;
 use swap::{NewFiles, Swap};
 
 pub use at_start::prepare_start;
+pub use platform::check_platform;
 pub use swap::Original;
 
 /// Space for small files.
@@ -175,6 +177,9 @@ pub fn say_in_log(line: String) -> Outcome {
 /// a dry run.
 pub async fn convert(rt: &Rt, options: &ConvertOptions, say: Say<'_>) -> Outcome<Option<Original>> {
     let (data_dir, wal_dir, to) = (options.data_dir.as_path(), options.wal_dir.as_deref(), options.to);
+    if to == Owner::Quorate {
+        check_platform(rt, data_dir).map_err(Failure::new)?;
+    }
     for done in [to, other(to)] {
         let Some(interrupted) = Swap::interrupted(rt, data_dir, done)? else { continue };
         if options.dry_run {

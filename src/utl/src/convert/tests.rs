@@ -69,6 +69,24 @@ async fn convert_to(rt: &Rt, data_dir: &Path, to: Owner) -> Outcome {
 }
 
 #[test]
+fn under_gardener_a_directory_is_converted_only_for_etcd() {
+    for name in ["safe_guard", "validation_marker"] {
+        let work = tempfile::tempdir().unwrap();
+        let dir = work.path().join("new.etcd");
+        fs::write(work.path().join(name), "").unwrap();
+        run(|rt| async move {
+            write_member(&rt, &dir, MemberHistory::default()).await;
+            convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
+            fs::remove_dir_all(dir.join("member.quorate")).unwrap();
+            let files = files_in(&dir);
+            let refusal = convert_for_start(&rt, &dir, None).await.unwrap_err();
+            assert!(refusal.contains("Gardener") && refusal.contains(name), "{refusal}");
+            assert_eq!(files_in(&dir), files);
+        });
+    }
+}
+
+#[test]
 fn identity_data_and_the_end_of_the_log_survive_both_ways() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("data");
