@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_archive::names::Stamp;
 use quorate_archive::{Flaw, Moment, Point, RecordKind, Series};
 use quorate_member::offline::LoggedRequest;
-use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::{InternalRaftRequest, RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
 use quorate_store::{Restoration, Store, View, import_restored};
@@ -36,7 +36,7 @@ pub struct PastCopy {
 pub struct Origin {
     /// Milliseconds since 1970.
     pub time_ms: u64,
-    /// The user; empty if the request had none.
+    /// The user; empty if the request had none, or if a lease may have expired.
     pub user: String,
 }
 
@@ -64,6 +64,15 @@ impl Window {
 
 fn text(failure: Failure) -> String {
     failure.text(". ")
+}
+
+/// The user who has sent `request`; empty if the entry does not prove one. A leader, of etcd too, revokes an expired
+/// lease in the name of root, and that entry is the same as if root had sent it.
+fn author(request: &InternalRaftRequest) -> &str {
+    match request.header.as_ref().map_or("", |header| &header.username) {
+        "root" if request.lease_revoke.is_some() => "",
+        user => user,
+    }
 }
 
 impl PastCopy {
@@ -297,7 +306,7 @@ impl ArchivedPast {
                     let has_made = before.replace(record.revision).is_some_and(|before| before < record.revision);
                     if has_made && record.kind == RecordKind::Request && revisions.contains(&record.revision) {
                         let user = match LoggedRequest::decode(record.data) {
-                            Ok(LoggedRequest::V3(request)) => request.header.unwrap_or_default().username,
+                            Ok(LoggedRequest::V3(request)) => author(&request).to_owned(),
                             _ => String::new(),
                         };
                         origins.insert(record.revision, Origin { time_ms: record.time_ms, user });
@@ -306,5 +315,24 @@ impl ArchivedPast {
             }
         }
         Ok(origins)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::etcdserverpb::RequestHeader;
+
+    use super::*;
+
+    #[test]
+    fn root_is_not_the_author_of_a_revocation_that_may_be_an_expiry() {
+        for (user, revokes, expected) in [("root", true, ""), ("ann", true, "ann"), ("root", false, "root")] {
+            let request = InternalRaftRequest {
+                header: Some(RequestHeader { username: user.into(), ..RequestHeader::default() }),
+                lease_revoke: revokes.then(Default::default),
+                ..InternalRaftRequest::default()
+            };
+            assert_eq!(author(&request), expected);
+        }
     }
 }
