@@ -322,12 +322,12 @@ def check_space(patient: Patient) -> None:
         with subprocess.Popen([patient.options.ctl, *patient.flags, "reclaim", "--yes"], stdout=subprocess.PIPE, text=True) as first:
             said = next((line for line in first.stdout or [] if " went from " in line), "")
             first.kill()
-        done = patient.json("reclaim")
+        done = patient.json("reclaim", "--yes")
         is_small = all(member["after_bytes"] < QUOTA_BYTES / 10 for member in done["members"])
         patient.check("reclaim finishes what kill -9 has interrupted", bool(said) and (done["exit"], is_small) == (0, True), done)
         patient.check("writes succeed again", write(0) and patient.must("alarm", "list") == "")
         patient.is_healthy("after reclaim")
-        patient.fits("reclaim")
+        patient.fits("reclaim", "--yes")
         after = patient.json("du")
         patient.check("reclaim leaves all keys and no history", (after["v3"]["keys"], after["v3"]["history_rows"]) == (usage["v3"]["keys"], 0), after)
 
@@ -344,7 +344,7 @@ def check_space(patient: Patient) -> None:
             member.stop()
             member.flags = [*member.flags, f"--quota-backend-bytes={QUOTA_BYTES // 4}"]
         cluster.__enter__()
-        full = patient.json("reclaim")
+        full = patient.json("reclaim", "--yes")
         patient.check("reclaim keeps the alarm while living keys fill the quota", (full["exit"], full["alarm"]) == (1, "raised"), full)
 
 
@@ -386,7 +386,7 @@ def judge_learner(patient: Patient, cluster: Any, learner: Any, is_quorate: bool
         answer = patient.is_healthy(when, *words)
         promote = f"member promote {cluster.id('m4')}"
         patient.check("the learner is safe to promote", answer["members"][-1]["hash"] == "agrees" and answer["next"][0].endswith(promote), answer)
-        patient.must("reclaim")
+        patient.must("reclaim", "--yes")
     put(cluster.endpoint("m1"), b"later", b"1")
     until(lambda: cluster.status("m4")["header"]["revision"], lambda revision: revision == cluster.status("m1")["header"]["revision"])
     falsify(patient, cluster, learner, is_quorate)
@@ -477,7 +477,7 @@ def check_login(patient: Patient) -> None:
             patient.refuses("needs the role root", "reclaim", *user)
         usage = patient.json("du", "--user=root:secret")
         patient.check("nothing was compacted, and no password is shown", usage["v3"]["history_rows"] == 1 and "secret" not in str(usage), usage)
-        patient.check("root reclaims", patient.json("reclaim", "--user=root:secret")["exit"] == 0)
+        patient.check("root reclaims", patient.json("reclaim", "--yes", "--user=root:secret")["exit"] == 0)
         issue(authority, "m1", -3)
         patient.flags = endpoint
         patient.finds("certificate", [server.endpoint], 2, ["endpoint"])

@@ -1,11 +1,15 @@
 //! Text for a terminal of 80 columns, and the commands that an operator should type next.
 
+use std::env;
+
 use quorate_utl::usage::escaped_key;
 
 use crate::cli::Invocation;
+use crate::cli::flag::Definition;
 use crate::failure::{Exit, Failure};
 use crate::options::{self, GlobalOptions};
 use crate::output::OutputForm;
+use crate::screen;
 use crate::secrets::shown_value;
 
 const COLUMNS: usize = 80;
@@ -107,6 +111,35 @@ pub fn wants_json(options: &GlobalOptions) -> Result<bool, Failure> {
     }
 }
 
+/// The endpoints that a command needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Reach {
+    /// The user's endpoints.
+    Cluster,
+    /// The user's endpoint if there is only one, and otherwise this URL.
+    AnyMember(String),
+    /// This URL.
+    Member(String),
+}
+
+/// True unless the user's flags and variables name exactly one endpoint.
+pub fn has_several_endpoints(invocation: &Invocation) -> bool {
+    let value = |flag: &Definition| env::var(options::variable(flag)).unwrap_or_default() + invocation.flags.text(flag);
+    value(&options::ENDPOINTS.definition).contains(',') || !value(&options::DISCOVERY_SRV.definition).is_empty()
+}
+
+/// The flags by which a user names the cluster's endpoints.
+pub fn endpoint_flags() -> [&'static Definition; 2] {
+    [&options::ENDPOINTS.definition, &options::DISCOVERY_SRV.definition]
+}
+
+/// The words before a command that sets `flags` itself. A flag is refused while its variable is set.
+pub fn without_variables(flags: &[&Definition]) -> Vec<String> {
+    let set = flags.iter().map(|flag| options::variable(flag)).filter(|name| env::var_os(name).is_some());
+    let options: Vec<_> = set.map(|name| format!("-u {name}")).collect();
+    Vec::from_iter((!options.is_empty()).then(|| format!("env {}", options.join(" "))))
+}
+
 /// A command line that the operator may type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextCommand {
@@ -114,6 +147,8 @@ pub struct NextCommand {
     words: Vec<String>,
     /// True if `words` lacks the beginning, which is this program.
     is_own: bool,
+    /// The endpoints that an own command needs.
+    reach: Reach,
     /// Where or why to type it; may be empty.
     remark: String,
 }
@@ -126,7 +161,27 @@ impl NextCommand {
 
     /// A command of another program.
     pub fn other(line: &str) -> Self {
-        Self { words: line.split(' ').map(str::to_owned).collect(), is_own: false, remark: String::new() }
+        Self {
+            words: line.split(' ').map(str::to_owned).collect(),
+            is_own: false,
+            reach: Reach::Cluster,
+            remark: String::new(),
+        }
+    }
+
+    /// Sends the command to the member at `url`.
+    pub fn at(self, url: &str) -> Self {
+        Self { reach: Reach::Member(url.to_owned()), ..self }
+    }
+
+    /// Sends a command that takes only one endpoint to `url`, if the user has named several.
+    pub fn at_one(self, url: &str) -> Self {
+        Self { reach: Reach::AnyMember(url.to_owned()), ..self }
+    }
+
+    /// Adds `--yes` to a command that would ask, if there is no terminal in which it could.
+    pub fn confirmed(self) -> Self {
+        if screen::has_keyboard() { self } else { self.word("--yes".into()) }
     }
 
     /// Adds a word that is quoted already.
@@ -149,6 +204,7 @@ impl NextCommand {
             &options::ENDPOINTS.definition,
             &options::DISCOVERY_SRV.definition,
             &options::DISCOVERY_SRV_NAME.definition,
+            &options::INSECURE_DISCOVERY.definition,
             &options::CACERT.definition,
             &options::CERT.definition,
             &options::KEY.definition,
@@ -156,17 +212,28 @@ impl NextCommand {
             &options::INSECURE_TRANSPORT.definition,
             &options::USER.definition,
         ];
-        let is_replaced = |name: &str| self.words.iter().any(|word| word.starts_with(&format!("--{name}=")));
-        let given =
-            flags.into_iter().filter(|flag| invocation.flags.has(flag) && !is_replaced(flag.name)).map(|flag| {
-                let value = invocation.flags.text(flag);
-                let value = match flag.name {
-                    "user" => value.split(':').next().unwrap_or_default().to_owned(),
-                    name => shown_value(name, value),
-                };
-                format!("--{}={}", flag.name, shell_word(&escaped_key(value.as_bytes())))
-            });
-        [invocation.program.clone()].into_iter().chain(given).chain(self.words.clone()).collect()
+        let url = match &self.reach {
+            Reach::Member(url) => Some(url),
+            Reach::AnyMember(url) if has_several_endpoints(invocation) => Some(url),
+            Reach::AnyMember(_) | Reach::Cluster => None,
+        };
+        let (replaced, kept): (Vec<_>, Vec<_>) = flags.into_iter().partition(|flag| {
+            self.words.iter().any(|word| word.starts_with(&format!("--{}=", flag.name)))
+                || url.is_some() && endpoint_flags().iter().any(|other| other.name == flag.name)
+        });
+        let word = |name: &str, value: &str| {
+            let value = match name {
+                "user" => value.split(':').next().unwrap_or_default().to_owned(),
+                name => shown_value(name, value),
+            };
+            format!("--{name}={}", shell_word(&escaped_key(value.as_bytes())))
+        };
+        let mut words = without_variables(&replaced);
+        words.push(invocation.program.clone());
+        words.extend(url.map(|url| word("endpoints", url)));
+        let given = kept.into_iter().filter(|flag| invocation.flags.has(flag));
+        words.extend(given.map(|flag| word(flag.name, invocation.flags.text(flag))));
+        [words, self.words.clone()].concat()
     }
 
     /// The command in one line.

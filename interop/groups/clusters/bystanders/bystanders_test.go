@@ -184,7 +184,7 @@ func TestErase(t *testing.T) {
 			return nil
 		})
 	}
-	if said, status := ctl(t, at, "reclaim", "--erase"); status != 0 {
+	if said, status := ctl(t, at, "reclaim", "--erase", "--yes"); status != 0 {
 		t.Fatalf("status %d: %s", status, said)
 	}
 	for _, m := range c.Members {
@@ -226,7 +226,7 @@ func TestEraseNamesAnEtcd(t *testing.T) {
 	c := cluster.New(t, nil, q, q, e)
 	c.Start()
 	keepsServing(t, c, time.Second, c.Members[0])
-	said, status := ctl(t, c.Members[0], "reclaim", "--erase")
+	said, status := ctl(t, c.Members[0], "reclaim", "--erase", "--yes")
 	if status != 1 || !strings.Contains(said, "m3 may still have deleted values") {
 		t.Errorf("status %d: %s", status, said)
 	}

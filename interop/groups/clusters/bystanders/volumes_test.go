@@ -239,7 +239,7 @@ func TestFullMemberIsEmptied(t *testing.T) {
 				// The member has given back what it could spare.
 				v.fill()
 				began, before := time.Now(), v.free()
-				said, status := ctl(t, m, "reclaim")
+				said, status := ctl(t, m, "reclaim", "--yes")
 				// Rows that are only in the log must be written first. The member must say how much that takes.
 				if asked := regexp.MustCompile(`free another ([\d.]+) ([kM])B`).FindStringSubmatch(said); asked != nil && name == "with-rows-that-wait" {
 					amount, _ := strconv.ParseFloat(asked[1], 64)
@@ -247,7 +247,7 @@ func TestFullMemberIsEmptied(t *testing.T) {
 						amount /= 1000
 					}
 					v.leave(v.free() + int64((amount+0.1)*mb))
-					said, status = ctl(t, m, "reclaim")
+					said, status = ctl(t, m, "reclaim", "--yes")
 				}
 				t.Logf("%s: from %d to %d MB free in %s", when, before/mb, v.free()/mb, time.Since(began).Round(time.Second))
 				if status != wanted {

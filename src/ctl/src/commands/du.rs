@@ -240,7 +240,7 @@ fn next(
         let freed_bytes = usage.v3.history_bytes.saturating_add(free_bytes(status));
         if freed_bytes >= (status.db_size.unsigned_abs() / 10).max(100_000) {
             let remark = format!("drops all history, and frees about {}", HumanBytes(freed_bytes));
-            next.push(NextCommand::own("reclaim").remark(remark));
+            next.push(NextCommand::own("reclaim").confirmed().remark(remark));
         }
     }
     if next.is_empty() {

@@ -9,11 +9,9 @@ use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};
-use crate::options::{GlobalOptions, is_v3_chosen};
+use crate::options::GlobalOptions;
 use crate::output::{OutputForm, RangeAnswer};
-use crate::screen::say;
 use crate::text::prefix_end;
-use crate::v2;
 use bytes::Bytes;
 
 static CONSISTENCY: Flag<String> =
@@ -67,23 +65,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let request = request(&invocation.flags, &invocation.arguments)?;
     let options = GlobalOptions::read(invocation)?;
     let streamed = invocation.flag(&STREAM);
-    let (answer, in_v2) = with_client(&options, async |client| {
+    let answer = with_client(&options, async |client| {
         let call = async |link: GrpcLink| match streamed {
             false => link.kv().range(request.clone()).await,
             true => joined(link.kv().range_stream(request.clone()).await?.into_inner()).await,
         };
-        let answer = client.read(call).await?;
-        let in_v2 = match answer.kvs.is_empty() && may_mean_v2(invocation, &options) {
-            true => v2::value_of(&client, &options, &request.key).await,
-            false => None,
-        };
-        Ok((answer, in_v2))
+        Ok(client.read(call).await?)
     })?;
-    if let Some(value) = in_v2 {
-        eprintln!("Note: this key exists only in the v2 API. Set ETCDCTL_API to 2 or 3 to read from one API alone.");
-        say!("{value}");
-        return Ok(());
-    }
     if invocation.flag(&COUNT_ONLY) && options.printer.form != OutputForm::Fields {
         return Err(Failure::arguments("--count-only is only for `--write-out=fields`"));
     }
@@ -92,13 +80,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("print-value-only is only for `--write-out=simple`"));
     }
     options.printer.print(&RangeAnswer { answer, values_only })
-}
-
-/// True if the command line is also a `get` of the v2 API, with which old guides read what they have `set`: one key, no
-/// flag of this command, and the output for people.
-fn may_mean_v2(invocation: &Invocation, options: &GlobalOptions) -> bool {
-    let is_plain = invocation.arguments.len() == 1 && !GET.flags.iter().any(|flag| invocation.flags.has(flag));
-    is_plain && options.printer.form == OutputForm::Simple && !options.printer.hex && !is_v3_chosen()
 }
 
 /// Joins the parts of a streamed answer.

@@ -11,7 +11,6 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::select;
-use quorate_types::Error;
 
 use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
@@ -143,7 +142,7 @@ impl Mirror<'_> {
             self.copy_changes(next).await
         };
         match copying.await {
-            Ok(()) => Failure::error(Error::Compacted.message()),
+            Ok(reason) => Failure::error(reason),
             Err(error) => error.into(),
         }
     }
@@ -178,16 +177,16 @@ impl Mirror<'_> {
         }
     }
 
-    /// Copies changes, each revision as one transaction if it fits. Returns `Ok` only if the changes were compacted
-    /// before they could be read.
-    async fn copy_changes(&self, start_revision: i64) -> Result<(), CallError> {
+    /// Copies changes, each revision as one transaction if it fits. Returns `Ok` with the reason if the server
+    /// cancels the watch, for example because the changes were compacted before they could be read.
+    async fn copy_changes(&self, start_revision: i64) -> Result<String, CallError> {
         let (key, range_end) = self.range();
         let request = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
         let mut watcher = Watcher::new(&self.from, request);
         loop {
             let response = watcher.next().await?;
             if response.canceled {
-                return Ok(());
+                return Ok(super::watch::reason(&response));
             }
             let revision = |event: &Event| decoded(&event.kv).mod_revision;
             for changes in response.events.chunk_by(|one, next| revision(one) == revision(next)) {

@@ -43,8 +43,8 @@ last. It then disarms the NOSPACE alarm if all members have enough space. The
 command needs the root role. If it is interrupted, run it again.
 
 After the compaction, old revisions can no longer be read, watched or
-undeleted, so in a terminal the command asks for confirmation. A member that
-runs etcd does not serve requests while it defragments.
+undeleted. So the command asks for confirmation, and without a terminal it needs
+--yes. A member that runs etcd does not serve requests while it defragments.
 
 With --erase, deleted and overwritten values of v3 keys are removed from all
 files of all members, but not from snapshots and archives. Members that run
@@ -191,7 +191,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         if is_dry_run {
             return Ok((plan, dropped, None));
         }
-        if dropped > 0 && !invocation.flag(&YES) && screen::has_keyboard() {
+        if dropped > 0 && !invocation.flag(&YES) {
+            if !screen::has_keyboard() {
+                return Err(Failure::error("nothing was changed: without a terminal, add --yes to drop this history"));
+            }
             if is_json {
                 eprint!("{}", paragraph("", &text));
             }
@@ -205,7 +208,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         0 if erases => "reclaim --erase".into(),
         0 => "reclaim".into(),
         _ => format!("reclaim --keep={kept}"),
-    });
+    })
+    .confirmed();
     let (is_done, text, next) = match &outcome {
         Some(outcome) => conclusion(&plan, outcome, again),
         None => (true, "Nothing was changed.".into(), vec![again]),

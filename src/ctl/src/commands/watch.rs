@@ -164,7 +164,7 @@ async fn follow(
 }
 
 /// Why a watch was cancelled.
-fn reason(response: &WatchResponse) -> String {
+pub(super) fn reason(response: &WatchResponse) -> String {
     if response.compact_revision != 0 {
         return Error::Compacted.message().into();
     }

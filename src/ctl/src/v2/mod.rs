@@ -12,7 +12,6 @@ pub mod cli;
 pub mod client;
 mod commands;
 mod failure;
-mod fallback;
 pub mod options;
 mod output;
 
@@ -23,7 +22,6 @@ use crate::failure::Failure;
 use crate::options::GLOBAL as GLOBAL_V3;
 use cli::flag::Kind;
 use commands::PROGRAM;
-pub use fallback::value_of;
 
 /// Commands that only the v2 API has. Old guides use them without the variable `ETCDCTL_API`.
 const ONLY_V2: [&str; 13] = [

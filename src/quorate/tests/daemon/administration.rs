@@ -52,7 +52,7 @@ fn a_member_with_copies_of_its_files_has_not_erased() {
         ["--listen-client-urls=unix://n1:0", "--advertise-client-urls=unix://n1:0", "--wal-dir=data/member.wal"];
     let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).args(flags));
     serving(&mut daemon);
-    let erase = || run(ctl(dir.path(), "unix://n1:0").args(["reclaim", "--erase"]));
+    let erase = || run(ctl(dir.path(), "unix://n1:0").args(["reclaim", "--erase", "--yes"]));
     let copies = ["data/member.etcd", "data/member/snap/snap.etcd", "data/member.wal/log.etcd"];
     for copy in copies {
         fs::create_dir(dir.path().join(copy)).unwrap();

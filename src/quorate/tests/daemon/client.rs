@@ -1,9 +1,11 @@
 //! Tests `quoratectl` where it does more than etcdctl 3.7, or needs more than one member.
 
-use std::path::Path;
-use std::process::Command;
+mod holder;
 
-use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, serving, start};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, send, serving, start};
 
 pub fn ctl(dir: &Path, endpoints: &str) -> Command {
     let mut command = quorate(dir);
@@ -17,31 +19,89 @@ pub fn printed(said: ProcessOutput) -> String {
 }
 
 #[test]
-fn a_plain_get_finds_a_key_that_only_v2_has() {
+fn a_deleted_key_has_no_value_whatever_v2_holds() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = start(dir.path());
     let address = serving(&mut daemon);
-    let ask = |line: &str| run(ctl(dir.path(), &address).args(line.split(' ')));
-    for line in ["--no-sync set name x", "--no-sync set dir/a y"] {
-        printed(ask(line));
+    let ask = |line: &str| printed(run(ctl(dir.path(), &address).args(line.split(' '))));
+    for line in ["--no-sync set /name old", "put /name new", "del /name"] {
+        ask(line);
     }
-    let said = ask("get name");
-    assert!(said.stdout == "x\n" && said.stderr.contains("only in the v2 API"), "{}", said.stderr);
+    assert_eq!(ask("get /name"), "");
+}
+
+#[test]
+fn an_empty_condition_of_v2_changes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut daemon = start(dir.path());
+    let address = serving(&mut daemon);
+    let ask =
+        |line: &str| run(ctl(dir.path(), &address).arg("--no-sync").args(line.split(' ')).env("ETCDCTL_API", "2"));
+    printed(ask("set a kept"));
     for line in
-        ["get other", "get dir", "get dir/../name", "get name --prefix", "get name z", "get name --print-value-only"]
+        ["rm a --with-value ", "rm a --with-index 0", "set a b --swap-with-value ", "set a b --swap-with-index 0"]
     {
         let said = ask(line);
-        assert_eq!((said.stderr.clone(), printed(said)), (String::new(), String::new()), "{line}");
+        assert!(!said.status.success() && said.stderr.contains("is no condition"), "{line}: {}", said.stderr);
     }
-    assert!(!printed(ask("get name -w json")).contains("kvs"));
-    assert_eq!(printed(run(ctl(dir.path(), &address).args(["get", "name"]).env("ETCDCTL_API", "3"))), "");
-    printed(ask("put name z"));
-    assert_eq!(printed(ask("get name")), "name\nz\n");
+    assert_eq!(printed(ask("get a")), "kept\n");
+}
 
-    drop(daemon);
-    let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).arg("--enable-v2=false"));
-    let said = run(ctl(dir.path(), &serving(&mut daemon)).args(["get", "dir/a"]));
-    assert_eq!((said.stderr.clone(), printed(said)), (String::new(), String::new()));
+#[test]
+fn a_mirror_without_the_permission_does_not_blame_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).arg("--bcrypt-cost=4"));
+    let address = serving(&mut daemon);
+    let ask = |line: &str| run(ctl(dir.path(), &address).args(line.split(' ')));
+    for line in ["user add root:secret", "user add ann:secret", "auth enable"] {
+        printed(ask(line));
+    }
+    let said = ask(&format!("--user=ann:secret make-mirror --rev=2 {address}"));
+    assert!(!said.status.success() && said.stderr.contains("permission denied"), "{}", said.stderr);
+}
+
+/// Runs a command line that `quoratectl` has printed, with the variable `ETCDCTL_ENDPOINTS` if there are `endpoints`.
+fn paste(dir: &Path, line: &str, endpoints: Option<&str>) -> ProcessOutput {
+    let _ = std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_quorate"), dir.join("quoratectl"));
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", line]).current_dir(dir).env("PATH", format!("{}:/usr/bin:/bin", dir.display()));
+    shell.envs(endpoints.map(|endpoints| ("ETCDCTL_ENDPOINTS", endpoints)));
+    run(shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()))
+}
+
+#[test]
+fn reclaim_needs_a_yes_and_the_advice_for_a_full_cluster_works_as_printed() {
+    const BOTH: &str = "unix://n1:0,unix://n2:0";
+    for (flag, variable) in [(format!("--endpoints={BOTH}"), None), (String::new(), Some(BOTH))] {
+        let dir = tempfile::tempdir().unwrap();
+        let urls =
+            [format!("--listen-client-urls={BOTH},http://127.0.0.1:0"), format!("--advertise-client-urls={BOTH}")];
+        let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).args(urls));
+        let is_tcp = |line: &serde_json::Value| line["address"].as_str().is_some_and(|at| at.starts_with("127."));
+        daemon.wait_for("ready to serve client requests");
+        let address = daemon.wait_until("the TCP address", is_tcp)["address"].as_str().unwrap().to_owned();
+        let ask = |line: &str| paste(dir.path(), &format!("quoratectl {flag} {line}"), variable);
+        let fill_up = || {
+            for line in ["put a 1", "del a", "put b 1"] {
+                printed(ask(line));
+            }
+            send(&address, "POST", "/v3/maintenance/alarm", r#"{"action":"ACTIVATE","alarm":"NOSPACE"}"#);
+        };
+        fill_up();
+        let refused = ask("reclaim");
+        assert!(!refused.status.success() && refused.stderr.contains("add --yes"), "{}", refused.stderr);
+        assert_eq!(printed(ask("get a --rev=2")), "a\n1\n");
+
+        let advice = ask("doctor --sample=500ms").stdout;
+        printed(paste(dir.path(), advice.split_once("\nNext:\n").unwrap().1, variable));
+        assert!(dir.path().join("history.db").exists() && printed(ask("alarm list")).is_empty(), "{advice}");
+
+        fill_up();
+        let advice = ask("undelete a --yes").stdout;
+        let commands = advice.split_once("and go on:\n").unwrap().1.trim_end();
+        printed(paste(dir.path(), &format!("{commands} --yes"), variable));
+        assert_eq!(printed(ask("get a")), "a\n1\n");
+    }
 }
 
 #[test]

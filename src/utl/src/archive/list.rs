@@ -19,6 +19,7 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
         let series: Vec<_> = catalog.series.iter().map(series_json).collect();
         return say(json!({ "series": series, "flaws": flaws.iter().map(flaw_json).collect::<Vec<_>>() }).to_string());
     }
+    let mut identity = None;
     for series in &catalog.series {
         let (snapshots, pieces) = (counted(series.snapshots.len(), "snapshot"), counted(series.pieces.len(), "piece"));
         say(format!("Series {} of cluster {}: {snapshots}, {pieces}", series.id, series.cluster))?;
@@ -38,7 +39,10 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
         }
         if let Some(newest) = series.snapshots.last() {
             match archive.manifest_and_recipients(series.id, *newest).await {
-                Ok((_, keys)) => keys.split_terminator(',').try_for_each(|key| say(format!("  key  {key:.62}")))?,
+                Ok((_, keys)) => {
+                    identity = identity.or((!keys.is_empty()).then(|| "--identity FILE".to_owned()));
+                    keys.split_terminator(',').try_for_each(|key| say(format!("  key  {key:.62}")))?
+                }
                 Err(error) => say(wrapped(&format!("FAULT: {error}")))?,
             }
         }
@@ -47,9 +51,9 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
         say(wrapped(&format!("{}: {flaw}", if flaw.loses_states() { "LOST" } else { "FAULT" })))?;
     }
     say("\nOnly names were read. To check the archive, or to restore its last state:".to_owned())?;
-    let archive = format!("--archive {word}");
-    say(command(&["quorateutl archive verify".to_owned(), archive.clone()]))?;
-    say(command(&["quorateutl snapshot restore".to_owned(), archive, "--data-dir DIR".to_owned()]))
+    let source = Vec::from_iter([format!("--archive {word}")].into_iter().chain(identity));
+    say(command(&[&["quorateutl archive verify".to_owned()], &source[..]].concat()))?;
+    say(command(&[&["quorateutl snapshot restore".to_owned()], &source[..], &["--data-dir DIR".to_owned()]].concat()))
 }
 
 pub(super) fn moment_json(Moment { index, revision, time_ms }: Moment) -> Value {

@@ -92,6 +92,12 @@ mod tests {
                 let (archive, new) = (fixture(name), dir.path().join(name).display().to_string());
                 let verified = output_on(&rt, &["archive", "verify", &archive, keys]).await.unwrap();
                 assert!(verified.contains("The archive is whole"), "{verified}");
+                let listed = output_on(&rt, &["archive", "list", &archive]).await.unwrap();
+                assert_eq!(
+                    [&verified, &listed].map(|text| text.contains("--identity")),
+                    [keys == identity; 2],
+                    "{name}"
+                );
                 let restore = ["snapshot", "restore", "--archive", &archive, "--data-dir", &new, keys];
                 let restored = output_on(&rt, &restore).await.unwrap();
                 assert!(restored.starts_with("Restored revision 4 at"), "{restored}");

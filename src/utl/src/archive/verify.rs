@@ -14,7 +14,7 @@ use crate::cli::Values;
 use crate::convert::Say;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
-use crate::terminal::{command, counted, wrapped};
+use crate::terminal::{command, counted, shell_word, wrapped};
 
 /// How often a series is verified anew because the retention has shortened it meanwhile.
 const REPEATS: usize = 3;
@@ -95,9 +95,12 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
         };
         let end = last.map(|last| format!("The last whole state is {} s old.\n", age(last).as_secs()));
         say(format!("\n{verdict}{}To restore a state that is whole:", end.unwrap_or_default()))?;
-        let parts =
-            ["quorateutl snapshot restore", &format!("--archive {word}"), "--to-revision REVISION", "--data-dir DIR"];
-        say(command(&parts.map(str::to_owned)))?;
+        let mut parts = vec!["quorateutl snapshot restore".to_owned(), format!("--archive {word}")];
+        for (flag, value) in ["identity", "series"].map(|flag| (flag, values.text(flag))) {
+            parts.extend((!value.is_empty()).then(|| format!("--{flag} {}", shell_word(value))));
+        }
+        parts.extend(["--to-revision REVISION", "--data-dir DIR"].map(str::to_owned));
+        say(command(&parts))?;
     }
     match fault_count {
         0 => Ok(()),

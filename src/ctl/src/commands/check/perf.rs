@@ -64,22 +64,23 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let throughput = count as f64 / elapsed().as_secs_f64();
         bar.finish_and_clear();
         let client = client.within(Some(load::CLEAN_UP));
-        match delete_keys(&client, &prefix).await {
+        let deleted = delete_keys(&client, &prefix).await;
+        match &deleted {
             Err(failure) => say!("FAIL: Cleanup failed during key deletion: ERROR({})", failure.text()),
-            Ok(revision) if invocation.flag(&AUTO_COMPACT) => compact(&client, revision).await?,
+            Ok(revision) if invocation.flag(&AUTO_COMPACT) => compact(&client, *revision).await?,
             Ok(_) => {}
         }
         let Some(measured) = measured else { return Err(Failure::error("interrupted")) };
         if invocation.flag(&AUTO_DEFRAG) {
             defragment(&client, &options).await?;
         }
-        judge(&measured, throughput, per_second)
+        judge(&measured, throughput, per_second, deleted.is_ok())
     })
 }
 
-fn judge(measured: &load::PutMeasurements, throughput: f64, expected: u32) -> Result<(), Failure> {
-    let mut passes = measured.errors.is_empty();
-    if !passes {
+fn judge(measured: &load::PutMeasurements, throughput: f64, expected: u32, is_clean: bool) -> Result<(), Failure> {
+    let mut passes = is_clean && measured.errors.is_empty();
+    if !measured.errors.is_empty() {
         say!("FAIL: too many errors");
         measured.errors.iter().for_each(|(error, count)| say!("FAIL: ERROR({error}) -> {count}"));
     }
@@ -107,4 +108,15 @@ fn judge(measured: &load::PutMeasurements, throughput: f64, expected: u32) -> Re
     );
     say!("{}", if passes { "PASS" } else { "FAIL" });
     if passes { Ok(()) } else { Err(Failure::Printed(Exit::Error as u8)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_that_has_left_its_keys_behind_fails() {
+        let measured = load::PutMeasurements::default();
+        assert_eq!([true, false].map(|is_clean| judge(&measured, 150.0, 150, is_clean).is_ok()), [true, false]);
+    }
 }

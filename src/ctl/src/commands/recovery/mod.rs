@@ -21,6 +21,7 @@ use crate::cli::Invocation;
 use crate::cli::flag::{Definition, Flag, Kind};
 use crate::client::{CallError, GrpcClient};
 use crate::failure::{Exit, Failure};
+use crate::layout;
 use crate::options::{GLOBAL, GlobalOptions};
 use crate::output::OutputForm;
 use crate::text::quoted;
@@ -142,6 +143,18 @@ impl<'a> Request<'a> {
     /// A command for the same cluster that is about no keys.
     fn plain_command(&self, name: &str) -> String {
         command(&self.words(name, &[]))
+    }
+
+    /// The command that saves a snapshot as `file`. It takes only one endpoint, so it names `url` in place of several.
+    fn snapshot_command(&self, file: &str, url: &str) -> String {
+        let mut words = self.words(&format!("snapshot save {file}"), &[]);
+        if layout::has_several_endpoints(self.invocation) {
+            let replaced = layout::endpoint_flags();
+            words.retain(|word| !replaced.iter().any(|flag| word.starts_with(&format!("--{} ", flag.name))));
+            words = [layout::without_variables(&replaced), words, vec![format!("--endpoints {}", shell_word(url))]]
+                .concat();
+        }
+        command(&words)
     }
 
     /// The command that shows the history of the keys, or of the namespace's own object.

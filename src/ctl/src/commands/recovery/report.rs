@@ -103,7 +103,7 @@ impl Report<'_> {
             (self.plan.unmarked, "Taken from before Kubernetes set a deletionTimestamp"),
             (
                 self.unseen(),
-                "WARNING: encrypted at rest, so a deletionTimestamp cannot be seen. If a value has one, Kubernetes \
+                "WARNING: encrypted at rest or in an unknown format, so a deletionTimestamp cannot be seen. If a value has one, Kubernetes \
                  deletes it again, and you need an earlier moment",
             ),
         ];
@@ -219,7 +219,7 @@ impl Report<'_> {
             (done.map_or(0, |done| done.revived.len()), "written after a client's new deletion"),
             (
                 if self.source.deletion.is_some() { self.unseen() } else { 0 },
-                "encrypted, and perhaps marked for deletion",
+                "unreadable, and perhaps marked for deletion",
             ),
             (usize::from(self.is_guess) * missing_keys(&self.source.others), "of other deletions still missing"),
         ];
@@ -280,10 +280,9 @@ impl Report<'_> {
     }
 
     /// The commands that make room, and keep the history in `file` meanwhile. Each runs only if the one before has
-    /// succeeded, and a second run does not replace the file by one without the history.
-    pub fn rescue(&self, file: &str) -> String {
-        let (save, reclaim) =
-            (self.request.plain_command(&format!("snapshot save {file}")), self.request.plain_command("reclaim"));
+    /// succeeded, and a second run does not replace the file by one without the history. `url` is a member that answers.
+    pub fn rescue(&self, file: &str, url: &str) -> String {
+        let (save, reclaim) = (self.request.snapshot_command(file, url), self.request.plain_command("reclaim --yes"));
         format!(
             "To keep the history in a file, make room, and go on:\n  test ! -e {file} &&\n{save} &&\n{reclaim} &&\n{}",
             self.again(&[&format!("--from {file}")])

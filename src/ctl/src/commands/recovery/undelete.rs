@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_archive::Point;
-use quorate_runtime::{Rt, select};
+use quorate_runtime::select;
 use quorate_types::Error;
 use quorate_undelete::{Live, Namespace, Plan, Rules, UndeleteError, Written};
 use quorate_utl::parse_time;
@@ -187,12 +187,12 @@ async fn carry_out(report: &Report<'_>, cluster: &Live<GrpcClient>, shown_at: i6
     };
     match done {
         Ok(done) => report.finish(Some(&done), false),
-        Err(error) => Err(unfinished(cluster.0.rt(), report, &error, written)),
+        Err(error) => Err(unfinished(&cluster.0, report, &error, written)),
     }
 }
 
 /// Says how to go on. The advice must never cost the values that are still to be written.
-fn unfinished(rt: &Rt, report: &Report<'_>, error: &UndeleteError, written: Written) -> Failure {
+fn unfinished(client: &GrpcClient, report: &Report<'_>, error: &UndeleteError, written: Written) -> Failure {
     let Report { request, source, .. } = report;
     // `10m ago` would be another moment in the next run, and the last deletion may be another one.
     let selection = source.selection();
@@ -209,9 +209,10 @@ fn unfinished(rt: &Rt, report: &Report<'_>, error: &UndeleteError, written: Writ
     }
     // The file of an earlier rescue may be the only copy of other values.
     let mut files = std::iter::once("rescue.db".to_owned()).chain((2..).map(|number| format!("rescue-{number}.db")));
-    let file = files.find(|file| !rt.exists(file.as_ref()).unwrap_or(false)).expect("the names never end");
+    let file = files.find(|file| !client.rt().exists(file.as_ref()).unwrap_or(false)).expect("the names never end");
     if !request.is_json {
-        say!("\n{}", report.rescue(&file));
+        let url = client.endpoint().map_or(&request.options.endpoints[0], |endpoint| &endpoint.text);
+        say!("\n{}", report.rescue(&file, url));
     }
     Failure::error(format!(
         "{error}; {state}. Do not compact yet, because the history may be the only copy: first `snapshot save {file}`, \

@@ -1,10 +1,12 @@
 //! Whether the changes reach the archive. Only members with `--archive` have its metrics.
 
+use quorate_utl::usage::escaped_key;
+
 use super::log_of;
 use crate::doctor::facts::{Facts, MemberFacts};
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Level::{Critical, Warning};
-use crate::layout::{NextCommand, listed, span};
+use crate::layout::{NextCommand, listed, shell_word, span};
 
 /// The archive is behind if no member knows it to be closer than this.
 const LAG_SECS_MAX: f64 = 30.0;
@@ -41,7 +43,12 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
             "Since the start of {}, the archive has lost objects or changes. Some earlier states may not be restorable.",
             listed(&names)
         );
-        let verify = NextCommand::other("quorateutl archive verify --archive PLACE").remark("names the gaps");
+        // The place may be a directory of that machine.
+        let place =
+            facts.answering().find(|(member, _)| has_losses(member)).and_then(|(_, look)| look.setting("archive"));
+        let place = shell_word(&escaped_key(place.unwrap_or("PLACE").as_bytes()));
+        let verify = NextCommand::other("quorateutl archive verify --archive").word(place);
+        let verify = verify.remark(format!("on {}; names the gaps", names[0]));
         found.push(Finding::new(Warning, "archive-gap", names, text).then(verify));
     }
 }

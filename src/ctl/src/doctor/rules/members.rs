@@ -133,7 +133,9 @@ fn no_quorum(facts: &Facts) -> Finding {
                 true => {
                     " If the others are lost for good, go on from there with --force-new-cluster (Helm: continueFrom)."
                 }
-                false => " If the others are lost for good, run `snapshot save` there, and restore that snapshot.",
+                false => {
+                    " If the others are lost for good, run `snapshot save --rescue FILE` there, and restore that snapshot."
+                }
             };
         }
     }

@@ -46,8 +46,15 @@ fn voters_differ(facts: &Facts) -> Vec<Finding> {
                 listed(&names)
             ),
         };
-        let save = NextCommand::own("snapshot save evidence.db").remark("from each member, before you replace one");
-        found.push(Finding::new(Critical, "data-differs", names, text).then(save));
+        let evidence = |member: &MemberFacts| {
+            let save = NextCommand::own(&format!("snapshot save evidence-{:x}.db", member.listed.id));
+            save.at(&member.endpoint).remark(format!("of {}, before you replace a member", member.name()))
+        };
+        // Only the first commands are shown, so the members that differ come first.
+        let mut compared: Vec<_> = facts.voters().filter(|member| member.look().is_some()).collect();
+        compared.sort_by_key(|member| !names.contains(&member.name()));
+        let finding = Finding::new(Critical, "data-differs", names, text);
+        found.push(compared.into_iter().map(evidence).fold(finding, Finding::then));
     }
     for member in facts.voters() {
         if let Some(HashVerdict::Unknown(why)) = &member.hash {
@@ -124,5 +131,5 @@ fn way_to_quorate(facts: &Facts, obstacle: Option<&str>) -> Option<Finding> {
         text += " The cluster has users, so first upgrade etcd to the last patch of its release.";
     }
     let check = NextCommand::other("quorate-take-over --dry-run").remark("on each machine of etcd");
-    Some(note(text).then(NextCommand::own("snapshot save before-the-move.db")).then(check))
+    Some(note(text).then(super::snapshot(facts, "before-the-move.db")).then(check))
 }

@@ -49,3 +49,13 @@ fn log_of(facts: &Facts, member: &MemberFacts) -> NextCommand {
     };
     NextCommand::other(&format!("journalctl {units} --lines=30")).remark(format!("on {}", member.name()))
 }
+
+/// The command that saves a snapshot as `file`. The command takes only one endpoint, so it names the newest member.
+fn snapshot(facts: &Facts, file: &str) -> NextCommand {
+    let save = NextCommand::own(&format!("snapshot save {file}"));
+    let rank = |(_, look): &(&MemberFacts, &Look)| (!look.is_learner(), look.has_leader(), look.committed());
+    match facts.answering().max_by_key(rank) {
+        Some((member, _)) => save.at_one(&member.endpoint),
+        None => save,
+    }
+}

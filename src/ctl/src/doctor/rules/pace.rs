@@ -55,8 +55,8 @@ fn slow_disk(facts: &Facts, member: &MemberFacts) -> Option<Finding> {
     let is_fast =
         |other: &&MemberFacts| other.has_leader() && other.sync_secs().is_some_and(|secs| secs < mean_secs / 4.0);
     if let Some(faster) = facts.voters().find(is_fast).filter(|_| last.leads()) {
-        let remark = format!("to {}; the endpoints must include {}", faster.name(), member.name());
-        finding = finding.then(NextCommand::own(&format!("move-leader {:x}", faster.listed.id)).remark(remark));
+        let transfer = NextCommand::own(&format!("move-leader {:x}", faster.listed.id)).at(&member.endpoint);
+        finding = finding.then(transfer.remark(format!("to {}", faster.name())));
     }
     Some(finding.then(NextCommand::other("iostat -x 1").remark(format!("on {}", member.name()))))
 }

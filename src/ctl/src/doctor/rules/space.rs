@@ -92,8 +92,8 @@ pub(super) fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         found.push(Finding::new(Critical, "corrupt", names, text).then(NextCommand::own("doctor --hashes")));
     }
     let make_room = |finding: Finding| {
-        let reclaim = NextCommand::own("reclaim").remark("drops all history, and frees the space");
-        let save = NextCommand::own("snapshot save history.db").remark("if deleted keys may be needed");
+        let reclaim = NextCommand::own("reclaim").confirmed().remark("drops all history, and frees the space");
+        let save = super::snapshot(facts, "history.db").remark("if deleted keys may be needed");
         finding.then(NextCommand::own("du").remark("what fills it")).then(save).then(reclaim)
     };
     let near: Vec<_> = facts.answering().filter(|(_, look)| percent(look) >= Some(NEAR_PERCENT)).collect();

@@ -5,7 +5,7 @@ use quorate_runtime::clock::WallTime;
 use serde_json::json;
 
 use super::*;
-use crate::doctor::facts::Absence;
+use crate::doctor::facts::{Absence, HashVerdict};
 use crate::doctor::finding::{KINDS, Level};
 use crate::doctor::metrics::Metrics;
 
@@ -257,4 +257,18 @@ fn a_nearly_full_prefix_and_rules_that_differ_are_told() {
 fn the_manual_has_every_kind() {
     let page = include_str!("../../../../../docs/troubleshooting.md");
     assert_eq!(KINDS.iter().filter(|kind| !page.contains(&format!("`{kind}`"))).collect::<Vec<_>>(), [&""; 0]);
+}
+
+#[test]
+fn each_member_gives_its_evidence_to_a_file_of_its_own() {
+    let mut facts = cluster("");
+    for member in &mut facts.members {
+        member.endpoint = format!("http://{}", member.name());
+        member.hash = Some(if member.listed.id == 3 { HashVerdict::Differs(7) } else { HashVerdict::Agrees(7) });
+    }
+    let save = |id| {
+        let save = NextCommand::own(&format!("snapshot save evidence-{id}.db")).at(&format!("http://m{id}"));
+        save.remark(format!("of m{id}, before you replace a member"))
+    };
+    assert_eq!(judge(&facts)[0].next, [3, 1, 2].map(save));
 }

@@ -78,6 +78,19 @@ fn key(call: &Call) -> Result<Bytes, Failure> {
     call.arguments.first().cloned().ok_or_else(|| failed(V2Exit::Arguments, "key required"))
 }
 
+/// Fails if a condition on the previous value or index is given as empty or 0, as an unset variable gives it. The API has
+/// no such condition, so the key would be changed whatever it holds.
+fn check_conditions(call: &Call, value: &Flag, index: &Flag) -> Result<(), Failure> {
+    for (flag, is_void) in [(value, call.flags.text(value).is_empty()), (index, call.flags.int(index) == 0)] {
+        if is_void && !call.flags.texts(flag).is_empty() {
+            let (name, given) = (flag.names[0], call.flags.text(flag));
+            let text = format!("--{name} {given:?} is no condition, so nothing was changed: correct or omit the flag");
+            return Err(failed(V2Exit::Arguments, text));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the event of a call for a key. If the call has failed, prints the error and returns the failure.
 fn answered(event: Result<Event, V2CallError>) -> Result<Event, Failure> {
     event.map_err(|error| reported(V2Exit::Server, &error))

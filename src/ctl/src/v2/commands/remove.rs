@@ -35,6 +35,7 @@ pub static RMDIR: Command = Command {
 };
 
 fn rm(call: &Call) -> Result<(), Failure> {
+    super::check_conditions(call, &WITH_VALUE, &WITH_INDEX)?;
     remove(call, |mut request| {
         let (value, index) = (call.flags.text(&WITH_VALUE), call.flags.int(&WITH_INDEX));
         if !value.is_empty() {

@@ -55,6 +55,7 @@ pub static MK: Command = Command {
 };
 
 fn set(call: &Call) -> Result<(), Failure> {
+    super::check_conditions(call, &SWAP_VALUE, &SWAP_INDEX)?;
     write(call, |key| {
         let mut request = request("PUT", key);
         let value = call.flags.text(&SWAP_VALUE);
