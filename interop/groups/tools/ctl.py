@@ -236,8 +236,8 @@ def check_certificates(report, options, work, newest):
             report.check(f"with certificates: {line.name}", expected == found, difference(expected, found))
         ours = Run(work / "etcdctl", work, server, **places)
         files = "--cacert {ca} --cert {cert} --key {key}"
-        said = [ours.output(Line(Command(0, f"{files} {text}")))[:2] for text in ("set old 1", "get old")]
-        report.check("with certificates: `set` takes the flags of v3, and `get` finds its key", said == [(0, "1\n")] * 2, said)
+        said = [ours.output(Line(Command(0, f"{files} {text}")))[:2] for text in ("set old 1", "ls")]
+        report.check("with certificates: `set` and `ls` take the flags of v3", said == [(0, "1\n"), (0, "/old\n")], said)
         plain = subprocess.run([options.ctl, "--endpoints", f"127.0.0.1:{server.client_port}", "put", "a", "1"], capture_output=True, text=True)
         report.check("a client without TLS is told that the server expects it", "expect TLS" in plain.stderr, plain)
 

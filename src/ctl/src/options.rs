@@ -243,7 +243,7 @@ pub fn is_v3_chosen() -> bool {
 }
 
 /// The variable of a flag: `ETCDCTL_WRITE_OUT` for `--write-out`.
-fn variable(flag: &Definition) -> String {
+pub fn variable(flag: &Definition) -> String {
     format!("ETCDCTL_{}", flag.name.to_uppercase().replace('-', "_"))
 }
 
