@@ -157,6 +157,8 @@ pub struct Evidence {
     pub accesses: Vec<Access>,
     /// The machines that had a file with a password at the end.
     pub machines_with_passwords: Vec<MachineId>,
+    /// The objects of the archive at the end.
+    pub archived_objects: Vec<bytes::Bytes>,
     /// True if tokens are JSON Web Tokens.
     pub are_tokens_signed: bool,
     /// The user of each watch stream that had one.

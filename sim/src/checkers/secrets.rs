@@ -1,12 +1,18 @@
-//! The checker `secrets`: members write no password to their disks, and simple tokens cannot be guessed.
+//! The checker `secrets`: members write no password to their disks and no token to the archive, and simple tokens
+//! cannot be guessed.
 //!
 //! A simple token has a random part, and the number of its login. Two random parts should agree in very few positions.
 //! If they agree in many, an attacker could find the remaining letters of the next token by brute force.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
+use std::collections::BTreeSet;
+
 use super::{Case, Checker, judges};
 use crate::history::auth::AuthAnswer;
+
+/// The length of the random part of a token.
+const TOKEN_LETTERS: usize = 16;
 
 /// The most letters that two tokens may have in the same places. Two random parts of sixteen letters have so many
 /// letters in common about once in 10^13 pairs.
@@ -32,6 +38,13 @@ impl Checker for SecretsChecker {
             _ => None,
         };
         let tokens: Vec<String> = case.evidence.auth.iter().filter_map(|call| token(call.answer()?)).collect();
+        let objects = case.evidence.archived_objects.iter().filter(|_| !tokens.is_empty());
+        // Other bytes of the entry may look like letters too, so a token can be a part of a word.
+        let words = objects.flat_map(|object| object.split(|byte| !byte.is_ascii_alphabetic()));
+        let known = BTreeSet::from_iter(tokens.iter().map(String::as_bytes));
+        if let Some(token) = words.flat_map(|word| word.windows(TOKEN_LETTERS)).find(|part| known.contains(part)) {
+            return Err(format!("the archive contains the token {}", String::from_utf8_lossy(token)));
+        }
         for (place, token) in tokens.iter().enumerate() {
             judges!("secrets: tokens", true);
             let common = |other: &String| token.bytes().zip(other.bytes()).filter(|(one, other)| one == other).count();
@@ -61,6 +74,8 @@ mod tests {
         };
         let mut evidence = tokens(["abcdefghijklmnop.7", "bcdefghijklmnopq.8"]);
         assert_eq!(SecretsChecker.check(&Case::of(&evidence)), Ok(()));
+        evidence.archived_objects.push("\x1a\x10abcdefghijklmnopZ".into());
+        assert!(SecretsChecker.check(&Case::of(&evidence)).unwrap_err().contains("archive"));
         evidence.machines_with_passwords.push(3);
         assert!(SecretsChecker.check(&Case::of(&evidence)).unwrap_err().contains("m3"));
         let evidence = tokens(["abcdefghijklmnop.7", "abcdefghijklmnoq.8"]);

@@ -323,6 +323,7 @@ async fn play(
             .filter(|machine| workloads.contains(&Some(auth::NAME)) && machine.disk.contains(auth::PASSWORD.as_bytes()))
             .map(|machine| machine.machine)
             .collect(),
+        archived_objects: cluster.bucket.iter().flat_map(|bucket| bucket.objects().into_values()).collect(),
         are_tokens_signed: matches!(plan.limits.settings.tokens, quorate_member::TokenKind::Signed(_)),
         watchers: recorder.watchers(),
         leaders: witness::leaders_since(0),

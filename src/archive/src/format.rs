@@ -109,6 +109,20 @@ pub struct Record {
 }
 
 impl Record {
+    /// Replaces the request by the protobuf message `data`, and keeps the record's fingerprint. For that, the message
+    /// gets a field that no reader knows, with four bytes that restore the CRC of the old request.
+    pub fn replace_keeping_fingerprint(&mut self, mut data: Vec<u8>) {
+        /// The key of field 2047, of the type `fixed32`.
+        const FILLER: [u8; 2] = [0xfd, 0x7f];
+        const CASTAGNOLI: u32 = 0x82f6_3b78;
+        let wanted = Fingerprint::default().then(self).0;
+        data.put_slice(&FILLER);
+        self.data = data.clone().into();
+        let step_back = |crc: u32, _| if crc >> 31 == 1 { (crc ^ CASTAGNOLI) << 1 | 1 } else { crc << 1 };
+        data.put_u32_le((0..32).fold(!wanted, step_back) ^ !Fingerprint::default().then(self).0);
+        self.data = data.into();
+    }
+
     /// Appends the record's bytes. They lack the index, which follows from the position in a piece.
     pub fn encode(&self, to: &mut Vec<u8>) {
         to.put_u64(self.term);

@@ -20,6 +20,7 @@ use quorate_types::ClusterId;
 use quorate_types::history::History;
 use quorate_types::{LogIndex, MemberId, Revision};
 
+use crate::auth::redact::{Redacted, without_credentials};
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
@@ -47,7 +48,8 @@ impl ArchiveFeed {
             Payload::ConfChange(change) => (RecordKind::ConfChange, change.encode_to_vec().into()),
         };
         let time_ms = self.rt.wall_now().unix_millis();
-        self.backlog.push(&Record { index: index.0, term: term.0, revision: revision.0, time_ms, kind, data }, now);
+        let record = Record { index: index.0, term: term.0, revision: revision.0, time_ms, kind, data };
+        self.backlog.push(&redacted(record), now);
     }
 
     /// Tells that a snapshot of the leader has brought the state to the entry `index`.
@@ -57,6 +59,20 @@ impl ArchiveFeed {
             self.snapshots.send_replace(());
         }
     }
+}
+
+/// `record` without tokens and passwords.
+fn redacted(mut record: Record) -> Record {
+    let is_request = record.kind == RecordKind::Request;
+    match is_request.then(|| without_credentials(&record.data, LogIndex(record.index))).flatten() {
+        // The old fingerprint would help to guess the password.
+        Some(Redacted { data, had_password: true }) => record.data = data.into(),
+        // Members of 0.4.0 archive the whole entry, and must agree with this member on its fingerprint. That tells 32 of
+        // the token's 91 random bits, and only a member can confirm a guess of the others.
+        Some(Redacted { data, had_password: false }) => record.replace_keeping_fingerprint(data),
+        None => {}
+    }
+    record
 }
 
 /// Puts a request that changes nothing into the log after each snapshot of the leader, until the feed is dropped. Only a
@@ -87,7 +103,7 @@ pub fn fingerprint_at(entries: &[Entry], applied: LogIndex) -> Option<Fingerprin
         let data = entry.data.clone().unwrap_or_default();
         let kind = if data.is_empty() { RecordKind::Empty } else { RecordKind::Request };
         let record = Record { index: entry.index(), term: entry.term(), revision: 0, time_ms: 0, kind, data };
-        (entry.r#type() == EntryType::EntryNormal).then(|| before.then(&record))
+        (entry.r#type() == EntryType::EntryNormal).then(|| before.then(&redacted(record)))
     })
 }
 
@@ -228,5 +244,28 @@ async fn next_chunk(rest: Option<SavedSnapshot>) -> Result<Option<(Bytes, Option
     match saved.next().await.ok_or("the archive took too long")?.map_err(|error| error.to_string())? {
         SnapshotPiece::Data(chunk) => Ok(Some((chunk, Some(saved)))),
         SnapshotPiece::Digest(digest) => Ok(Some((digest, None))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
+
+    use super::*;
+
+    #[test]
+    fn a_login_loses_its_token_and_keeps_its_fingerprint() {
+        let login = |token: &str| {
+            let login =
+                InternalAuthenticateRequest { name: "root".into(), simple_token: token.into(), ..Default::default() };
+            InternalRaftRequest { authenticate: Some(login), ..Default::default() }
+        };
+        for index in 1..100 {
+            let data = login(&format!("canary{index}")).encode_to_vec().into();
+            let whole = Record { index, term: 2, revision: 1, time_ms: 0, kind: RecordKind::Request, data };
+            let archived = redacted(whole.clone());
+            assert_eq!(Fingerprint::default().then(&archived), Fingerprint::default().then(&whole));
+            assert_eq!(InternalRaftRequest::decode(archived.data).unwrap(), login(""));
+        }
     }
 }

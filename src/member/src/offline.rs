@@ -1,6 +1,7 @@
 //! Exports the parts of a member's start that `quorateutl` needs to work on the files of a stopped member.
 
 pub use crate::apply_loop::old_entries::LoggedRequest;
+pub use crate::auth::redact::{Redacted, without_credentials};
 pub use crate::bootstrap::{
     FORCING_NEW_CLUSTER, FoundingPlan, StoppedMember, check_finished, plan_founding, plan_restored,
 };

@@ -95,7 +95,7 @@ mod view;
 pub mod watch;
 
 pub use apply::{ApplyOutcome, ApplyProgress, Command};
-pub use auth::{Auth, AuthAnswer, AuthInfo, KeyAccess};
+pub use auth::{Auth, AuthAnswer, AuthInfo, KeyAccess, old_password_hash};
 pub use error::{ReadError, StoreError};
 pub use hash_kv::{CompactionHash, HashKv};
 pub use job::{Job, JobOutcome};

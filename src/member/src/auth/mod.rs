@@ -17,6 +17,7 @@
 //! Source: etcd `server/auth/simple_token.go`, `server/etcdserver/v3_server.go`.
 
 mod passwords;
+pub(crate) mod redact;
 mod tokens;
 
 use std::fmt;

@@ -357,7 +357,10 @@ fn stored_password(username: &str, password: &str, hashed: &str, index: LogIndex
 }
 
 /// Hashes a password from an old entry. All members must get the same hash, so the salt comes from the entry.
-fn old_password_hash(username: &str, password: &str, index: LogIndex) -> Result<Vec<u8>, Error> {
+///
+/// # Errors
+/// `NoPasswordUser` if bcrypt refuses the password.
+pub fn old_password_hash(username: &str, password: &str, index: LogIndex) -> Result<Vec<u8>, Error> {
     let mut salt = [0; 16];
     for (part, chunk) in salt.chunks_exact_mut(4).enumerate() {
         let seed = crc32c::crc32c_append(part as u32, username.as_bytes());

@@ -29,8 +29,8 @@ use quorate_proto::authpb::{Role, User};
 use quorate_runtime::bug;
 use quorate_types::Error;
 
-pub use self::changes::AuthAnswer;
 pub(crate) use self::changes::apply;
+pub use self::changes::{AuthAnswer, old_password_hash};
 pub use self::rights::KeyAccess;
 use self::rights::UserRights;
 pub(crate) use self::rights::check_entry;

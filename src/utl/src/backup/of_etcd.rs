@@ -122,12 +122,16 @@ struct RequestFields {
 }
 
 /// Empties the entries about the old cluster's members, and those of the v3 API unless `with_v3` is set. Reports each
-/// emptied entry to `log`.
+/// emptied entry to `log`. The other entries lose their tokens and passwords.
 pub fn leave_out(entries: &mut [raftpb::Entry], with_v3: bool, log: &dyn Fn(&str)) {
     for entry in entries {
         if let Some(what) = left_out(entry, with_v3) {
             log(&what);
             (entry.r#type, entry.data) = (Some(raftpb::EntryType::EntryNormal as i32), None);
+        }
+        let without_credentials = |data| quorate_member::offline::without_credentials(data, LogIndex(entry.index()));
+        if let Some(redacted) = entry.data.as_ref().and_then(without_credentials) {
+            entry.data = Some(redacted.data.into());
         }
     }
 }
@@ -256,6 +260,18 @@ mod tests {
 
     fn v2(method: &str, path: &str) -> raftpb::Entry {
         entry(V2RequestFields { method: method.into(), path: path.into() }.encode_to_vec())
+    }
+
+    #[test]
+    fn a_login_is_copied_without_its_token() {
+        let login = |token: &str| {
+            let mut request = InternalRaftRequest::default();
+            token.clone_into(&mut request.authenticate.insert(Default::default()).simple_token);
+            entry(request.encode_to_vec())
+        };
+        let mut entries = [login("canary")];
+        leave_out(&mut entries, true, &|_| {});
+        assert_eq!(entries, [login("")]);
     }
 
     #[test]
