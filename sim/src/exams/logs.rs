@@ -93,7 +93,6 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     examiner.ask(Method::AuthEnable, &json!({})).await?;
     examiner.refuses(Method::Authenticate, &login, Error::AuthFailed).await?;
     has(log, 1, &["invalid authentication was requested", "root"])?;
-    has(log, 0, &["the v2 API is open"])?;
     // The clients that follow an exam do not log in.
     let root = json!({"name": "root", "password": "secret"});
     let pb::AuthenticateResponse { token, .. } = examiner.call(Method::Authenticate, &root).await?;

@@ -92,7 +92,6 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("'root' user cannot revoke 'root' role", "", &[V3]),
     ("ignored grant role request to a user", "", &[V3]),
     ("cancelled a watch whose user has lost a right", "", &[V3]),
-    ("authentication is on, but the v2 API is open", "", &[V3, "outage"]),
     ("malformed basic auth encoding", "", &["v2_users"]),
     ("a user does not have root role for resource", "", &["v2_users"]),
     ("invalid access for user on key", "", &["v2_users"]),

@@ -60,8 +60,8 @@ pub struct ApiOptions {
     pub gateway_streams_max: u32,
     /// Serves the v2 API (`--enable-v2`).
     pub has_v2: bool,
-    /// The operator has set `--enable-v2` by name. Then the users of v3 do not guard v2 keys.
-    pub is_v2_named: bool,
+    /// The v2 API serves clients without a login although v3 authentication is on (`--v2-allow-anonymous`).
+    pub v2_allows_anonymous: bool,
     /// The hosts and origins that plain HTTP allows.
     pub access: Access,
     /// The common name in a gRPC client's certificate counts as its user name, unless the client sends a token
@@ -90,7 +90,7 @@ impl Default for ApiOptions {
             has_gateway: true,
             gateway_streams_max: u32::MAX,
             has_v2: true,
-            is_v2_named: false,
+            v2_allows_anonymous: false,
             access: Access::default(),
             has_certificate_users: false,
             unwell_in_defragmentation: false,
@@ -144,9 +144,7 @@ pub struct ApiState {
     /// Limits the keys of locks and elections that other members are being asked to delete.
     pub(crate) leave_places: Semaphore,
     pub(crate) has_v2: bool,
-    pub(crate) is_v2_named: bool,
-    /// True once v2 keys from before an upgrade were found open (`v2::guard`).
-    pub(crate) v2_was_open: AtomicBool,
+    pub(crate) v2_allows_anonymous: bool,
     /// The id of the cluster, as the header value for responses of the v2 API.
     pub(crate) cluster_id_header: http::HeaderValue,
     /// True once the directories for users and roles of the v2 API exist.
@@ -209,8 +207,7 @@ impl Api {
             gateway_places: Arc::new(Semaphore::new(options.gateway_streams_max as usize)),
             leave_places: Semaphore::new(LEAVES_AT_ONCE),
             has_v2: options.has_v2,
-            is_v2_named: options.is_v2_named,
-            v2_was_open: AtomicBool::default(),
+            v2_allows_anonymous: options.v2_allows_anonymous,
             v2_directories_made: AtomicBool::default(),
             unwell: Arc::new(watch::Sender::new(0)),
             unwell_in_defragmentation: options.unwell_in_defragmentation,

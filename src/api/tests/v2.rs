@@ -201,20 +201,54 @@ fn a_stream_ends_when_its_v2_user_is_deleted() {
 }
 
 #[test]
-fn keys_from_before_an_upgrade_stay_open_until_authentication_is_enabled_again() {
-    with_member(cheap, 1, async |served| {
-        let root = enable(served).await;
-        root.auth().auth_disable(pb::AuthDisableRequest {}).await.unwrap();
-        // An earlier version makes these two entries, and no others.
-        served.write_unchecked("/1/a").await;
-        let switch_on = InternalRaftRequest { auth_enable: Some(pb::AuthEnableRequest {}), ..Default::default() };
-        served.member.propose(switch_on).await.unwrap();
-        assert_eq!(served.v2(Method::DELETE, "/v2/keys/a", "").await.0, 200);
-        assert_eq!(served.v2(Method::PUT, "/v2/keys/a", "value=1").await.0, 201);
+fn keys_from_before_authentication_need_a_login_too() {
+    for allows_anonymous in [false, true] {
+        let change = move |config: &mut MemberConfig, options: &mut ApiOptions| {
+            cheap(config, options);
+            options.v2_allows_anonymous = allows_anonymous;
+        };
+        with_member(change, 1, async |served| {
+            let root = enable(served).await;
+            root.auth().auth_disable(pb::AuthDisableRequest {}).await.unwrap();
+            served.write_unchecked("/1/a").await;
+            // The desired state, and a member that runs etcd, make this entry and no other.
+            let switch_on = InternalRaftRequest { auth_enable: Some(pb::AuthEnableRequest {}), ..Default::default() };
+            served.member.propose(switch_on).await.unwrap();
+            let (status, text) = served.v2(Method::GET, "/v2/keys/a", "").await;
+            assert_eq!(status, if allows_anonymous { 200 } else { 401 });
+            assert_eq!(text.contains("--v2-allow-anonymous"), !allows_anonymous, "{text}");
+        });
+    }
+}
 
-        served.user("root").await.auth().auth_enable(pb::AuthEnableRequest {}).await.unwrap();
-        let (status, refusal) = served.v2(Method::GET, "/v2/keys/a", "").await;
-        assert!(status == 401 && refusal.contains("--enable-v2"), "{status} {refusal}");
+#[test]
+fn v2_authentication_admits_its_users_and_no_guest_while_v3_authentication_is_on() {
+    let change = |config: &mut MemberConfig, options: &mut ApiOptions| {
+        cheap(config, options);
+        options.has_certificate_users = true;
+    };
+    with_member(change, 1, async |served| {
+        for (path, body) in [
+            ("/v2/auth/users/root", r#"{"user":"root","password":"secret"}"#),
+            ("/v2/auth/users/vera", r#"{"user":"vera","password":"p","roles":["guest"]}"#),
+            ("/v2/auth/enable", ""),
+            ("/v2/keys/a", "value=1"),
+        ] {
+            assert!(served.v2(Method::PUT, path, body).await.0 < 300, "{path}");
+        }
+        let stream = "/v2/keys/a?wait=true&stream=true";
+        let mut of_guest = served.ask(&ClientCertificate::default(), Method::GET, stream, "").await.into_body();
+        enable(served).await;
+        for path in ["/v2/keys/a", "/v2/stats/self", "/v2/auth/enable"] {
+            assert_eq!(served.v2(Method::GET, path, "").await.0, 401, "{path}");
+            for (name, expected) in [("vera", 200), ("nobody", 401)] {
+                let certificate = ClientCertificate::awaited();
+                certificate.set(Some(name.to_owned()));
+                assert_eq!(served.ask(&certificate, Method::GET, path, "").await.status(), expected, "{name} {path}");
+            }
+        }
+        served.write_unchecked("/1/a").await;
+        assert!(served.within("the end", of_guest.frame()).await.is_none());
     });
 }
 

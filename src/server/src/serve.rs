@@ -75,7 +75,6 @@ impl Server {
         if self.member.is_stopping() {
             return pending().await;
         }
-        self.api.warn_if_v2_is_open();
         ports.iter().for_each(ClientPort::log_ready);
         on_ready();
         // A removed member serves its peers for a moment more, but its clients should connect to other members at once.

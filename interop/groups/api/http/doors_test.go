@@ -107,8 +107,7 @@ func basic(login string) []string {
 
 func (m *member) logged(text string) int { return strings.Count(m.file(m.LogPath()), text) }
 
-func TestV2NeedsRootUnlessTheFlagIsSetByName(t *testing.T) {
-	const warning = "the v2 API is open"
+func TestV2NeedsRootUnlessAFlagAllowsAnonymousClients(t *testing.T) {
 	for _, order := range []string{"keys first", "users first"} {
 		t.Run(order, func(t *testing.T) {
 			m := alone(t, "")
@@ -120,7 +119,7 @@ func TestV2NeedsRootUnlessTheFlagIsSetByName(t *testing.T) {
 			closed := func() {
 				m.expect(401, "PUT", "/v2/keys/_hidden/1", "value=1")
 				for _, path := range []string{"/v2/keys/a", "/v2/stats/self", "/v2/auth/users", "/v2/auth/enable"} {
-					if text := m.expect(401, "GET", path, ""); !strings.Contains(text, "--enable-v2") {
+					if text := m.expect(401, "GET", path, ""); !strings.Contains(text, "--v2-allow-anonymous") {
 						t.Errorf("%s: the refusal does not name the flag: %s", path, text)
 					}
 				}
@@ -132,13 +131,12 @@ func TestV2NeedsRootUnlessTheFlagIsSetByName(t *testing.T) {
 				return
 			}
 			m.restart("--enable-v2")
+			closed()
+			m.restart("--v2-allow-anonymous")
 			m.expect(200, "PUT", "/v2/keys/a", "value=2")
 			m.expect(401, "GET", "/v2/members", "")
 			m.restart()
 			closed()
-			if m.logged(warning) != 1 {
-				t.Errorf("one start was with the flag, and the log has %d warnings", m.logged(warning))
-			}
 		})
 	}
 }

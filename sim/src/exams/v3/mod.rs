@@ -70,12 +70,12 @@ struct Session {
 
 pub async fn sit(mut bench: Bench, topic: Topic) -> Verdict {
     let mut dice = bench.world.dice("session");
-    let (are_signed, is_v2_named) = (dice.percent(35), dice.percent(30));
+    let (are_signed, v2_allows_anonymous) = (dice.percent(35), dice.percent(30));
     let flag = if are_signed { "jwt,sign-method=HS256,priv-key=key,ttl=10s" } else { "simple" };
     let tokens = quorate_jwt::token_kind(flag, TokenKind::Simple { ttl: TOKEN_TTL }, &|_| Ok(vec![7; 32]))?;
     bench.configure(|settings| {
         (settings.member.tokens, settings.member.max_request_bytes) = (tokens.clone(), REQUEST_BYTES_MAX);
-        settings.api.is_v2_named = is_v2_named;
+        settings.api.v2_allows_anonymous = v2_allows_anonymous;
         settings.api.process.set_log_level = Some(Arc::new(|_| true));
     });
     bench.found().await?;

@@ -195,7 +195,7 @@ impl Session {
 
     /// Asks for a page that needs root while authentication is on, with a token or with a password.
     async fn read_page(&mut self) -> Verdict {
-        let is_open = self.bench.hosts[self.host].settings.api.is_v2_named;
+        let is_open = self.bench.hosts[self.host].settings.api.v2_allows_anonymous;
         // Each request with its status, and whether it needs root.
         let pages = [
             (Ask::new("PUT /config/local/log").body(r#"{"Level":"info"}"#), 204, true),

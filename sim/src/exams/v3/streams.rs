@@ -142,7 +142,7 @@ impl Session {
             let put =
                 Ask::new("PUT /v2/keys/w?value=1").with("token", self.examiner.token.as_deref().unwrap_or_default());
             same("the status", self.examiner.page(&put).await?.status, if is_root { 201 } else { 200 })?;
-            let is_open = self.bench.hosts[self.host].settings.api.is_v2_named;
+            let is_open = self.bench.hosts[self.host].settings.api.v2_allows_anonymous;
             same("whether a v2 watcher gets the event", watcher.line().await?.is_some(), is_root || is_open)?;
             self.auth(users::revoke_role("eve", ROOT)).await?;
         }

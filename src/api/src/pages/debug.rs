@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival;
-use crate::pages::response;
+use crate::pages::{pprof, recent_calls, response};
 use crate::state::Api;
 
 /// The path at which an operator sets the log's level. etcd had it up to 3.4.
@@ -23,6 +23,21 @@ pub const LOG_LEVEL: &str = "/config/local/log";
 const LEVEL_BYTES_MAX: usize = 4 << 10;
 
 const VARS_CONTENT_TYPE: &str = "application/json; charset=utf-8";
+
+/// The refusal of a request for profiles or recent calls, unless the client is root. These pages show the command line,
+/// and what other clients ask.
+pub async fn refuse_all_but_root(
+    api: &Api,
+    certificate: &ClientCertificate,
+    parts: &Parts,
+) -> Option<Response<ApiBody>> {
+    let path = parts.uri.path();
+    let needs_root = (api.process.profiler.is_some() && path.starts_with(pprof::PREFIX))
+        || (api.recent_calls.is_some() && path == recent_calls::page::PATH);
+    let is_refused = needs_root && Box::pin(api.root_of_page(&parts.headers, api.name_in(certificate))).await.is_none();
+    is_refused
+        .then(|| response::error(StatusCode::UNAUTHORIZED, "Insufficient credentials: this page needs the role root"))
+}
 
 /// Answers `/debug/vars`.
 pub fn variables(api: &Api) -> Response<ApiBody> {

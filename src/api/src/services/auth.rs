@@ -22,7 +22,6 @@ use tonic::Status;
 use crate::errors::status;
 use crate::services::proposal::mismatch;
 use crate::state::Api;
-use crate::v2;
 
 /// A response about users and roles, made from its header and the store's answer. `None` if the answer belongs to
 /// another kind of request.
@@ -94,6 +93,8 @@ macro_rules! handlers {
 }
 
 handlers! {
+    /// Auth.AuthEnable.
+    auth_enable AuthEnableRequest auth_enable AuthEnableResponse;
     /// Auth.AuthDisable.
     auth_disable AuthDisableRequest auth_disable AuthDisableResponse;
     /// Auth.AuthStatus.
@@ -123,13 +124,6 @@ handlers! {
 }
 
 impl Api {
-    /// Auth.AuthEnable.
-    pub async fn auth_enable(self: Arc<Self>, request: AuthEnableRequest) -> Result<AuthEnableResponse, Status> {
-        let response = self.auth(InternalRaftRequest { auth_enable: Some(request), ..Default::default() }).await?;
-        v2::guard::follow_auth_enable(&self).await?;
-        Ok(response)
-    }
-
     /// Auth.Authenticate. Needs no login.
     pub async fn authenticate(self: Arc<Self>, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
         let token = self.member.log_in(request.name, request.password).await.map_err(status)?;

@@ -20,7 +20,7 @@ use super::form::{self, BODY_BYTES_MAX, RequestParameters};
 use super::key_request::{self, KeyRequest};
 use super::path::KEYS;
 use super::request_head::RequestHead;
-use super::{guard, json, read, watch};
+use super::{json, read, watch};
 use crate::body::ApiBody;
 use crate::calls::elsewhere::STALE;
 use crate::calls::request_body::RequestBody;
@@ -133,7 +133,13 @@ async fn try_answer(
     if !is_local {
         let applied = async {
             refuse_costly_directories(api, &request).await?;
-            Ok::<_, KeyError>(guard::apply(api, through_the_log(request), parsed_at).await?)
+            let mut request = through_the_log(request);
+            // The member wants a date by its present wall clock, which may have been set while the request waited.
+            if request.expiration != 0 {
+                let since = api.rt.wall_now().unix_nanos().wrapping_sub(parsed_at.unix_nanos());
+                request.expiration = request.expiration.wrapping_add(since.cast_signed());
+            }
+            Ok::<_, KeyError>(api.member.v2_do(request).await?)
         };
         let event = Box::pin(applied).await?;
         return Ok(show(api, &event, no_value_on_success));
@@ -149,11 +155,18 @@ async fn try_answer(
     Ok(response)
 }
 
+/// True if `request` can create a key.
+fn may_create(request: &Request) -> bool {
+    let needs_key = request.prev_exist == Some(true) || request.refresh == Some(true);
+    let compares = request.prev_exist.is_none() && (request.prev_index != 0 || !request.prev_value.is_empty());
+    request.method == "POST" || (request.method == "PUT" && !needs_key && !compares)
+}
+
 /// Refuses a write whose new directories exceed [`NEW_DIRECTORIES_BYTES_MAX`].
 async fn refuse_costly_directories(api: &Api, request: &Request) -> Result<(), KeyError> {
     let path = &request.path;
     // The store itself refuses a key with too many levels.
-    if !guard::may_create(request) || path.matches('/').count() > LEVELS_MAX {
+    if !may_create(request) || path.matches('/').count() > LEVELS_MAX {
         return Ok(());
     }
     // A POST creates its key inside the path.

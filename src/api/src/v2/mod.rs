@@ -1,7 +1,7 @@
 //! etcd's v2 API over HTTP, as etcd 3.4 serves it with `--enable-v2`.
 //!
-//! 1. `path` finds out whether a request is for this API, and redirects paths such as `/v2//keys`. `guard`
-//!    keeps clients out that the v3 API would not let in.
+//! 1. `path` finds out whether a request is for this API, and redirects paths such as `/v2//keys`. `auth`
+//!    keeps clients without a login out while v3 authentication is on.
 //! 2. `keys` answers `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` checks the client's
 //!    rights, and the member executes the request. `watch` sends changes to clients that wait for them.
 //! 3. `members`, `machines`, `stats` and `auth` answer the other pages.
@@ -14,7 +14,6 @@ mod error;
 mod form;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
-pub mod guard;
 mod json;
 mod json_syntax;
 mod key_request;
@@ -35,6 +34,7 @@ use http::{Response, StatusCode};
 use quorate_runtime::net::ClientCertificate;
 use quorate_store::v2::ErrorCode;
 
+use self::auth::access;
 use self::error::{ApiError, invalid};
 pub use self::path::V2Path;
 use self::request_head::{RequestHead, refuse_method, with_cluster_id};
@@ -63,16 +63,13 @@ pub async fn answer(
         }
         V2Path::NoText => return invalid(ErrorCode::InvalidForm, "the path is no UTF-8").response(),
     };
-    let mut head = RequestHead { parts, common_name: api.name_in(certificate), v3_root: None };
+    let mut head = RequestHead { parts, common_name: api.name_in(certificate), v3_root: None, v2_user: None };
     let below = |folder| path.strip_prefix(folder).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-    if guard::is_closed(api) {
-        head.v3_root = Box::pin(api.root_of_page(&head.parts.headers, head.common_name.clone())).await;
-        if head.v3_root.is_none() {
-            return match below("/v2/keys") {
-                Some(_) => with_cluster_id(api, invalid(ErrorCode::Unauthorized, guard::REFUSAL).response()),
-                None => ApiError::Refused(StatusCode::UNAUTHORIZED, guard::REFUSAL.to_owned()).response(),
-            };
-        }
+    if access::needs_login(api) && !Box::pin(access::log_in(api, &mut head)).await {
+        return match below("/v2/keys") {
+            Some(_) => with_cluster_id(api, invalid(ErrorCode::Unauthorized, access::NO_LOGIN).response()),
+            None => ApiError::Refused(StatusCode::UNAUTHORIZED, access::NO_LOGIN.to_owned()).response(),
+        };
     }
     if let Some(rest) = below("/v2/keys") {
         let refused = refuse_method(&head.parts.method, keys::METHODS);

@@ -7,6 +7,7 @@ use http::header::{ALLOW, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 
+use super::auth::user::User;
 use crate::body::ApiBody;
 use crate::pages::response;
 use crate::state::Api;
@@ -19,8 +20,10 @@ pub struct RequestHead {
     pub parts: Parts,
     /// The name in the client's certificate, if certificates count as logins.
     pub common_name: Option<String>,
-    /// The name of the client, if `guard` has found it to be a v3 user with the role `root`.
+    /// The name of the client, if `access::log_in` has found it to be a v3 user with the role `root`.
     pub v3_root: Option<String>,
+    /// The client, if `access::log_in` has found it to be a v2 user.
+    pub v2_user: Option<User>,
 }
 
 /// The refusal of a method that is not in `allowed`.

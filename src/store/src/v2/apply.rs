@@ -20,9 +20,6 @@ use crate::membership::Membership;
 /// A `PUT` to this path records which members can read entries about v2 keys. No client can address the path.
 pub const READERS_PATH: &str = "/0/v2_readers";
 
-/// The key with which the API notes that v3's logins guard the v2 keys. Clients cannot reach it: theirs are below `/1`.
-pub const GUARD_PATH: &str = "/2/guarded";
-
 /// A new key whose expiration is before this date, 2000-01-01, does not expire. Some old clients of etcd write such
 /// dates.
 const FIRST_EXPIRATION: i64 = 946_684_800_000_000_000;

@@ -14,7 +14,6 @@ use quorate_raft::transport::{EtcdVersion, PeerProgram};
 use quorate_raft::wal::WalOptions;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
-use quorate_store::v2::GUARD_PATH;
 use quorate_store::{Command, Member, View};
 use quorate_types::Revision;
 
@@ -101,9 +100,10 @@ impl QuorateMember {
     }
 }
 
-/// The number of files and directories of the v2 API, without the guard's key and its directory.
+/// The number of files and directories of the v2 API, without a hidden key that releases up to 0.4.0 wrote, and its
+/// directory.
 fn v2_keys_of_clients(view: &View) -> u64 {
-    let own = [GUARD_PATH, "/2"].into_iter().filter(|path| view.v2_get(path, false, 0).is_ok());
+    let own = ["/2/guarded", "/2"].into_iter().filter(|path| view.v2_get(path, false, 0).is_ok());
     view.v2_key_count().unwrap_or(0).saturating_sub(own.count() as u64)
 }
 

@@ -4,18 +4,42 @@
 //! password (HTTP Basic) or by its certificate. A client without a login has the role `guest`.
 //!
 //! The cluster's members are managed through both APIs. So while v3 authentication is on, some v2 requests also need a
-//! v3 user with the role `root`: all requests for members, and all writes other than those of keys.
+//! v3 user with the role `root`: all requests for members, and all writes other than those of keys. All other requests
+//! then need that user or a v2 user, unless the operator has set `--v2-allow-anonymous`.
 
+use http::Method;
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, Method};
 
 use super::directory::{Directory, Freshness};
 use super::role::{GUEST, KeyUse, ROOT};
 use super::user::User;
 use crate::calls::login::basic;
 use crate::state::Api;
-use crate::v2::guard;
 use crate::v2::request_head::RequestHead;
+
+/// The text for a client that [`log_in`] refuses.
+pub const NO_LOGIN: &str = "Insufficient credentials: while v3 authentication is on, /v2 needs a v3 user with the role \
+    root, or a v2 user if v2 authentication is on too. To serve clients without a login, start the members with \
+    --v2-allow-anonymous";
+
+/// True if no page below `/v2` serves a client without a login.
+pub fn needs_login(api: &Api) -> bool {
+    api.member.auth().is_enabled() && !api.v2_allows_anonymous
+}
+
+/// Notes in `head` who the client is. False unless it is a v2 user while v2 authentication is on, or v3's root.
+pub async fn log_in(api: &Api, head: &mut RequestHead) -> bool {
+    if api.member.v2_has_logins() {
+        head.v2_user = match basic(&head.parts.headers) {
+            Some(_) => user_of_password(api, head).await,
+            None => user_of_certificate(api, head).await,
+        };
+    }
+    if head.v2_user.is_none() {
+        head.v3_root = api.root_of_page(&head.parts.headers, head.common_name.clone()).await;
+    }
+    head.v2_user.is_some() || head.v3_root.is_some()
+}
 
 /// The client of a watch, whose rights are checked again before each event.
 pub struct Viewer {
@@ -31,10 +55,13 @@ pub struct Viewer {
 impl Viewer {
     /// True if the client could begin the same watch now.
     pub async fn may_still_read(&self, api: &Api) -> bool {
-        if guard::is_closed(api) {
-            return self.v3_root.as_ref().is_some_and(|name| api.require_still_admin(name).is_ok());
+        let has_v2_logins = api.member.v2_has_logins();
+        let is_v2_user = has_v2_logins && !self.v2_user.is_empty();
+        let is_v3_root = || self.v3_root.as_ref().is_some_and(|name| api.require_still_admin(name).is_ok());
+        if needs_login(api) && !is_v2_user && !is_v3_root() {
+            return false;
         }
-        if !api.member.v2_has_logins() {
+        if !has_v2_logins {
             return true;
         }
         let user = match self.v2_user.as_str() {
@@ -57,7 +84,7 @@ pub async fn user_for_key(api: &Api, head: &RequestHead, key: &str, is_recursive
     let wanted = KeyUse { key, is_write: !is_read(&head.parts.method), is_recursive };
     let checked = async {
         let user = match head.parts.headers.contains_key(AUTHORIZATION) {
-            true => Some(user_of_password(api, &head.parts.headers).await?),
+            true => Some(user_of_password(api, head).await?),
             false => user_of_certificate(api, head).await,
         };
         allows(api, user.as_ref(), wanted).await.then(|| user.map(|user| user.name).unwrap_or_default())
@@ -111,7 +138,7 @@ async fn is_root(api: &Api, head: &RequestHead) -> bool {
     let user = if !head.parts.headers.contains_key(AUTHORIZATION) && api.has_certificate_users {
         user_of_certificate(api, head).await
     } else {
-        user_of_password(api, &head.parts.headers).await
+        user_of_password(api, head).await
     };
     let Some(user) = user else { return false };
     let is_root = user.roles.iter().flatten().any(|role| role == ROOT);
@@ -131,11 +158,15 @@ async fn is_v3_root(api: &Api, head: &RequestHead) -> bool {
 }
 
 /// The v2 user whose name and password are in the headers.
-async fn user_of_password(api: &Api, headers: &HeaderMap) -> Option<User> {
-    let Some((name, password)) = basic(headers) else {
+async fn user_of_password(api: &Api, head: &RequestHead) -> Option<User> {
+    let Some((name, password)) = basic(&head.parts.headers) else {
         tracing::warn!("malformed basic auth encoding");
         return None;
     };
+    // bcrypt is slow, and `log_in` has checked this password.
+    if head.v2_user.is_some() {
+        return head.v2_user.clone();
+    }
     let error = match Directory(api).user(&name, Freshness::Local).await {
         Ok(user) => match api.member.fits_password(password, &user.password).await {
             true => return Some(user),

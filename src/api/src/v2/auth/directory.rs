@@ -19,7 +19,6 @@ use super::role::{GUEST, ROOT, Role};
 use super::user::User;
 use crate::state::Api;
 use crate::v2::error::ApiError;
-use crate::v2::guard;
 use crate::v2::json::Json;
 use crate::v2::path::join;
 
@@ -254,7 +253,7 @@ impl Directory<'_> {
             prev_exist: Some(is_there),
             ..Request::default()
         };
-        guard::apply(self.0, request, self.0.rt.wall_now()).await.map(drop)
+        self.0.member.v2_do(request).await.map(drop)
     }
 
     /// Creates the directories and the key `enabled`, which every other write needs. Once is enough, because no client

@@ -84,7 +84,9 @@ fn open_door(door: Door, names: Vec<String>) -> Finding {
         ),
         Door::V2Keys => (
             "open-v2",
-            format!("Authentication is on, but the v2 API of {who} needs no login. Start without --enable-v2."),
+            format!(
+                "Authentication is on, but the v2 API of {who} needs no login. Start without --v2-allow-anonymous."
+            ),
         ),
         Door::PlainText => {
             ("plain-text", format!("Passwords, tokens and values travel to {who} without encryption. Use https."))
