@@ -29,6 +29,8 @@ fn a_bad_rule_is_refused_with_its_line() {
     for (line, mistake) in [
         ("/b bytes=1", "must end with /"),
         ("/*/b/ bytes=1", "no other *"),
+        ("/a/,/b/ bytes=1", "separately"),
+        ("${ROOT}/b/ bytes=1", "variable"),
         ("/b/ # bytes=1", "no limit"),
         ("/b/ byte=1", "expected bytes="),
         ("/b/ bytes=1G", "a size"),
@@ -41,6 +43,13 @@ fn a_bad_rule_is_refused_with_its_line() {
     ] {
         let error = PrefixRules::parse(&format!("# comment\n/a/ bytes=1MB\r\n{line}")).unwrap_err();
         assert!(error.starts_with("line 3: ") && error.contains(mistake) && error.ends_with(line), "{error}");
+    }
+}
+
+#[test]
+fn all_line_ends_give_the_same_rules() {
+    for end in ["\r\n", "\r"] {
+        assert_eq!(PrefixRules::parse(&format!("# comment{end}/a/ bytes=1{end}")), PrefixRules::parse("/a/ bytes=1"));
     }
 }
 

@@ -9,6 +9,8 @@ pub mod history;
 mod human_bytes;
 mod ids;
 mod io_error;
+#[doc(hidden)]
+pub mod literal;
 mod missing_feature;
 pub mod number;
 mod quoted;

@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{
     AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthRoleRevokePermissionRequest, AuthStatusRequest,
     AuthUserAddRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
 };
-use quorate_types::Error;
+use quorate_types::{Error, literal};
 
 use super::auth::ROOT;
 use super::role::range;
@@ -37,6 +37,9 @@ pub static APPLY: Command = Command {
     long: "Creates root and the listed users without passwords if they do not exist, and enables authentication. Each listed user
 gets the role applied/<user>, with permissions for exactly the listed prefixes. Other roles named applied/... are
 deleted. If a user has additional roles, the user keeps them, and the command prints a warning.
+
+Give each permission as an argument of its own. A prefix must not be empty. If a name or a prefix really contains a
+character such as a comma, $ or *, put a backslash before that character.
 
 The members must run with --client-cert-auth, and the certificate in --cert must have the common name root. If that
 certificate fails to authenticate, the command disables authentication again.
@@ -155,13 +158,15 @@ fn parse(arguments: &[String]) -> Result<BTreeMap<String, Vec<Permission>>, Fail
         let [user, kind, prefix] = argument.splitn(3, ':').collect::<Vec<_>>()[..] else {
             return Err(invalid("expecting <user>:<read|write|readwrite>:<prefix>"));
         };
-        if user.is_empty() || user == ROOT {
+        let user = literal::name(user).map_err(|why| invalid(&why))?;
+        let prefix = literal::prefix(prefix).map_err(|why| invalid(&why))?;
+        if user == ROOT {
             return Err(invalid("the user must have a name other than root"));
         }
         let kind =
             Type::from_str_name(&kind.to_uppercase()).ok_or_else(|| invalid("expecting read, write or readwrite"))?;
-        let (key, range_end) = range(&[Bytes::from(prefix.to_owned())], true, false)?;
-        let permissions = wanted.entry(user.to_owned()).or_default();
+        let (key, range_end) = range(&[Bytes::from(prefix)], true, false)?;
+        let permissions = wanted.entry(user).or_default();
         if permissions.iter().any(|earlier| earlier.key == key) {
             return Err(invalid("the user has this prefix twice"));
         }
@@ -237,20 +242,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_may_have_colons_or_be_empty() {
-        let wanted = parse(&["ann:read:a:b".into(), "ann:readwrite:".into()]).unwrap();
+    fn a_prefix_may_have_colons_and_escaped_commas() {
+        let wanted = parse(&["ann:read:a:b".into(), r"ann:readwrite:b\,c".into()]).unwrap();
         let permission = |kind: Type, key: &'static str, end: &'static str| Permission {
             perm_type: kind.into(),
             key: key.into(),
             range_end: end.into(),
         };
-        assert_eq!(wanted["ann"], [permission(Type::Read, "a:b", "a:c"), permission(Type::Readwrite, "\0", "\0")]);
+        assert_eq!(wanted["ann"], [permission(Type::Read, "a:b", "a:c"), permission(Type::Readwrite, "b,c", "b,d")]);
     }
 
     #[test]
     fn invalid_arguments_are_refused() {
         for arguments in ["ann", "ann:read", ":read:a", "root:read:a", "ann:all:a", "ann:read:a ann:write:a"] {
             assert!(parse(&arguments.split(' ').map(str::to_owned).collect::<Vec<_>>()).is_err(), "{arguments}");
+        }
+        for argument in ["a:read:/a/,b:read:/b/", "a:read:/a/ b:read:/b/", "a,b:read:/a/", "a:read:", "a:read:$ROOT/"] {
+            assert!(parse(&[argument.to_owned()]).is_err(), "{argument}");
         }
     }
 }

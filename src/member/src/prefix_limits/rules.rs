@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use quorate_types::literal;
 use sha2::{Digest as _, Sha256};
 
 /// Longer names of children are cut, so that a key cannot make a large entry in the books or in the metrics.
@@ -56,38 +57,40 @@ impl PrefixRules {
     /// The first bad line, with its number and its mistake.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut rules = Self::default();
-        for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1..) {
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        for (line, number) in text.split(['\n', '\r']).zip(1..) {
             rules.add(line).map_err(|mistake| format!("line {number}: {mistake}: {}", line.trim()))?;
         }
         Ok(rules)
     }
 
-    fn add(&mut self, line: &str) -> Result<(), &'static str> {
+    fn add(&mut self, line: &str) -> Result<(), String> {
         let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
         let Some(name) = words.next() else { return Ok(()) };
         let prefix = name.strip_suffix('*').unwrap_or(name);
         if !prefix.ends_with('/') || prefix.contains('*') {
-            return Err("a prefix must end with / or /*, and have no other *");
+            return Err("a prefix must end with / or /*, and have no other *".into());
         }
-        let mut rule = Rule { name: name.to_owned(), bytes: None, puts_per_second: None };
+        let (prefix, star) = (literal::prefix(prefix)?, &name[prefix.len()..]);
+        let mut rule = Rule { name: format!("{prefix}{star}"), bytes: None, puts_per_second: None };
         for word in words {
             let (limit, value) = match word.split_once('=') {
                 Some(("bytes", size)) => (&mut rule.bytes, bytes(size).ok_or("expected a size such as 500MB or 1GiB")?),
                 Some(("puts-per-second", rate)) => {
                     (&mut rule.puts_per_second, rate.parse().map_err(|_| "expected a whole number of puts")?)
                 }
-                _ => return Err("expected bytes=SIZE or puts-per-second=NUMBER"),
+                _ => return Err("expected bytes=SIZE or puts-per-second=NUMBER".into()),
             };
             if value == 0 || limit.replace(value).is_some() {
-                return Err("a limit must be above 0, and be given once");
+                return Err("a limit must be above 0, and be given once".into());
             }
         }
         if rule.bytes.or(rule.puts_per_second).is_none() {
-            return Err("the rule has no limit");
+            return Err("the rule has no limit".into());
         }
         self.longest = self.longest.max(prefix.len());
         let rules = if rule.is_for_children() { &mut self.for_children } else { &mut self.whole };
-        rules.insert(prefix.into(), Arc::new(rule)).map_or(Ok(()), |_| Err("the prefix has a rule already"))
+        rules.insert(prefix.into(), Arc::new(rule)).map_or(Ok(()), |_| Err("the prefix has a rule already".into()))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Rule>> {
