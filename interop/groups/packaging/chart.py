@@ -31,6 +31,7 @@ REFUSED = {
     "auth.enabled=true,tls.enabled=false": "needs tls.enabled",
     "auth.users.shop./a=read": "needs auth.enabled",
     "auth.enabled=true,auth.users.shop./a=all": "readwrite",
+    "auth.enabled=true,auth.users.shop./a/*=read": "/a/*",
     "auth.enabled=true,auth.users.root./a=read": "must not list root",
     "tls.memberSecret=mine": "tls.rootSecret",
     "archive.url=s3://a,archive.claim=b": "not both",

@@ -500,11 +500,14 @@ export ETCDCTL_ENDPOINTS=$url:2379
 def check_doors(patient: Patient) -> None:
     has_v2 = patient.release != "etcd-3.7"
     apart = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"]
-    command = [*apart, "sh", "-c", DOORS, str(patient.binary), str(patient.options.ctl), "--enable-v2" * has_v2]
+    is_etcd = patient.release.startswith("etcd")
+    opens_v2 = "--enable-v2" if is_etcd else "--v2-allow-anonymous"
+    command = [*apart, "sh", "-c", DOORS, str(patient.binary), str(patient.options.ctl), opens_v2 * has_v2]
     done = subprocess.run(command, cwd=patient.work, capture_output=True, text=True, timeout=120)
     found = [{each["kind"] for each in json.loads(line)["findings"]} - {"slow-disk"} for line in done.stdout.splitlines()]
-    always = {"open-peer-port", "open-profiles"}
-    patient.check("doctor finds the open doors", found == [always | {"open-keys"}, always | {"plain-text", *["open-v2"] * has_v2}], done)
+    before = {"open-peer-port", "open-profiles", "open-keys"}
+    after = {"open-peer-port", "plain-text", *["open-v2"] * has_v2, *["open-profiles"] * is_etcd}
+    patient.check("doctor finds the open doors", found == [before, after], done)
     patient.named |= {kind for kinds in found for kind in kinds}
 
 

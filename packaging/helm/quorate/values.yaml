@@ -51,13 +51,14 @@ auth:
   # Switches authentication on. A user logs in by the common name of a certificate, or by a password. To switch it off, set
   # this to false, and then run `quoratectl auth disable`.
   enabled: false
-  # The prefixes of each user, with read, write or readwrite. A user who is taken off the list loses these rights, but
+  # The prefixes of each user, with read, write or readwrite. A user who is taken off the list is deleted, but
   # `helm upgrade --reuse-values` never takes one off: use --reset-then-reuse-values.
   # Unless you bring your own Secrets, each user gets a certificate in the Secret NAME-user-USER.
   #   shop:
   #     /shop/: readwrite
   users: {}
-  # Passwords by user, root included. A password that is taken off the list stays valid.
+  # Passwords by user, root included. The other users have no password. Without TLS, root's password is also the credential
+  # with which members join and repair each other.
   passwords: {}
   # Your own Secret instead, with a key for each of these users.
   passwordSecret: ""

@@ -65,7 +65,8 @@ pub fn listen_at(host: usize, port: u16) -> Vec<Url> {
 /// The surroundings and settings with which the members of an exam begin.
 pub fn limits() -> Limits {
     let usual = MemberConfig::single("m1", Path::new("/"), &url(0, PEER_PORT), &url(0, CLIENT_PORT));
-    let settings = MemberConfig { wal_segment_bytes: 256 << 10, bcrypt_cost: 4, ..usual };
+    let peer_secret = crate::world::settings::peer_secret();
+    let settings = MemberConfig { wal_segment_bytes: 256 << 10, bcrypt_cost: 4, peer_secret, ..usual };
     Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings }
 }
 

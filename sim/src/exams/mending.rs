@@ -1,14 +1,15 @@
 //! The exam `mending`: what members with `--auto-join` must do, and above all what they must refuse.
 
 use quorate_api::Method;
+use quorate_member::PeerSecret;
 use quorate_proto::etcdserverpb as pb;
 use serde_json::json;
 
 use super::Log;
-use super::bench::{Bench, METRICS_PORT, until};
+use super::bench::{Bench, METRICS_PORT, PEER_PORT, until};
 use super::logs::{has, has_some};
 use super::verdict::{Verdict, demand, same, wait};
-use super::wire::base64;
+use super::wire::{Ask, base64};
 use crate::world::cluster::REMOVED;
 use crate::world::disk::Death;
 use crate::world::mishap::Mishap;
@@ -32,11 +33,12 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     has(log, 3, &["founding the cluster"])?;
     bench.examiner(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
     wait(6000).await;
-    match bench.part(4) {
+    match bench.part(5) {
         0 => two_volumes_are_lost(&mut bench, log).await,
         1 => names_come_and_go(&mut bench).await,
         2 => a_volume_goes_back(&bench).await,
-        _ => a_disk_keeps_failing(&mut bench, log).await,
+        3 => a_disk_keeps_failing(&mut bench, log).await,
+        _ => a_stranger_gets_nothing(&mut bench, log).await,
     }
 }
 
@@ -134,6 +136,48 @@ async fn names_come_and_go(bench: &mut Bench) -> Verdict {
     wait(6000).await;
     bench.examiner(0).ask(Method::MemberRemove, &json!({"ID": new_id.to_string()})).await?;
     same("the reason of the stop", bench.ends(SPARE).await?, REMOVED)
+}
+
+/// With authentication on, only a process with the members' secret joins, is promoted, or is repaired.
+async fn a_stranger_gets_nothing(bench: &mut Bench, log: Log<'_>) -> Verdict {
+    let (leader, login) = (bench.by_rank().await?[0], json!({"name": "root", "password": "root"}));
+    let mut root = bench.examiner(leader);
+    root.ask(Method::UserAdd, &login).await?;
+    root.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
+    root.ask(Method::AuthEnable, &json!({})).await?;
+    root.token = Some(root.call::<pb::AuthenticateResponse>(Method::Authenticate, &login).await?.token);
+    let members =
+        async || Verdict::Ok(root.call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await?.members);
+    let (before, secret) = (members().await?, bench.hosts[SPARE].settings.member.peer_secret.clone());
+    let wrong = bench.dice.percent(50).then(|| PeerSecret("another secret".to_owned()));
+
+    bench.hosts[SPARE].settings.member.peer_secret.clone_from(&wrong);
+    bench.launch(SPARE);
+    wait(8000).await;
+    is_waiting(bench, SPARE).await?;
+    has_some(log, &["needs a peer credential"])?;
+    same("the members", members().await?, before)?;
+    bench.end(SPARE, Death::Kill);
+
+    let config = &mut bench.hosts[SPARE].settings.member;
+    (config.peer_secret, config.auto_promote) = (secret.clone(), false);
+    bench.start(SPARE).await?;
+    let learner = async || Verdict::Ok(members().await?.into_iter().find(|member| member.is_learner));
+    let id = learner().await?.ok_or("a process with the secret has not joined")?.id;
+    let promotion = Ask::new(&format!("POST /members/promote/{id}")).with("x-quorate-own-promotion", "true");
+    same("the status of a promotion", bench.examiner(leader).at_port(PEER_PORT).page(&promotion).await?.status, 500)?;
+
+    bench.strike(SPARE, Mishap::DatabaseVanishes)?;
+    bench.hosts[SPARE].settings.member.peer_secret = wrong;
+    bench.launch(SPARE);
+    wait(LONG_MS).await;
+    demand(bench.ends(SPARE).await?.contains("needs a peer credential"), "the member ends for another reason")?;
+    let config = &mut bench.hosts[SPARE].settings.member;
+    (config.peer_secret, config.auto_promote) = (secret, true);
+    bench.start(SPARE).await?;
+    until("the repaired learner votes", async || Ok(learner().await?.is_none())).await?;
+    // The clients that follow an exam do not log in.
+    root.ask(Method::AuthDisable, &json!({})).await.map(drop)
 }
 
 async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {

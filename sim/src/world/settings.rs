@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_archive::{ArchiveSettings, Location};
-use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, TokenKind};
+use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, TokenKind};
 
 use crate::world::release;
 use crate::world::units::Span;
@@ -294,7 +294,12 @@ pub(crate) fn signed_tokens() -> TokenKind {
 pub fn defaults() -> MemberConfig {
     let defaults = MemberConfig::single("m", std::path::Path::new("/"), "http://0:1", "http://0:2");
     // Nearly every run would count as quiet, and `flush-interval` would have no effect. Plans draw both.
-    MemberConfig { bcrypt_cost: 4, quiet_flush_interval: Duration::ZERO, ..defaults }
+    MemberConfig { bcrypt_cost: 4, quiet_flush_interval: Duration::ZERO, peer_secret: peer_secret(), ..defaults }
+}
+
+/// The credential with which simulated members heal each other while authentication is on.
+pub fn peer_secret() -> Option<PeerSecret> {
+    Some(PeerSecret("the secret of all members".to_owned()))
 }
 
 #[cfg(test)]

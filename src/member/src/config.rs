@@ -3,6 +3,7 @@
 
 pub(crate) mod desired;
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,6 +85,16 @@ pub enum AutoCompaction {
 /// Time between two compactions by number of revisions.
 pub const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
+/// A secret that all members share (`--peer-secret-file`).
+#[derive(Clone)]
+pub struct PeerSecret(pub String);
+
+impl fmt::Debug for PeerSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PeerSecret")
+    }
+}
+
 /// A member's settings. Defaults are etcd 3.7's where etcd has the setting.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
@@ -109,8 +120,12 @@ pub struct MemberConfig {
     /// The source of the members, users and recovery steps that a platform wants. It needs `auto_join`.
     #[doc(hidden)]
     pub desired: Option<Arc<dyn desired::DesiredSource>>,
-    /// As a learner, ask to be promoted. As the leader, grant that without a login.
+    /// As a learner, ask to be promoted. As the leader, grant that to a learner with a peer credential.
     pub auto_promote: bool,
+    /// True if the peer port accepts only connections with a verified certificate.
+    pub has_verified_peers: bool,
+    /// The peer credential without such certificates. Self-healing needs a credential while authentication is on.
+    pub peer_secret: Option<PeerSecret>,
     /// Which databases are replaced by a peer's state.
     pub auto_repair: AutoRepair,
     /// The pause between two passes that read all files; `None` for no passes.
@@ -234,6 +249,8 @@ impl MemberConfig {
             auto_join_instance: String::new(),
             desired: None,
             auto_promote: false,
+            has_verified_peers: false,
+            peer_secret: None,
             auto_repair: AutoRepair::Damaged,
             scrub_interval: Some(Duration::from_secs(3600)),
             strict_reconfig_check: true,

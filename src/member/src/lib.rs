@@ -74,7 +74,7 @@ pub use auth::{SimpleTokens, TokenChange, simple_token};
 pub use calls::trace;
 #[doc(hidden)]
 pub use config::desired::{DesiredSource, DesiredState};
-pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, REVISION_INTERVAL};
+pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
 #[doc(hidden)]
 pub use health::survey::LAG_HEADER;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
@@ -715,6 +715,12 @@ impl Member {
     /// The answer to [`JOIN_PATH`].
     pub async fn admit(&self, body: &[u8]) -> bytes::Bytes {
         wire::encode(&mending::admit::answer(&self.parts, body).await)
+    }
+
+    /// True if `headers` are those of a learner that asks for its own promotion, and needs no login for that.
+    pub fn grants_own_promotion(&self, headers: &http::HeaderMap) -> bool {
+        let Some(shown) = headers.get(OWN_PROMOTION).filter(|_| self.config().auto_promote) else { return false };
+        mending::trust::check(&self.parts, shown.to_str().ok().and_then(|proof| proof.parse().ok())).is_ok()
     }
 
     /// The pieces of the answer to [`REPAIR_PATH`].

@@ -60,6 +60,8 @@ pub async fn play(site: &mut Site) -> Verdict {
     let projections = HOSTS.map(|_| Arc::<Projection>::default());
     for (host, projection) in site.bench.hosts.iter_mut().zip(&projections) {
         host.settings.member.desired = Some(projection.clone());
+        // As in the chart without TLS, root's password is the peer credential.
+        host.settings.member.peer_secret = None;
     }
     site.has_logins = site.bench.dice.percent(50);
     let users = site.has_logins.then(|| json!({USER: {"w": "readwrite"}}));

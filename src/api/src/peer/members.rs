@@ -49,14 +49,14 @@ pub fn answer(members: &[StoredMember]) -> Response<ApiBody> {
 }
 
 /// Promotes the learner `id`, which is the rest of the path. If clients must log in, `token` is the client's token,
-/// forwarded by the member that the client has asked. A learner that asks for itself (`is_own`) has none.
+/// forwarded by the member that the client has asked. A learner that may ask for itself (`is_own`) has none.
 pub async fn promote(member: &Member, token: Option<String>, is_own: bool, id: &str) -> Response<ApiBody> {
     // Rust would accept a plus sign, but Go's `ParseUint` does not.
     let Some(id) = id.parse().ok().filter(|_| !id.starts_with('+')).map(MemberId) else {
         return error(StatusCode::NOT_FOUND, &format!("member {id} not found in cluster"));
     };
     let credentials = Credentials { token, common_name: None };
-    let allowed = if is_own && member.config().auto_promote { Ok(()) } else { check_admin(member, &credentials).await };
+    let allowed = if is_own { Ok(()) } else { check_admin(member, &credentials).await };
     let promoted = match allowed {
         Ok(()) => member.promote_member_for(&credentials, id).await,
         Err(refused) => Err(refused),

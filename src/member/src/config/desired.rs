@@ -1,10 +1,13 @@
 //! What a platform wants of a cluster. Every member gets the same instructions, at every start.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
+use std::marker::PhantomData;
 
 use quorate_runtime::{BoxFuture, Rt};
-use serde::{Deserialize, Serialize};
+use quorate_types::literal;
+use serde::de::{self, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// The content of `--desired-state-file`; see docs/mending.md.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
@@ -12,10 +15,12 @@ use serde::{Deserialize, Serialize};
 #[non_exhaustive]
 pub struct DesiredState {
     /// The names of all members.
+    #[serde(deserialize_with = "members")]
     pub members: Vec<String>,
     /// The prefixes of each user but root. `None` leaves authentication as it is.
+    #[serde(default, deserialize_with = "users")]
     pub users: Option<BTreeMap<String, BTreeMap<String, Access>>>,
-    /// A directory with a file for each user who has a password.
+    /// A directory with a file for each user who has a password. The other users have none.
     pub password_dir: Option<String>,
     /// The content of those files.
     #[serde(skip)]
@@ -69,14 +74,7 @@ impl DesiredState {
         let state: Self =
             serde_json::from_str(json.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())?;
         let demand = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(rule.to_owned()) };
-        let is_once =
-            |name: &String| !name.is_empty() && state.members.iter().filter(|other| *other == name).count() == 1;
-        demand(!state.members.is_empty() && state.members.iter().all(is_once), "members must name each member once")?;
-        let is_name = |name: &str| !["", "root"].contains(&name) && !name.contains('/');
-        demand(
-            state.users.iter().flatten().all(|(name, _)| is_name(name)),
-            "a user's name must not be empty or root, or have a slash",
-        )?;
+        demand(state.password_dir.is_none() || state.users.is_some(), "passwordDir has no effect without users")?;
         let is_complete = |from: &ContinueFrom| state.members.contains(&from.member) && !from.token.is_empty();
         demand(
             state.continue_from.iter().all(is_complete),
@@ -85,6 +83,64 @@ impl DesiredState {
         let has_one_source = |restore: &Restore| restore.archive.is_none() || restore.snapshot.is_none();
         demand(state.restore.iter().all(has_one_source), "restore takes an archive or a snapshot, not both")?;
         Ok(state)
+    }
+}
+
+// These checks run while the JSON is read, so that their errors name the line.
+
+fn members<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error> {
+    let names = Vec::<String>::deserialize(json)?;
+    let names: Vec<_> =
+        names.iter().map(|name| literal::name(name)).collect::<Result<_, _>>().map_err(de::Error::custom)?;
+    let is_once = |name| names.iter().filter(|other| *other == name).count() == 1;
+    if names.is_empty() || !names.iter().all(is_once) {
+        return Err(de::Error::custom("members must name each member once"));
+    }
+    Ok(names)
+}
+
+type Users = BTreeMap<String, BTreeMap<String, Access>>;
+
+fn users<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Users>, D::Error> {
+    #[derive(Deserialize)]
+    struct Prefixes(#[serde(deserialize_with = "prefixes")] BTreeMap<String, Access>);
+    #[derive(Deserialize)]
+    struct Listed(#[serde(deserialize_with = "listed")] BTreeMap<String, Prefixes>);
+
+    fn prefixes<'de, D: Deserializer<'de>>(json: D) -> Result<BTreeMap<String, Access>, D::Error> {
+        json.deserialize_map(UniqueKeys(literal::prefix, PhantomData))
+    }
+    fn listed<'de, D: Deserializer<'de>>(json: D) -> Result<BTreeMap<String, Prefixes>, D::Error> {
+        let name = |name: &str| match name == "root" || name.contains('/') {
+            true => Err("a user's name must not be root, or have a slash".to_owned()),
+            false => literal::name(name),
+        };
+        json.deserialize_map(UniqueKeys(name, PhantomData))
+    }
+    let listed = Option::<Listed>::deserialize(json)?;
+    Ok(listed.map(|Listed(users)| users.into_iter().map(|(name, Prefixes(prefixes))| (name, prefixes)).collect()))
+}
+
+/// Reads an object, and each of its keys with the given function. serde alone would let a repeated key replace the first.
+struct UniqueKeys<V>(fn(&str) -> Result<String, String>, PhantomData<V>);
+
+impl<'de, V: Deserialize<'de>> Visitor<'de> for UniqueKeys<V> {
+    type Value = BTreeMap<String, V>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
+        let mut map = BTreeMap::new();
+        while let Some(text) = object.next_key::<String>()? {
+            let key = self.0(&text).map_err(|why| de::Error::custom(format!("{text:?}: {why}")))?;
+            if map.contains_key(&key) {
+                return Err(de::Error::custom(format!("{text:?} is given twice")));
+            }
+            map.insert(key, object.next_value()?);
+        }
+        Ok(map)
     }
 }
 
@@ -117,6 +173,12 @@ mod tests {
             (r#"{"members": ["a"], "user": {}}"#, "unknown field `user`"),
             (r#"{"members": ["a"], "users": {"ann": {"/": "all"}}}"#, "`readwrite`"),
             (r#"{"members": ["a"], "users": {"../ann": {}}}"#, "a slash"),
+            (r#"{"members": ["a,b"]}"#, "separately"),
+            ("{\"members\": [\"a\"], \"users\": {\"ann\": {},\n\"ann\": {}}}", "\"ann\" is given twice at line 2"),
+            (r#"{"members": ["a"], "users": {"ann": {"/": "read", "/": "write"}}}"#, "twice at line 1"),
+            (r#"{"members": ["a"], "users": {"ann": {"": "read"}}}"#, "all keys"),
+            (r#"{"members": ["a"], "users": {"ann": {"${ROOT}/": "read"}}}"#, "variable"),
+            (r#"{"members": ["a"], "passwordDir": "a"}"#, "without users"),
             (r#"{"members": ["a"], "continueFrom": {"member": "b", "token": "1"}}"#, "is in members"),
             (r#"{"members": ["a"], "restore": {"archive": "a", "snapshot": "b"}}"#, "not both"),
         ] {

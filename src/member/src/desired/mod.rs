@@ -34,7 +34,7 @@ pub async fn pursue(parts: &MemberParts, published: watch::Receiver<bool>, ready
             tell("cannot read the desired state; the last one stays", read.as_ref().err(), &mut told);
             if let Some(state) = read.ok().filter(|state| Some(state) != parts.desired.borrow().as_ref()) {
                 tracing::info!(members = ?state.members, has_users = state.users.is_some(), "read the desired state");
-                parts.intent.send_modify(|intent| intent.digest = digest(&state));
+                parts.intent.send_modify(|intent| (intent.digest, intent.password_holders) = digests(&state));
                 parts.desired.send_replace(Some(state));
             }
             core.rt.sleep(LOOK_INTERVAL).await;
@@ -80,9 +80,15 @@ fn tell(message: &str, reason: Option<&String>, told: &mut Option<String>) {
     *told = reason.cloned();
 }
 
-/// Never 0. Passwords are left out, so that it cannot help to guess them.
-fn digest(state: &DesiredState) -> u64 {
-    let json = serde_json::to_vec(&(&state.members, &state.users)).expect("texts");
+/// Stand for the members and users, and for the users with a password. Passwords are left out, so that the digests cannot
+/// help to guess them.
+fn digests(state: &DesiredState) -> (u64, u64) {
+    (digest(&(&state.members, &state.users)), digest(&Vec::from_iter(state.passwords.keys())))
+}
+
+/// Never 0.
+fn digest(value: &impl serde::Serialize) -> u64 {
+    let json = serde_json::to_vec(value).expect("texts");
     u64::from_be_bytes(Sha256::digest(json)[..8].try_into().expect("eight bytes")) | 1
 }
 
@@ -90,8 +96,11 @@ fn digest(state: &DesiredState) -> u64 {
 async fn agreeing(parts: &MemberParts, state: &DesiredState) -> Result<Vec<Running>, String> {
     parts.linearizer.linearize().await.map_err(|error| error.to_string())?;
     let peers = running_peers(parts).await;
-    let differs =
-        |peer: &&Running| peer.intent.presence == Presence::Stays && ![0, digest(state)].contains(&peer.intent.digest);
+    let (digest, holders) = digests(state);
+    let differs = |Running { intent, .. }: &&Running| {
+        let agrees = [0, digest].contains(&intent.digest) && [0, holders].contains(&intent.password_holders);
+        intent.presence == Presence::Stays && !agrees
+    };
     match peers.iter().find(differs).filter(|_| !bug!("outdated-desired-state-followed")) {
         Some(peer) => Err(format!("the member {:x} has another desired state", peer.id)),
         None => Ok(peers),

@@ -43,7 +43,13 @@ impl Users {
         state: &DesiredState,
     ) -> Result<Option<InternalRaftRequest>, String> {
         let (auth, Some(users)) = (parts.core.reader.auth(), &state.users) else { return Ok(None) };
-        if let Some(step) = change_of_rights(&auth, users) {
+        let has_root_password = state.passwords.contains_key(ROOT) || has_password(&auth, ROOT);
+        if !has_root_password && !state.has_certificate_logins {
+            return Err(
+                "root could not log in: give it a password in passwordDir, or use --client-cert-auth".to_owned()
+            );
+        }
+        if let Some(step) = withdrawal(&auth, state, users).or_else(|| change_of_rights(&auth, users)) {
             return Ok(Some(step));
         }
         let mut outcome = Ok(None);
@@ -64,9 +70,10 @@ impl Users {
                 return Ok(request!(auth_user_change_password, change));
             }
         }
-        // A user who was deleted and added anew has lost its password.
-        self.0.retain(|name, _| auth.users().get(name).is_some_and(|user| !user.password.is_empty()));
-        if auth.is_enabled() { outcome } else { Ok(request!(auth_enable, pb::AuthEnableRequest {})) }
+        // A password that was withdrawn, or whose user was deleted, may be set again.
+        self.0.retain(|name, _| has_password(&auth, name));
+        let would_lock_out = !state.has_certificate_logins && !has_password(&auth, ROOT);
+        if auth.is_enabled() || would_lock_out { outcome } else { Ok(request!(auth_enable, pb::AuthEnableRequest {})) }
     }
 }
 
@@ -75,11 +82,33 @@ pub fn may_serve(auth: &Auth, state: &DesiredState) -> bool {
     state.users.is_none() || (auth.is_enabled() && (state.has_certificate_logins || auth.password_hash(ROOT).is_ok()))
 }
 
-fn change_of_rights(auth: &Auth, users: &BTreeMap<String, BTreeMap<String, Access>>) -> Option<InternalRaftRequest> {
-    let is_surplus = |role: &&String| role.strip_prefix(OWN_ROLES).is_some_and(|user| !users.contains_key(user));
-    if let Some(role) = auth.roles().keys().find(is_surplus) {
-        return request!(auth_role_delete, pb::AuthRoleDeleteRequest { role: role.clone() });
+fn has_password(auth: &Auth, name: &str) -> bool {
+    auth.users().get(name).is_some_and(|user| !user.password.is_empty())
+}
+
+/// Takes away a password, a user or a role that is no longer desired. The tokens of a user end with its password.
+fn withdrawal(
+    auth: &Auth,
+    state: &DesiredState,
+    users: &BTreeMap<String, BTreeMap<String, Access>>,
+) -> Option<InternalRaftRequest> {
+    let unlisted =
+        auth.roles().keys().filter_map(|role| role.strip_prefix(OWN_ROLES)).find(|name| !users.contains_key(*name));
+    let loses_password =
+        |name: &&str| state.password_dir.is_some() && !state.passwords.contains_key(*name) && has_password(auth, name);
+    if let Some(name) = users.keys().map(String::as_str).chain([ROOT]).chain(unlisted).find(loses_password) {
+        let change = pb::AuthUserChangePasswordRequest { name: name.to_owned(), ..Default::default() };
+        return request!(auth_user_change_password, change);
     }
+    // The role goes last, because only the role tells that the user was listed. A user with other roles stays.
+    let (name, role) = unlisted.map(|name| (name.to_owned(), format!("{OWN_ROLES}{name}")))?;
+    match auth.users().get(&name).is_some_and(|user| user.roles == [role.as_str()]) {
+        true => request!(auth_user_delete, pb::AuthUserDeleteRequest { name }),
+        false => request!(auth_role_delete, pb::AuthRoleDeleteRequest { role }),
+    }
+}
+
+fn change_of_rights(auth: &Auth, users: &BTreeMap<String, BTreeMap<String, Access>>) -> Option<InternalRaftRequest> {
     change_of_user(auth, ROOT, ROOT).or_else(|| {
         users.iter().find_map(|(user, prefixes)| {
             let role = format!("{OWN_ROLES}{user}");
@@ -120,9 +149,7 @@ fn permission_of((prefix, access): (&String, &Access)) -> Permission {
         Access::ReadWrite => permission::Type::Readwrite,
     };
     // No byte of UTF-8 is 255.
-    let (key, end) = match prefix.as_bytes().split_last() {
-        Some((last, start)) => (prefix.clone().into_bytes(), [start, &[last + 1]].concat()),
-        None => (vec![0], vec![0]),
-    };
-    Permission { perm_type: kind.into(), key: key.into(), range_end: end.into() }
+    let mut end = prefix.clone().into_bytes();
+    *end.last_mut().expect("an empty prefix is refused") += 1;
+    Permission { perm_type: kind.into(), key: prefix.clone().into(), range_end: end.into() }
 }

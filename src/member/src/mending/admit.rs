@@ -7,6 +7,7 @@ use quorate_runtime::{bug, mark};
 use quorate_store::Member as StoredMember;
 use quorate_types::Url;
 
+use super::trust;
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use crate::ids;
 use crate::membership::Seat;
@@ -14,7 +15,9 @@ use crate::parts::MemberParts;
 
 /// Answers the request in `body`.
 pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refusal> {
-    let (core, request) = (&parts.core, wire::decode::<JoinRequest>(body)?);
+    let request = wire::decode::<JoinRequest>(body);
+    trust::check(parts, request.as_ref().ok().and_then(|request| request.proof))?;
+    let (core, request) = (&parts.core, request?);
     let (config, JoinRequest { name, peer_urls, volume, .. }) = (&core.config, &request);
     let admission = |id: u64, members| Admission {
         cluster: core.cluster_id.0,
@@ -47,6 +50,7 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
         return Err(Refusal::NotNow(why.to_owned()));
     }
     parts.linearizer.linearize().await.map_err(Refusal::no_majority)?;
+    trust::check(parts, request.proof)?;
     // The members are read before the call back. So none of them can be what that process has become since.
     let view = core.reader.view();
     let (members, id) = (view.members().to_vec(), ids::founding_member_id(peer_urls, &format!("volume {volume}")));

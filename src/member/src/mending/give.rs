@@ -18,6 +18,7 @@ use quorate_store::{HashKv, Member as StoredMember, ReadError, SnapshotSource, V
 use quorate_types::{Error, HumanBytes, MemberId, Revision};
 
 use super::repair::Answer;
+use super::trust;
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
 use crate::maintenance::corruption::ask::{self, HashAnswer, HashError, HashSource};
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
@@ -42,6 +43,7 @@ pub fn hashing_time(view: &View) -> Duration {
 pub fn answer(parts: &Arc<MemberParts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     let ((sender, pieces), parts) = (mpsc::channel(1), Arc::clone(parts));
     let request = wire::decode::<RepairRequest>(&body);
+    let request = trust::check(&parts, request.as_ref().ok().and_then(|request| request.proof)).and(request);
     let barrier = request.as_ref().ok().and_then(|request| Some(parts.core.barriers.expect(request.barrier?)));
     parts.core.rt.clone().spawn(Box::pin(async move {
         send(&parts, Box::pin(async { prepare(&parts, request?, barrier).await }), &sender).await;
@@ -96,6 +98,7 @@ async fn prepare(parts: &MemberParts, request: RepairRequest, barrier: Option<Ba
         wire::call_back(&core.rt, &asker.peer_urls, core.config.peer_dial_timeout(), is_it).await?;
     }
     let (view, mut confirmation) = agreed_state(parts, request).await?;
+    trust::check(parts, request.proof)?;
     confirmation.history = core.history.lock().up_to(view.applied().0.0).encode();
     if !request.wants_state {
         return Ok((confirmation, None));
@@ -185,7 +188,9 @@ async fn agreed_state(parts: &MemberParts, request: RepairRequest) -> Result<(Ar
     let number = core.rt.random_u64() | 1;
     let (barrier, question) = (core.barriers.expect(number), RepairRequest { barrier: Some(number), ..request });
     let begin = async |witness: &Witness| {
-        Some(Answer::begin(&core.rt, &core.config, witness.barrier_url.as_ref()?, question).await)
+        let url = witness.barrier_url.as_ref()?;
+        let question = RepairRequest { proof: trust::proof_of_running(parts, url), ..question };
+        Some(Answer::begin(&core.rt, &core.config, url, question).await)
     };
     let answers = join_all(witnesses.iter().map(begin)).await;
     parts

@@ -13,7 +13,7 @@ use super::record::{Continued, Record};
 use super::restore;
 use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
-use super::{aside, holdings};
+use super::{aside, holdings, trust};
 use crate::archiving;
 use crate::bootstrap::{self, FoundingPlan, JoinPlan};
 use crate::config::desired::{DesiredState, Restore};
@@ -198,10 +198,11 @@ async fn ask(
     let (rt, config) = (mender.rt, &mender.config);
     let (name, peer_urls) = (config.name.clone(), config.advertise_peer_urls.clone());
     let cluster_token = config.initial_cluster_token.clone();
-    let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true, wants_vote: config.auto_promote };
+    let desired = mender.desired().await.map_err(Refusal::Never)?.unwrap_or_default();
+    let (wants_vote, proof) = (config.auto_promote, trust::proof_of_starting(config, Some(&desired), url));
+    let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true, wants_vote, proof };
     let limit: Duration = 2 * config.request_timeout();
     let is_here = |urls: &[String]| urls.iter().any(|url| trial.peer_urls.contains(url));
-    let desired = mender.desired().await.map_err(Refusal::Never)?.unwrap_or_default();
     let prove = |admission: &Admission| {
         let theirs = History::decode(&admission.history).unwrap_or_default();
         let is_given_up = admission.continued.supersedes(continued, &desired) && !theirs.is_unrelated_to(held);

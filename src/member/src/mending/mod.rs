@@ -16,6 +16,7 @@
 //! | `continuing`, `restore` | a starting member | follow the desired state after the loss of a quorum, or of all volumes |
 //! | `barriers` | running members | let members compare their states at one index |
 //! | `lobby`, `wire` | both | what a starting member answers, and the requests between members |
+//! | `trust` | both | the credential that these requests need while authentication is on |
 //! | `record` | both | the file that carries all this over a restart |
 
 pub(crate) mod admit;
@@ -33,5 +34,6 @@ mod repair;
 mod restore;
 pub(crate) mod scrub;
 pub(crate) mod start;
+pub(crate) mod trust;
 mod waiting;
 pub(crate) mod wire;

@@ -15,6 +15,7 @@ use quorate_types::{MemberId, Revision};
 use super::give::hashing_time;
 use super::record::Record;
 use super::repair::{self, Answer};
+use super::trust;
 use super::wire::{self, Confirmation, OWN_PROMOTION, Refusal, RepairRequest, Running, Standing};
 use crate::config::AutoRepair;
 use crate::maintenance::corruption::ask;
@@ -62,6 +63,9 @@ pub async fn repair_damage(parts: &MemberParts) {
             "this process has forced a new cluster, and repairs nothing; restart it, without --force-new-cluster"
         );
     }
+    if trust::lacks_credential(parts) {
+        tracing::error!(reason = trust::NO_CREDENTIAL, "this member cannot mend itself");
+    }
     loop {
         if !can_be_repaired(parts) {
             match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
@@ -76,9 +80,12 @@ pub async fn repair_damage(parts: &MemberParts) {
     }
 }
 
-fn can_be_repaired(MemberParts { core, .. }: &MemberParts) -> bool {
+fn can_be_repaired(parts: &MemberParts) -> bool {
+    let core = &parts.core;
     let voters = core.reader.view().conf_state().voters.clone();
-    core.config.allows(Due::Repair) && (voters.len() > 2 || !voters.contains(&core.own.0))
+    core.config.allows(Due::Repair)
+        && !trust::lacks_credential(parts)
+        && (voters.len() > 2 || !voters.contains(&core.own.0))
 }
 
 /// Stops a member that damage keeps from applying entries or serving watches. One compaction can show the damage of several
@@ -180,6 +187,7 @@ async fn confirmation(parts: &MemberParts) -> Option<Confirmation> {
     let peers = ask::peers_of(&core.reader.view(), core.own);
     let is_own = |confirmation: &Confirmation| repair::judge(&core.history.get(), confirmation).is_ok();
     for url in peers.into_iter().flat_map(|peer| peer.urls) {
+        let request = RepairRequest { proof: trust::proof_of_running(parts, &url), ..request };
         match Answer::to(&core.rt, &core.config, &url, request).await {
             Ok((confirmation, _)) if is_own(&confirmation) => return Some(confirmation),
             Ok(_) => {}
@@ -208,12 +216,13 @@ pub async fn promote_itself(parts: &MemberParts) {
     note_instance(parts).await;
     let is_learner = || core.reader.view().members().iter().any(|member| member.id == core.own && member.is_learner);
     let path = format!("/members/promote/{}", core.own.0);
-    let headers = HeaderMap::from_iter([(OWN_PROMOTION, HeaderValue::from_static("true"))]);
     for tries in (1..).take_while(|_| core.config.auto_promote && is_learner()) {
         let leader =
             ask::peers_of(&core.reader.view(), core.own).into_iter().find(|of| Some(of.id) == core.status.leader());
         for url in leader.into_iter().flat_map(|leader| leader.urls) {
-            let (limit, headers) = (core.config.request_timeout(), headers.clone());
+            let proof = trust::proof_of_running(parts, &url).unwrap_or_default().to_string();
+            let headers = HeaderMap::from_iter([(OWN_PROMOTION, HeaderValue::try_from(proof).expect("digits"))]);
+            let limit = core.config.request_timeout();
             let answer = peer_http::call(&core.rt, &url, Method::POST, &path, headers, Bytes::new(), limit).await;
             if matches!(answer, Ok((StatusCode::OK, ..))) {
                 mark!("promoted_itself");
@@ -223,8 +232,8 @@ pub async fn promote_itself(parts: &MemberParts) {
         }
         if tries % TRIES_TO_WARNING == 0 {
             tracing::warn!(
-                "the leader does not promote this learner; if clients must log in, it needs --auto-promote too. Or use \
-                 `quoratectl member promote`"
+                "the leader does not promote this learner; if clients must log in, it needs --auto-promote too, and \
+                 both need --peer-client-cert-auth or the same --peer-secret-file. Or use `quoratectl member promote`"
             );
         }
         core.rt.sleep(LOOK_INTERVAL).await;

@@ -22,7 +22,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Confirmation, REPAIR_PATH, Refusal, RepairRequest, Standing};
-use super::{aside, holdings};
+use super::{aside, holdings, trust};
 use crate::bootstrap::wal_options;
 use crate::config::MemberConfig;
 use crate::peers::peer_http::PeerConnection;
@@ -205,6 +205,7 @@ pub fn judge(held: &History, confirmation: &Confirmation) -> Result<bool, Refusa
 
 /// Receives the state of the member at `url`, and builds a database from it.
 async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) -> Result<ImportOutcome, Refusal> {
+    let desired = mender.desired().await.map_err(Refusal::NotNow)?;
     let request = RepairRequest {
         cluster: log.cluster,
         id: log.id,
@@ -212,6 +213,7 @@ async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) ->
         reads_packed: true,
         is_damaged: true,
         barrier: None,
+        proof: trust::proof_of_starting(&mender.config, desired.as_ref(), url),
     };
     let (confirmation, answer) = Answer::to(mender.rt, &mender.config, url, request).await?;
     let (len_bytes, reached) =

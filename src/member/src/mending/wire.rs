@@ -22,7 +22,7 @@ pub const JOIN_PATH: &str = "/members/join";
 /// `POST` a `RepairRequest`: answers empty lines while it works, then a line with a `Result` with a `Confirmation`.
 /// If the state was asked for, a snapshot and its SHA-256 follow.
 pub const REPAIR_PATH: &str = "/members/repair";
-/// Marks the request of a learner for its own promotion.
+/// Marks the request of a learner for its own promotion. The value is its proof (`trust`).
 pub const OWN_PROMOTION: HeaderName = HeaderName::from_static("x-quorate-own-promotion");
 
 /// What the process at a peer URL is.
@@ -60,6 +60,8 @@ pub struct Running {
 pub struct Intent {
     /// Stands for the members and users that it wants; 0 if it has no desired state.
     pub digest: u64,
+    /// Stands for the names of the users to whom it gives passwords; 0 if its release does not tell.
+    pub password_holders: u64,
     pub presence: Presence,
     pub continued: Continued,
 }
@@ -94,6 +96,9 @@ pub struct JoinRequest {
     /// The member will ask for its promotion.
     #[serde(default)]
     pub wants_vote: bool,
+    /// See `trust`.
+    #[serde(default)]
+    pub proof: Option<u128>,
 }
 
 /// The id for a volume, and the members.
@@ -124,6 +129,9 @@ pub struct RepairRequest {
     /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it has begun to answer.
     #[serde(default)]
     pub barrier: Option<u64>,
+    /// See `trust`.
+    #[serde(default)]
+    pub proof: Option<u128>,
 }
 
 /// A state that was verified and compared; see `give`.

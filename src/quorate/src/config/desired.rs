@@ -1,13 +1,14 @@
 //! `--desired-state-file`, and the files that it names.
 
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::{fs, io};
 
 use quorate_member::{DesiredSource, DesiredState};
 use quorate_runtime::{BoxFuture, Rt, spawn};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 
+use super::secret_file;
 use crate::flags::{Origin, Settings};
 
 /// bcrypt reads no more.
@@ -43,11 +44,6 @@ pub fn source(settings: &Settings) -> Result<Option<Arc<dyn DesiredSource>>, Str
     if !state.flags.is_empty() && settings.get("desired-state-file").1 != Origin::CommandLine {
         return Err("a desired state with flags needs --desired-state-file on the command line".to_owned());
     }
-    if state.users.is_some() && !state.passwords.contains_key("root") && !settings.bool("client-cert-auth") {
-        tracing::warn!(
-            "root cannot log in unless it has a password already: give it one in passwordDir, or use --client-cert-auth"
-        );
-    }
     Ok(Some(Arc::new(file)))
 }
 
@@ -62,24 +58,26 @@ fn read(path: &str) -> Result<DesiredState, String> {
         restore.identity.take_if(|file| !Path::new(file).exists());
     }
     let Some((dir, users)) = state.password_dir.as_ref().zip(state.users.as_ref()) else { return Ok(state) };
+    // Without this check, a volume that is not mounted would withdraw all passwords.
+    fs::read_dir(dir).map_err(|error| format!("passwordDir {dir}: {error}"))?;
     for name in users.keys().map(String::as_str).chain(["root"]) {
-        let file = Path::new(dir).join(name);
-        match fs::read_to_string(&file).map(|text| text.trim_end_matches(['\r', '\n']).to_owned()) {
-            Ok(password) if (1..=PASSWORD_BYTES_MAX).contains(&password.len()) => {
-                _ = state.passwords.insert(name.to_owned(), password)
-            }
-            Ok(_) => return Err(format!("{}: a password needs 1 to {PASSWORD_BYTES_MAX} bytes", file.display())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(format!("{}: {error}", file.display())),
-        }
+        let password = secret_file::read(&Path::new(dir).join(name), 1..=PASSWORD_BYTES_MAX)?;
+        state.passwords.extend(password.map(|password| (name.to_owned(), password)));
     }
     Ok(state)
 }
 
 impl DesiredSource for StateFile {
     fn read(&self) -> Result<DesiredState, String> {
-        let mut state = read(&self.path).map_err(|why| format!("--desired-state-file {}: {why}", self.path))?;
+        let wrong = |why: String| format!("--desired-state-file {}: {why}", self.path);
+        let mut state = read(&self.path).map_err(wrong)?;
         state.has_certificate_logins = self.has_certificate_logins;
+        let can_root_log_in = self.has_certificate_logins || state.passwords.contains_key("root");
+        if let Some(dir) = state.password_dir.as_ref().filter(|_| !can_root_log_in) {
+            return Err(wrong(format!(
+                "root could not log in: put its password into {dir}/root, or use --client-cert-auth"
+            )));
+        }
         Ok(state)
     }
 
