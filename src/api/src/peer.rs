@@ -26,7 +26,7 @@ use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use quorate_member::{
-    HAND_OVER_PATH, JOIN_PATH, LAG_HEADER, Member, OWN_PROMOTION, READS_V2, REPAIR_PATH, ROOM_HEADER, STANDING_PATH,
+    HAND_OVER_PATH, JOIN_PATH, LAG_HEADER, Member, READS_V2, REPAIR_PATH, ROOM_HEADER, STANDING_PATH,
 };
 use quorate_raft::transport::ResponseBody;
 use quorate_store::ReadError;
@@ -272,7 +272,7 @@ where
             (path, method) => match path.strip_prefix(members::PROMOTE) {
                 Some(id) if method == Method::POST => {
                     let (port, id, token) = (self.clone(), id.to_owned(), login::token(request.headers()));
-                    let is_own = request.headers().contains_key(OWN_PROMOTION);
+                    let is_own = self.member.grants_own_promotion(request.headers());
                     return Box::pin(async move { Ok(port.promote(token, is_own, &id).await.map(PeerBody::Api)) });
                 }
                 Some(_) => refuse_method("POST"),

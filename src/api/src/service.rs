@@ -25,7 +25,7 @@ use crate::grpc::respond;
 use crate::pages::{response, router};
 use crate::services::concurrency::queued_key;
 use crate::state::{Api, ApiOptions, ClientAddress};
-use crate::{errors, grpc, top, v2};
+use crate::{errors, grpc, top};
 
 /// Which requests a listener answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -168,11 +168,6 @@ impl ApiService {
     /// True if this member is the only one of its cluster.
     pub(crate) fn has_no_peers(&self) -> bool {
         self.api.member.view().members().len() == 1
-    }
-
-    /// Logs a warning if clients must log in, but can use v2 keys without a login. Call it once the member is ready.
-    pub fn warn_if_v2_is_open(&self) {
-        v2::guard::warn_if_open(&self.api);
     }
 
     /// Ends streams that would otherwise go on until their clients end them. Their clients then use another member.

@@ -10,6 +10,7 @@ mod discovery;
 mod features;
 mod prefix_limits;
 pub mod proxy;
+mod secret_file;
 mod tls;
 
 use std::net::IpAddr;
@@ -202,6 +203,10 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     member.auto_join = settings.bool("auto-join");
     settings.text("auto-join-instance").clone_into(&mut member.auto_join_instance);
     member.desired = desired::source(settings)?;
+    member.peer_secret = secret_file::peer_secret(settings.text("peer-secret-file"))?;
+    member.has_verified_peers = !tls.peers.settings.trusted_ca_file.is_empty()
+        && !tls.peers.settings.is_empty()
+        && settings.urls("listen-peer-urls").iter().all(|url| url.scheme().is_secure());
     member.prefix_rules = prefix_limits::source(settings.text("prefix-limits-file"))?;
     member.auto_promote =
         if settings.is_given("auto-promote") { settings.bool("auto-promote") } else { member.auto_join };
@@ -296,7 +301,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
             watch_progress_interval: watch_progress_interval(settings),
             has_gateway: settings.bool("enable-grpc-gateway"),
             has_v2: settings.bool("enable-v2"),
-            is_v2_named: settings.is_given("enable-v2"),
+            v2_allows_anonymous: settings.bool("v2-allow-anonymous"),
             gateway_streams_max: connections.max_concurrent_streams,
             access: Access {
                 origins: settings.words("cors").to_vec(),

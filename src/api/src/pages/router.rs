@@ -75,6 +75,8 @@ pub async fn answer(
         Box::pin(top::page::answer(&api, &certificate, &parts)).await
     } else if matches!(parts.uri.path(), contents::USAGE | contents::HASH) {
         Box::pin(contents::answer(&api, &certificate, &parts)).await
+    } else if let Some(refused) = debug::refuse_all_but_root(&api, &certificate, &parts).await {
+        refused
     } else if api.process.profiler.is_some() && parts.uri.path().starts_with(pprof::PREFIX) {
         Box::pin(pprof::answer(&api.rt, &api.process, api.draining(), &parts, body)).await
     } else if let Some(calls) = &api.recent_calls

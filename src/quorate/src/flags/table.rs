@@ -265,11 +265,12 @@ const MEMBER: &[Flag] = &[
     flag("raft-read-timeout", Duration, "5s", "Read timeout of peer connections, at least 5s."),
     flag("raft-write-timeout", Duration, "5s", "Write timeout of peer connections, at least 5s."),
     flag("enable-grpc-gateway", Bool, "true", "Enable the gRPC gateway, which serves the v3 API as JSON over HTTP."),
+    flag("enable-v2", Bool, "true", "Serve the v2 API, whose keys are separate from the v3 keys."),
     flag(
-        "enable-v2",
+        "v2-allow-anonymous",
         Bool,
-        "true",
-        "Serve the v2 API, whose keys are separate from the v3 keys. If you set this flag explicitly, v3 authentication does not protect the v2 keys.",
+        "false",
+        "Serve v2 keys and statistics to clients without credentials, even while v3 authentication is enabled. With v2 authentication, these clients have the role guest.",
     ),
     flag(
         "feature-gates",
@@ -340,6 +341,7 @@ const MENDING: &[Flag] = &[
     flag("auto-join-instance", Text, "", "Identifier of this instance, such as the UID of its pod. With --auto-join, a removed member joins again when the identifier changes."),
     flag("desired-state-file", Text, "", "Path to a JSON file that declares the members, the users and the disaster recovery steps. The member reloads the file while it runs."),
     flag("auto-promote", Bool, "false", "Promote this learner to a voter once it has caught up. The default is the value of --auto-join."),
+    flag("peer-secret-file", Text, "", "Path to a file with a secret of at least 16 bytes that all members share. While authentication is enabled, peers without verified certificates need it for --auto-repair, --auto-join and --auto-promote. The default is root's password in the desired state."),
 ];
 
 #[rustfmt::skip]
@@ -482,7 +484,12 @@ const AUTH: &[Flag] = &[
 ];
 
 const MONITORING: &[Flag] = &[
-    flag("enable-pprof", Bool, "false", "Serve CPU and heap profiles under /debug/pprof/ on the client port."),
+    flag(
+        "enable-pprof",
+        Bool,
+        "false",
+        "Serve CPU and heap profiles under /debug/pprof/ on the client port. While authentication is enabled, only root gets them.",
+    ),
     flag(
         "metrics",
         Text,

@@ -6,6 +6,7 @@ mod client;
 mod command_line;
 mod data_dirs;
 mod defragment;
+mod desired_users;
 mod discovery;
 mod encryption;
 mod metrics;
