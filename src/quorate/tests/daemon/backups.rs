@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::client::{ctl, printed};
-use super::process::{Daemon, ProcessOutput, quorate, run, serving, start};
+use super::process::{Daemon, ProcessOutput, quorate, run, send, serving, start};
 
 /// Runs `quoratectl` with the words of `line`.
 fn ask(dir: &Path, address: &str, line: &str) -> ProcessOutput {
@@ -146,4 +146,26 @@ fn the_database_of_a_killed_member_is_restored_with_its_wal_and_for_its_owner_al
     ));
     assert_eq!(fs::metadata(dir.join("shared/data/member/snap/db")).unwrap().mode() & 0o777, 0o600);
     assert_eq!(put(dir, &serving(&mut start(&dir.join("shared")))), last + 1);
+}
+
+#[test]
+fn the_copy_of_a_stopped_member_has_no_token() {
+    let work = tempfile::tempdir().unwrap();
+    let dir = work.path();
+    let mut daemon = start(dir);
+    let address = serving(&mut daemon);
+    for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
+        printed(ask(dir, &address, line));
+    }
+    let (_, answer) = send(&address, "POST", "/v3/auth/authenticate", r#"{"name":"root","password":"secret"}"#);
+    let secret = answer.split_once(r#""token":""#).unwrap().1.split('.').next().unwrap();
+    daemon.signal("-TERM");
+    drop(daemon.wait());
+    printed(utl(dir, "backup --data-dir data --to copy/data"));
+    let has_token = |data: &str| {
+        std::process::Command::new("grep").args(["-rqF", secret]).arg(dir.join(data)).status().unwrap().success()
+    };
+    assert_eq!(["data", "copy"].map(has_token), [true, false]);
+    let mut copy = start(&dir.join("copy"));
+    printed(ask(dir, &serving(&mut copy), "--user root:secret put k v"));
 }

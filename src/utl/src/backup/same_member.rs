@@ -3,7 +3,10 @@
 //! The copy is the same member, with its id and its vote. So it must replace the member that it was made from, and
 //! never run beside it. For a cluster of several members, a snapshot is the better backup.
 
-use quorate_member::{MemberConfig, offline};
+use quorate_member::MemberConfig;
+use quorate_member::offline::{self, Identity, NewLog, StoppedMember};
+use quorate_proto::raftpb::ConfState;
+use quorate_raft::wal::WalOptions;
 use quorate_runtime::{Rt, bug};
 use quorate_types::HumanBytes;
 
@@ -53,6 +56,7 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     for (file, copy, _) in &copies {
         files::copy(rt, file, copy, |bytes| bar.inc(bytes))?;
     }
+    drop_applied_entries(rt, new_config)?;
     for dir in dirs(new_config) {
         files::sync_dir(rt, &dir)?;
     }
@@ -60,4 +64,20 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     new.finish()?;
     tracing::info!(from = %data_dir.display(), to = %to.display(), size = %HumanBytes(total_bytes), "copied the member");
     Ok(())
+}
+
+/// Writes the WAL of the copy anew, without the entries that its database has. Those hold the tokens of earlier logins.
+fn drop_applied_entries(rt: &Rt, config: &MemberConfig) -> Outcome {
+    let member = StoppedMember::open(rt, config)?;
+    member.check_log_end(config)?;
+    let ((applied, applied_term), last) = (member.store.applied(), member.last_index());
+    let identity = Identity { member: member.id, cluster: member.cluster_id, applied, applied_term, last };
+    let StoppedMember { store, wal, entries, hard_state, .. } = member;
+    let conf_state = ConfState::clone(&store.conf_state());
+    drop((store, wal));
+    files::remove(rt, &config.wal_path())?;
+    let entries = &entries[entries.partition_point(|entry| entry.index() <= applied.0)..];
+    let options =
+        WalOptions { segment_bytes: offline::fit(rt, config.clone()).wal_segment_bytes, ..WalOptions::default() };
+    Ok(NewLog { identity, hard_state, conf_state, entries }.write(rt, &config.wal_path(), options)?)
 }
