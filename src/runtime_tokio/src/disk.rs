@@ -219,7 +219,8 @@ impl File for RealFile {
         // SAFETY: the descriptor is open while `self` lives, and this command takes no pointer.
         let lease = |kind: libc::c_int| unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_SETLEASE, kind) } == 0;
         // Linux grants a write lease only to the sole opener of a file.
-        !(self.file.metadata().is_ok_and(|file| file.nlink() == 0) && lease(libc::F_WRLCK) && lease(libc::F_UNLCK))
+        let is_nameless = self.file.metadata().is_ok_and(|file| file.nlink() == 0);
+        !(is_nameless && discard_signals(&self.file) && lease(libc::F_WRLCK) && lease(libc::F_UNLCK))
     }
 
     fn reserve(&self, len_bytes: u64) -> io::Result<()> {
@@ -229,4 +230,21 @@ impl File for RealFile {
     fn make_hole(&self, offset: u64, len_bytes: u64) -> io::Result<()> {
         Ok(fallocate(&self.file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, len_bytes)?)
     }
+}
+
+/// Makes a thread that has ended the receiver of the signals of `file`. Returns false if that fails.
+///
+/// If a process opens a file while this one holds a lease on it, Linux sends SIGIO, which kills by default. A handler is
+/// no cure, because the program that embeds a server owns the signals.
+#[expect(unsafe_code, reason = "rustix has no F_SETOWN_EX")]
+fn discard_signals(file: &std::fs::File) -> bool {
+    const F_SETOWN_EX: libc::c_int = 15;
+    const F_OWNER_TID: libc::c_int = 0;
+    let own = || {
+        // SAFETY: the descriptor is open while `file` lives, and `struct f_owner_ex` consists of these two numbers.
+        unsafe { libc::fcntl(file.as_raw_fd(), F_SETOWN_EX, [F_OWNER_TID, libc::gettid()].as_ptr()) == 0 }
+    };
+    std::thread::scope(|scope| {
+        std::thread::Builder::new().spawn_scoped(scope, own).is_ok_and(|thread| thread.join().unwrap_or(false))
+    })
 }

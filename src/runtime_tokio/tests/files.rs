@@ -157,6 +157,25 @@ fn a_file_is_shared_while_it_has_a_name_or_another_reader() {
     });
 }
 
+/// SIGIO would end this process.
+#[test]
+fn a_scanner_that_opens_a_removed_file_causes_no_signal() {
+    with_dir(|rt, dir| {
+        let path = dir.join("scanned");
+        let file = rt.open(&path, OpenMode::CreateNew).unwrap();
+        let mut links = std::fs::read_dir("/proc/self/fd").unwrap().map(|entry| entry.unwrap().path());
+        let link = links.find(|link| link.read_link().is_ok_and(|target| target.ends_with("scanned"))).unwrap();
+        rt.remove_file(&path).unwrap();
+        std::thread::scope(|scope| {
+            let scanner = scope.spawn(|| (0..200_000).for_each(|_| drop(std::fs::File::open(&link).unwrap())));
+            while !scanner.is_finished() {
+                file.is_shared();
+            }
+        });
+        assert!(!file.is_shared());
+    });
+}
+
 #[test]
 fn a_cached_read_gives_the_bytes_of_the_file_or_none() {
     with_dir(|rt, dir| {
