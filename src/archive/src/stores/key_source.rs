@@ -1,10 +1,10 @@
 //! Keeps the keys for S3 fresh: those in a file, and those that a token service gives for a web identity.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use http::Method;
+use http::{Method, StatusCode};
 use jiff::Timestamp;
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::spawn::{self, Worker};
@@ -48,9 +48,9 @@ impl KeySource {
         }
         let (keys, kept) = match (self.renew(rt, worker, location).await, known) {
             (Ok(new), _) => new,
-            (Err(why), None) => return Err(io::Error::other(why)),
+            (Err(error), None) => return Err(error),
             (Err(why), Some((old, _))) => {
-                tracing::warn!(why, "cannot renew the keys for S3; the old ones stay");
+                tracing::warn!(%why, "cannot renew the keys for S3; the old ones stay");
                 (old, KEYS_KEPT)
             }
         };
@@ -59,14 +59,16 @@ impl KeySource {
     }
 
     /// New keys, and how long to keep them.
-    async fn renew(&self, rt: &Rt, worker: &dyn Worker, location: &S3Location) -> Result<(Keys, Duration), String> {
-        let (job_rt, gone) = (rt.clone(), |_gone| "the process is stopping");
+    async fn renew(&self, rt: &Rt, worker: &dyn Worker, location: &S3Location) -> io::Result<(Keys, Duration)> {
+        let (job_rt, gone) = (rt.clone(), |_gone| io::Error::other("the process is stopping"));
         let Some((service, identity)) = self.token_service.as_ref().zip(location.web_identity.as_ref()) else {
             let location = location.clone();
-            return Ok((spawn::run_on(worker, move || read_keys(&job_rt, &location)).await.map_err(gone)??, KEYS_KEPT));
+            let keys = spawn::run_on(worker, move || read_keys(&job_rt, &location)).await.map_err(gone)?;
+            return Ok((keys.map_err(io::Error::other)?, KEYS_KEPT));
         };
         let file = identity.token_file.clone();
-        let token = spawn::run_on(worker, move || read_token(&job_rt, &file)).await.map_err(gone)??;
+        let token =
+            spawn::run_on(worker, move || read_token(&job_rt, &file)).await.map_err(gone)?.map_err(io::Error::other)?;
         let form = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([("Action", "AssumeRoleWithWebIdentity"), ("Version", "2011-06-15")])
             .extend_pairs([
@@ -75,7 +77,9 @@ impl KeySource {
                 ("WebIdentityToken", &token),
             ])
             .finish();
-        let failed = |why: String| format!("cannot assume the role {}: {why}", Quoted(&identity.role));
+        let failed = |kind: ErrorKind, why: String| {
+            io::Error::new(kind, format!("cannot assume the role {}: {why}", Quoted(&identity.role)))
+        };
         let asking = service.send(
             Method::POST,
             &identity.endpoint,
@@ -84,17 +88,15 @@ impl KeySource {
         );
         let answer =
             clock::timeout(&**rt, ANSWER_LIMIT, asking).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let (status, body) = answer.map_err(|error| failed(error.to_string()))?;
+        let (status, body) = answer.map_err(|error| failed(ErrorKind::Other, error.to_string()))?;
         let body = String::from_utf8_lossy(&body);
         let field = |tag: &str| Some(body.split_once(tag)?.1.split_once('<')?.0.trim().to_owned());
         let (Some(id), Some(secret)) = (field("<AccessKeyId>"), field("<SecretAccessKey>")) else {
             // The rest of the answer may repeat the token.
             let code =
                 field("<Code>").filter(|code| code.bytes().all(|byte| byte.is_ascii_alphabetic())).unwrap_or_default();
-            return Err(failed(format!(
-                "the token service answers {} {code}: check the role's trust policy",
-                status.as_u16()
-            )));
+            let (kind, advice) = trouble(status, &code);
+            return Err(failed(kind, format!("the token service answers {} {code}: {advice}", status.as_u16())));
         };
         let expires_secs = field("<Expiration>")
             .and_then(|text| text.parse::<Timestamp>().ok())
@@ -107,6 +109,25 @@ impl KeySource {
     }
 }
 
+/// What an answer of the token service without keys means: whether to try again, and the advice for the operator.
+fn trouble(status: StatusCode, code: &str) -> (ErrorKind, &'static str) {
+    match (status.as_u16(), code) {
+        (408 | 429 | 500 | 502..=504, _) | (_, "Throttling" | "RequestLimitExceeded" | "IDPCommunicationError") => {
+            (ErrorKind::ResourceBusy, "it is busy, or cannot reach the identity provider; try again later")
+        }
+        // A new role or provider takes a moment to be known, and the file of the token is replaced now and then. So
+        // these get the few attempts of any error.
+        (_, "AccessDenied") => (ErrorKind::Other, "check the role's trust policy"),
+        (_, "ExpiredToken" | "ExpiredTokenException") => {
+            (ErrorKind::Other, "renew the token in AWS_WEB_IDENTITY_TOKEN_FILE")
+        }
+        (_, "InvalidIdentityToken" | "IDPRejectedClaim") => {
+            (ErrorKind::Other, "check the token's audience, and that the account has its OIDC provider")
+        }
+        _ => (ErrorKind::Other, "check AWS_ROLE_ARN, the region and the endpoint of the token service"),
+    }
+}
+
 fn read_token(rt: &Rt, file: &str) -> Result<String, String> {
     let failed = |error| format!("cannot read AWS_WEB_IDENTITY_TOKEN_FILE {}: {}", Quoted(file), io_error_text(&error));
     Ok(String::from_utf8_lossy(&disk::read_file(&**rt, file.as_ref()).map_err(failed)?).trim().to_owned())
@@ -116,4 +137,26 @@ fn read_keys(rt: &Rt, S3Location { keys_file, profile, .. }: &S3Location) -> Res
     let failed = |why: String| format!("cannot read the keys for S3 from {}: {why}", Quoted(keys_file));
     let content = disk::read_file(&**rt, keys_file.as_ref()).map_err(|error| failed(io_error_text(&error)))?;
     Keys::of_profile(&String::from_utf8_lossy(&content), profile).map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_token_service_is_awaited_and_only_a_denial_blames_the_trust_policy() {
+        for (status, code, is_busy) in [
+            (400, "Throttling", true),
+            (400, "IDPCommunicationError", true),
+            (503, "", true),
+            (400, "ExpiredTokenException", false),
+            (400, "InvalidIdentityToken", false),
+            (404, "", false),
+            (403, "AccessDenied", false),
+        ] {
+            let (kind, advice) = trouble(StatusCode::from_u16(status).unwrap(), code);
+            assert_eq!(kind == ErrorKind::ResourceBusy, is_busy, "{code}");
+            assert_eq!(advice.contains("trust policy"), code == "AccessDenied", "{code}");
+        }
+    }
 }
