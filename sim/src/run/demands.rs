@@ -28,6 +28,7 @@ pub const MARKS: &[&str] = &[
     "archive_series_removed",
     "archive_snapshot_written",
     "archive_written_by_a_follower",
+    "base_blanked",
     "base_deleted",
     "batches_are_told_early",
     "checkpoint_taken_back",

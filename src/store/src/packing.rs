@@ -93,6 +93,40 @@ impl<'a> PackedRow<'a> {
         let encoded = lz4_flex::block::decompress_with_dict(&stored, self.encoded_len, dictionary).ok()?;
         (encoded.len() == self.encoded_len).then_some(encoded)
     }
+
+    /// Writes the bytes that this row copies from `dictionary` to the same places of `kept`. `None` if the stored bytes
+    /// are no LZ4 block for that dictionary.
+    pub(crate) fn keep_copied(&self, mut stored: &[u8], dictionary: &[u8], kept: &mut [u8]) -> Option<()> {
+        const MATCH_BYTES_MIN: usize = 4;
+        // Half a byte has the length. If that is 15, further bytes are added up to the first that is not 255.
+        let length = |half: u8, stored: &mut &[u8]| {
+            let (mut len, mut has_more) = (usize::from(half), half == 15);
+            while has_more {
+                let byte = *stored.split_off_first()?;
+                (len, has_more) = (len + usize::from(byte), byte == 255);
+            }
+            Some(len)
+        };
+        if self.stored_len == self.encoded_len {
+            return Some(());
+        }
+        // The row is written as if it followed the dictionary. Each sequence has literals, and all but the last a match.
+        let mut end = dictionary.len();
+        loop {
+            let token = *stored.split_off_first()?;
+            let literal_bytes = length(token >> 4, &mut stored)?;
+            (stored, end) = (stored.get(literal_bytes..)?, end + literal_bytes);
+            let Some((distance, rest)) = stored.split_first_chunk() else {
+                return (end == dictionary.len() + self.encoded_len).then_some(());
+            };
+            stored = rest;
+            let from = end.checked_sub(u16::from_le_bytes(*distance).into())?;
+            let match_bytes = length(token & 15, &mut stored)? + MATCH_BYTES_MIN;
+            let copied = from.min(dictionary.len())..(from + match_bytes).min(dictionary.len());
+            kept[copied.clone()].copy_from_slice(&dictionary[copied]);
+            end += match_bytes;
+        }
+    }
 }
 
 /// A row on its way into the database.
@@ -196,7 +230,7 @@ pub(crate) fn prepare<'a>(rows: impl Iterator<Item = &'a KeyValueRow>, packed_fr
 }
 
 /// `None` unless the compression saves an eighth.
-fn compress(encoded: &[u8], dictionary: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn compress(encoded: &[u8], dictionary: &[u8]) -> Option<Vec<u8>> {
     let mut compressed = match dictionary {
         [] => lz4_flex::block::compress(encoded),
         _ => lz4_flex::block::compress_with_dict(encoded, dictionary),

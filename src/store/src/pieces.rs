@@ -5,13 +5,16 @@
 //! pages. A deleted row frees its blocks at once, so no garbage has to be collected.
 //!
 //! The table `base` has a copy of the record of each base, and counts the rows that need it, the base included. The
-//! pieces of a base go with the last of these rows.
+//! pieces of a base go with the last of these rows. Once the base's own row is compacted, `blanking` removes its value.
+
+mod blanking;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
+use bytes::Bytes;
 use quorate_runtime::{bug, mark};
-use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use crate::dense;
 use crate::error::{FileName, StoreError};
@@ -77,20 +80,10 @@ pub(crate) fn put(transaction: &WriteTransaction, rows: &[PreparedRow<'_>]) -> R
     let mut parts = transaction.open_table(PART)?;
     let mut parts =
         dense::Inserter::new(&mut parts, &Piece { is_block: false, bytes: 0..0 }.key(rows[0].row.revision))?;
-    let mut value = Vec::new();
     for prepared in rows {
         let (Some(packed), Some(stored)) = (prepared.packed(), &prepared.stored) else { continue };
         let revision = prepared.row.revision;
-        for piece in cut(packed.bytes_in_pieces()) {
-            let key = piece.key(revision);
-            format::write_sealed(piece.table(), &key, &stored[piece.bytes], &mut value);
-            if piece.is_block {
-                mark!("row_cut_into_blocks");
-                blocks.insert(&key, &value[..])?;
-            } else {
-                parts.push(&key, &value)?;
-            }
-        }
+        put_pieces(&mut blocks, &mut parts, revision, &stored[..packed.bytes_in_pieces()])?;
         if prepared.followers > 0 {
             let key = format::row_key(revision);
             bases.insert(&key, &BaseRecord { rows: prepared.followers + 1, packed }.sealed(&key)[..])?;
@@ -99,14 +92,46 @@ pub(crate) fn put(transaction: &WriteTransaction, rows: &[PreparedRow<'_>]) -> R
     parts.finish()
 }
 
+fn put_pieces(
+    blocks: &mut Table<'_, &'static PieceKey, &'static [u8]>,
+    parts: &mut dense::Inserter<'_, 16>,
+    row: RowRevision,
+    stored: &[u8],
+) -> Result<(), redb::Error> {
+    let mut value = Vec::new();
+    for piece in cut(stored.len()) {
+        let key = piece.key(row);
+        format::write_sealed(piece.table(), &key, &stored[piece.bytes], &mut value);
+        if piece.is_block {
+            mark!("row_cut_into_blocks");
+            blocks.insert(&key, &value[..])?;
+        } else {
+            parts.push(&key, &value)?;
+        }
+    }
+    Ok(())
+}
+
 /// A value of the table `base`.
 pub(crate) struct BaseRecord<'a> {
     /// The number of rows in the table `key` that name this base.
     pub(crate) rows: u64,
+    /// It names no base once it is blanked.
     pub(crate) packed: PackedRow<'a>,
 }
 
 impl<'a> BaseRecord<'a> {
+    /// The name of this dictionary in the cache, which all views share. A blanked base is not the row that older views
+    /// read, and it changes with the number of its rows. So each of its states gets a negative revision.
+    fn cache_key(&self, base: RowRevision) -> Option<RowRevision> {
+        const STATES: i64 = 128;
+        if self.packed.base.is_some() {
+            return Some(base);
+        }
+        let rows = i64::try_from(self.rows).ok().filter(|rows| *rows < STATES)?;
+        Some(RowRevision::new(-base.main.checked_mul(STATES)?.checked_add(rows)?, base.sub))
+    }
+
     fn sealed(&self, key: &RowKey) -> Vec<u8> {
         let mut payload = self.rows.to_be_bytes().to_vec();
         self.packed.encode(&mut payload);
@@ -138,7 +163,7 @@ impl PieceDeletion {
         }
     }
 
-    /// Deletes the pieces, and the bases that no row needs any more.
+    /// Deletes the pieces, and all that no row needs any more of the bases.
     pub(crate) fn run(mut self, transaction: &WriteTransaction, file: &FileName) -> Result<(), StoreError> {
         if self.rows.is_empty() && self.bases.is_empty() {
             return Ok(());
@@ -152,7 +177,7 @@ impl PieceDeletion {
 
     /// The inner error says what is damaged.
     fn delete(&mut self, transaction: &WriteTransaction) -> Result<Result<(), String>, redb::Error> {
-        let mut bases = transaction.open_table(BASE)?;
+        let (mut bases, mut staying) = (transaction.open_table(BASE)?, Vec::new());
         self.bases.sort_unstable();
         for gone in self.bases.chunk_by(|one, other| one == other) {
             let (base, key) = (gone[0], format::row_key(gone[0]));
@@ -167,6 +192,7 @@ impl PieceDeletion {
                 self.rows.push((base, record.packed.bytes_in_pieces()));
             } else {
                 bases.insert(&key, &BaseRecord { rows, ..record }.sealed(&key)[..])?;
+                staying.push(base);
             }
         }
         self.rows.sort_unstable();
@@ -180,12 +206,12 @@ impl PieceDeletion {
                 }
             }
         }
-        Ok(match dense::remove(&mut transaction.open_table(PART)?, &parts, |_, _| {})? {
-            Some(key) => {
-                Err(format!("table part, row {}: missing", format::row_revision(key.first_chunk().expect("longer"))))
-            }
-            None => Ok(()),
-        })
+        if let Some(key) = dense::remove(&mut transaction.open_table(PART)?, &parts, |_, _| {})? {
+            let row = format::row_revision(key.first_chunk().expect("longer"));
+            return Ok(Err(format!("table part, row {row}: missing")));
+        }
+        drop((bases, blocks));
+        blanking::run(transaction, &staying)
     }
 }
 
@@ -214,19 +240,24 @@ impl PieceTables {
         packed: &PackedRow<'_>,
     ) -> Result<Vec<u8>, StoreError> {
         let dictionary = match packed.base.filter(|base| *base != row) {
-            Some(base) => rows.cached(base, || self.read_base(rows, base))?,
-            None => bytes::Bytes::new(),
+            Some(base) => self.dictionary(rows, base)?,
+            None => Bytes::new(),
         };
         self.unpack(rows, row, packed, &dictionary)
     }
 
-    fn read_base(&self, rows: &DurableRows, base: RowRevision) -> Result<Vec<u8>, StoreError> {
+    /// The dictionary of the followers of `base`.
+    pub(crate) fn dictionary(&self, rows: &DurableRows, base: RowRevision) -> Result<Bytes, StoreError> {
+        if let Some(whole) = rows.in_cache(base) {
+            return Ok(whole);
+        }
         let key = format::row_key(base);
         let value = self.bases.get(&key).map_err(|error| rows.failed(BASE_TABLE, base, error))?;
         let value = value.ok_or_else(|| rows.damaged(BASE_TABLE, base, "missing"))?;
         let record =
             BaseRecord::read(&key, value.value()).ok_or_else(|| rows.mismatch(BASE_TABLE, base, value.value()))?;
-        self.unpack(rows, base, &record.packed, &[])
+        let read = || self.unpack(rows, base, &record.packed, &[]);
+        record.cache_key(base).map_or_else(|| read().map(Bytes::from), |key| rows.cached(key, read))
     }
 
     fn unpack(
@@ -290,5 +321,15 @@ mod tests {
             }
             assert_eq!(at, len);
         }
+    }
+
+    #[test]
+    fn each_state_of_a_blanked_base_has_its_own_name_in_the_cache() {
+        let row = RowRevision::new(7, 1);
+        let key = |rows, base| {
+            BaseRecord { rows, packed: PackedRow { encoded_len: 1, stored_len: 1, base, inline: b"a" } }.cache_key(row)
+        };
+        assert_eq!([key(3, Some(row)), key(2, Some(row)), key(1000, None)], [Some(row), Some(row), None]);
+        assert!(key(2, None) != key(1, None) && key(1, None).is_some_and(|key| key.main < 0));
     }
 }

@@ -109,6 +109,11 @@ impl DurableRows {
         Some(encoded)
     }
 
+    /// The encoded value of a row, if the cache has it.
+    pub(crate) fn in_cache(&self, revision: RowRevision) -> Option<Bytes> {
+        self.cache.get(revision)
+    }
+
     /// The encoded value of a row from the cache, or else from `read`.
     pub(crate) fn cached(
         &self,

@@ -10,7 +10,7 @@ use crate::format::StateRecord;
 use crate::job::JobWork;
 use crate::trim::Trim;
 
-/// A trim is due when this much was freed, and also a sixteenth of `dbSize`. Its cost grows with the file.
+/// Without a compaction, a trim is due when this much was freed, and also a sixteenth of `dbSize`. Its cost grows with the file.
 const TRIM_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 4 << 20 };
 const TRIM_PART: u64 = 16;
 
@@ -132,6 +132,12 @@ impl Upkeep {
     pub(crate) fn trimmed(&mut self, trim: Option<Box<Trim>>, now: MonoTime) {
         self.trim = trim;
         self.pause(now);
+    }
+
+    /// Records that a compaction has deleted rows. Their values stay in free pages until a trim, so one is due however
+    /// few they are.
+    pub(crate) fn compacted(&mut self) {
+        self.in_use_high_bytes = u64::MAX;
     }
 
     /// Records the end of a job that has carried rows over. `record` is the state record after it.

@@ -473,6 +473,9 @@ impl Store {
                     let (rows, took) = (compaction.rows, now - compaction.begun_at);
                     let hash = hash.map(|stored| stored.hash);
                     self.jobs.compaction = None;
+                    if rows > 0 {
+                        self.jobs.upkeep.compacted();
+                    }
                     finished.push(Finished::Compacted(Compacted { revision, rows, took, hash }));
                 }
             }

@@ -10,7 +10,7 @@ use quorate_types::{LogIndex, Revision};
 
 use super::disk::{Dice, MemoryDisk};
 use super::{FILE, TestBench, entry};
-use crate::{ReadError, Store, StoreError, StoreOptions};
+use crate::{Finished, ReadError, Store, StoreError, StoreOptions};
 
 /// A store with some data of each kind in its file, and no pending rows.
 fn filled() -> TestBench {
@@ -31,7 +31,14 @@ fn filled() -> TestBench {
     bench.apply(entry(|request| {
         request.compaction = Some(CompactionRequest { revision: 30, physical: true });
     }));
-    bench.run_jobs().expect("a healthy disk");
+    // The trim after the compaction does not run, so the file also has free pages with old content.
+    let mut finished = Vec::new();
+    while !matches!(finished.last(), Some(Finished::Compacted(_))) {
+        bench.now = bench.now.max(bench.store.next_job_at().expect("the compaction has not ended"));
+        if let Some(job) = bench.store.take_job(bench.now) {
+            finished = bench.store.finish_job(job.run(&bench.disk), bench.now).expect("a healthy disk");
+        }
+    }
     bench
 }
 

@@ -10,6 +10,7 @@ use super::disk::{Dice, MemoryDisk};
 use super::snapshots::{bench_of, contents, exported, file_from, file_of, import};
 use super::{FILE, TestBench, entry};
 use crate::mvcc::encode::KeyValueRef;
+use crate::mvcc::revision::RowRevision;
 use crate::verify::verify_on;
 use crate::{ReadError, Store, StoreOptions};
 
@@ -92,6 +93,53 @@ fn similar_objects_take_a_tenth_of_their_size() {
     bench.run_jobs().unwrap();
     assert!(space_per_byte(&bench) < 0.1, "{}", space_per_byte(&bench));
     assert!(values(&bench.store).unwrap() == pending);
+}
+
+#[test]
+fn a_compacted_value_does_not_stay_as_a_dictionary() {
+    for len in [1200, 3000, 20_000] {
+        let (mut bench, dice) = (uncached(), &mut Dice(1));
+        // Only a row that can be compressed becomes a base.
+        let (head, own, shared) = ([random(dice, len), vec![1; len / 2]].concat(), random(dice, 64), random(dice, 64));
+        put(&mut bench, "/a/base", [&own[..], &head, &shared].concat());
+        put(&mut bench, "/a/twin", [&random(dice, 64)[..], &head, &shared].concat());
+        (0..20).for_each(|number| put(&mut bench, &format!("/a/{number}"), [&head[..], &random(dice, 64)].concat()));
+        let mut left = values(&bench.store).unwrap();
+        bench.run_jobs().unwrap();
+        let (mut old_views, base) = (Vec::new(), RowRevision::new(2, 0));
+        for (key, secret) in [("/a/base", &own), ("/a/twin", &shared)] {
+            old_views.push((bench.store.reader().view(), key, left.remove(key).unwrap()));
+            delete(&mut bench, key);
+            compact(&mut bench);
+            bench.run_jobs().unwrap();
+            let rows = bench.store.reader().view().rows().durable();
+            let dictionary = rows.pieces().unwrap().dictionary(&rows, base).unwrap();
+            assert!(!dictionary.windows(8).any(|bytes| secret.windows(8).any(|part| part == bytes)), "{len}: {key}");
+        }
+        assert!(values(&bench.store).unwrap() == left);
+        for (view, key, value) in old_views {
+            let read = view.range(&RangeRequest { key: key.into(), ..RangeRequest::default() }).unwrap();
+            assert!(KeyValueRef::parse(&read.kvs[0]).unwrap().value == value, "{len}: {key}");
+        }
+        assert!(values(&verified(bench).store).unwrap() == left);
+    }
+}
+
+#[test]
+fn a_compacted_value_leaves_the_file() {
+    for len in [10, 2000, 20_000] {
+        let (mut bench, dice) = (uncached(), &mut Dice(1));
+        let (head, secret) = ([random(dice, len), vec![1; len / 2]].concat(), random(dice, 64));
+        put(&mut bench, "/a/secret", [&secret[..], &head].concat());
+        (0..3).for_each(|number| put(&mut bench, &format!("/a/{number}"), [&head[..], &random(dice, 64)].concat()));
+        bench.run_jobs().unwrap();
+        let has_it = |bench: &TestBench| bench.disk.contents(Path::new(FILE)).windows(64).any(|bytes| bytes == secret);
+        assert!(has_it(&bench), "{len}");
+        delete(&mut bench, "/a/secret");
+        compact(&mut bench);
+        bench.run_jobs().unwrap();
+        assert!(!has_it(&bench), "{len}");
+    }
 }
 
 /// A store with rows of each form, followers of living and of compacted bases, and pending rows; and its packed snapshot.
