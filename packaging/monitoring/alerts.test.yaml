@@ -2,6 +2,66 @@
 rule_files: [alerts.yaml]
 evaluation_interval: 5m
 tests:
+  - name: one member stops, then a second one, and then the last
+    interval: 5m
+    input_series:
+      - series: etcd_server_has_leader{job="etcd", instance="a"}
+        values: 1 stale
+      - series: up{job="etcd", instance="a"}
+        values: 1 0x8
+      - series: etcd_server_has_leader{job="etcd", instance="b"}
+        values: 1 1 1 0 0 stale
+      - series: up{job="other", instance="c"}
+        values: 0x8
+    alert_rule_test:
+      - alertname: QuorateMemberDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: a}
+            exp_annotations:
+              summary: a is down, or has no leader.
+              description: The cluster tolerates one failure fewer. Start the member, repair its network, or replace it.
+      - alertname: QuorateNoQuorum
+        eval_time: 10m
+      - alertname: QuorateNoQuorum
+        eval_time: 20m
+        exp_alerts: &no_quorum
+          - exp_labels: {severity: critical, job: etcd}
+            exp_annotations:
+              summary: No member of etcd reports a leader, so the cluster cannot serve.
+              description: A majority of the members is down or cut off. Start them, or repair the network.
+      - alertname: QuorateNoQuorum
+        eval_time: 40m
+        exp_alerts: *no_quorum
+
+  - name: two releases of Quorate with the same version of etcd, and a cluster with one release
+    interval: 5m
+    input_series:
+      - series: etcd_server_version{job="etcd", instance="a", server_version="3.7.1"}
+        values: 1x330
+      - series: quorate_build_info{job="etcd", instance="a", quorate_version="1.0.0"}
+        values: 1x330
+      - series: etcd_server_version{job="etcd", instance="b", server_version="3.7.1"}
+        values: 1x330
+      - series: quorate_build_info{job="etcd", instance="b", quorate_version="1.1.0"}
+        values: 1x330
+      - series: etcd_server_version{job="even", instance="a", server_version="3.7.1"}
+        values: 1x330
+      - series: quorate_build_info{job="even", instance="a", quorate_version="1.1.0"}
+        values: 1x330
+      - series: etcd_server_version{job="even", instance="b", server_version="3.7.1"}
+        values: 1x330
+      - series: quorate_build_info{job="even", instance="b", quorate_version="1.1.0"}
+        values: 1x330
+    alert_rule_test:
+      - alertname: QuorateUpgradeUnfinished
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd}
+            exp_annotations:
+              summary: The members have had different versions for a day.
+              description: New features stay off until all members are upgraded.
+
   - name: alarms
     interval: 5m
     input_series:

@@ -3,6 +3,29 @@
 groups:
   - name: quorate
     rules:
+      # Members that are down have no metrics, so the clusters are those that had metrics within a day.
+      - alert: QuorateNoQuorum
+        expr: |
+          max by (job) (present_over_time(etcd_server_has_leader[1d]))
+            unless max by (job) (etcd_server_has_leader) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No member of {{ $labels.job }} reports a leader, so the cluster cannot serve.
+          description: A majority of the members is down or cut off. Start them, or repair the network.
+
+      - alert: QuorateMemberDown
+        expr: |
+          max by (job, instance) (etcd_server_has_leader == 0
+            or up == 0 and on (job, instance) present_over_time(etcd_server_has_leader[1d]))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is down, or has no leader."
+          description: The cluster tolerates one failure fewer. Start the member, repair its network, or replace it.
+
       - alert: QuorateRefusesWrites
         expr: max by (job) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) > 0
         labels:
@@ -171,8 +194,12 @@ groups:
           summary: "{{ $labels.instance }} has been a learner for an hour."
           description: "It does not count for the majority. Promote it with `etcdctl member promote`, or remove it."
 
+      # Releases of Quorate report the same version of etcd, and members of etcd have no release of Quorate.
       - alert: QuorateUpgradeUnfinished
-        expr: count by (job) (count by (job, server_version) (etcd_server_version)) > 1
+        expr: |
+          count by (job) (count by (job, server_version, quorate_version) (
+            etcd_server_version * on (job, instance) group_left (quorate_version) quorate_build_info
+              or on (job, instance) etcd_server_version)) > 1
         for: 1d
         labels:
           severity: warning

@@ -1,4 +1,4 @@
-//! Metrics that the program adds to those of the member and the API: resource usage, feature gates (etcd
+//! Metrics that the program adds to those of the member and the API: the release, resource usage, feature gates (etcd
 //! `server/etcdserver/metrics.go`), and the names of Go's runtime. `run`, the gRPC proxy and the proxy for plain HTTP
 //! register them.
 
@@ -21,6 +21,8 @@ pub fn registry(gates: &[(FeatureGate, bool)]) -> prometheus::Result<Registry> {
     }
     let go = vector(&registry, "etcd_server_go_version", "Version of Go.", &["server_go_version"])?;
     go.with_label_values(&[version::GO_VERSION]).set(1);
+    let build = vector(&registry, "quorate_build_info", "Release of Quorate.", &["quorate_version"])?;
+    build.with_label_values(&[version::QUORATE_VERSION]).set(1);
     Ok(registry)
 }
 
@@ -50,5 +52,12 @@ mod tests {
             assert!(text.lines().any(|found| found == line), "no {line} in\n{text}");
         }
         assert_eq!(text.lines().filter(|line| line.starts_with("etcd_server_feature_enabled{")).count(), 11);
+    }
+
+    #[test]
+    fn a_metric_names_the_release() {
+        let text = prometheus::TextEncoder::new().encode_to_string(&registry(&[]).unwrap().gather()).unwrap();
+        let line = format!("quorate_build_info{{quorate_version=\"{}\"}} 1\n", env!("CARGO_PKG_VERSION"));
+        assert!(text.contains(&line), "{text}");
     }
 }
