@@ -38,9 +38,9 @@ TEXTS = {
     "etc/nsswitch.conf": "hosts: files dns\n",
 }
 PORTS = ["2379/tcp", "2380/tcp"]
-# No entry point: etcd's guides name the program, as in `docker run … /usr/local/bin/etcd --name …`. These flags are no
-# variables, because a variable must not be set together with its flag.
-COMMAND = ["quorate", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"]
+# No entry point: etcd's guides name the program, as in `docker run … /usr/local/bin/etcd --name …`. Without flags the member
+# listens only on the container's loopback address.
+COMMAND = ["quorate"]
 
 
 def output_of(*command: str) -> str:

@@ -117,6 +117,9 @@ def check_image(report: Report, image: Image, work: Path) -> None:
         image.start(container, image.config["Cmd"])
         container.wait_ready()
         report.check("image: it runs without options, as its own user", container.etcdctl("put", "a", "1") == "OK\n")
+        sockets = [line.split() for line in Path(f"/proc/{container.pid}/net/tcp").read_text().splitlines()[1:]]
+        listening = {local.split(":")[0] for _, local, _, state, *_ in sockets if state == "0A"}
+        report.check("image: without options it listens only on the loopback address", listening == {"0100007F"}, listening)
         owner = Path(f"/proc/{container.pid}").stat().st_uid
         report.check("image: the process is not root", owner == int(image.config["User"].split(":")[0]) != 0, owner)
     report.check("image: the Dockerfile has the same command, user and folder", is_built_by("FROM scratch", image), image.config)
