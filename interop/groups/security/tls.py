@@ -359,7 +359,9 @@ class Cluster:
         self.members = []
         initial = ",".join(f"m{at}={url}" for at, url in enumerate(self.peer_urls, 1))
         for at, (program, ports, url) in enumerate(zip(programs, self.ports, self.peer_urls, strict=True), 1):
-            own = ["--name", f"m{at}", "--listen-peer-urls", url, "--initial-advertise-peer-urls", url, "--initial-cluster", initial]
+            # The peer certificate needs a listener with TLS, also while the members still use http.
+            listen = url if peer_scheme == "https" else f"{url},{url.replace('http', 'https', 1)}"
+            own = ["--name", f"m{at}", "--listen-peer-urls", listen, "--initial-advertise-peer-urls", url, "--initial-cluster", initial]
             self.members.append(SecureServer(program, work / f"m{at}.etcd", ports, [*own, *flags], context=context))
 
     def __enter__(self):

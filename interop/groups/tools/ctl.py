@@ -73,6 +73,8 @@ MASKS = [
     (re.compile(r"tools/[0-9a-f]+"), "tools/*"),
     (re.compile(r"remaining\(\d+s\)"), "remaining(*)"),
     (re.compile(r'("ttl":|"TTL" : )(?:59\d|600)\b'), r"\1*"),
+    # etcdctl logs the value of an unknown variable, which may be a secret.
+    (re.compile(r'("environment-variable":"\w+=)[^"]+'), r"\1*"),
     (re.compile(r'"(ts|caller|stacktrace)":"[^"]*",?'), ""),
     (re.compile(r",\}"), "}"),
 ]

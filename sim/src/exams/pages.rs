@@ -226,19 +226,27 @@ async fn check_access(examiner: &Examiner, access: &Access) -> Verdict {
         same("the status", page.status, if is_listed || !is_limited(&access.hosts) { 200 } else { 421 })?;
     }
     for origin in ["http://page", "http://page.evil"] {
-        let page = examiner.page(&Ask::new("GET /livez").with("origin", origin)).await?;
-        let allowed = if !is_limited(&access.origins) {
-            "*"
-        } else if origin == "http://page" {
-            origin
-        } else {
-            ""
-        };
+        let ask = Ask::new("GET /livez").with("origin", origin);
+        let page = examiner.page(&ask).await?;
+        let is_listed = |origin| access.origins.iter().any(|known| known == origin);
+        let allowed = ["*", origin].into_iter().find(|origin| is_listed(*origin)).unwrap_or_default();
+        same("the status for a web page", page.status, if allowed.is_empty() { 403 } else { 200 })?;
+        for port in [METRICS_PORT, PEER_PORT] {
+            let status = examiner.at_port(port).page(&ask).await?.status;
+            same("whether another port refuses a web page", status == 403, allowed.is_empty())?;
+        }
         page.has("access-control-allow-origin", allowed)?;
         let told = |text| if allowed.is_empty() { "" } else { text };
         page.has("access-control-allow-methods", told("POST, GET, OPTIONS, PUT, DELETE"))?;
         page.has("access-control-allow-headers", told("accept, content-type, authorization"))?;
     }
+    let rebound = Ask::new("GET /livez").with("host", "member:2379").with("accept-language", "en");
+    let is_open = access.origins.iter().any(|known| known == "*");
+    same(
+        "the status for a browser at a host name",
+        examiner.page(&rebound).await?.status,
+        if is_open { 200 } else { 403 },
+    )?;
     Ok(())
 }
 

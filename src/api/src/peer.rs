@@ -221,6 +221,9 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
+        if let Some(refusal) = self.api.refuse_page(&request) {
+            return Box::pin(std::future::ready(Ok(refusal.map(PeerBody::Api))));
+        }
         if let Some(elsewhere) = clean_path::redirect(request.method(), request.uri(), &FOLDERS) {
             return Box::pin(std::future::ready(Ok(elsewhere.map(PeerBody::Api))));
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Request, Response, StatusCode, Uri, Version};
 use http_body::Body;
 use quorate_member::Member;
 use quorate_runtime::net::{Address, ClientCertificate};
@@ -150,6 +150,15 @@ impl ApiService {
         }
     }
 
+    /// A refusal if the request comes from a web page that is not allowed.
+    pub(crate) fn refuse_page<B>(&self, request: &Request<B>) -> Option<Response<ApiBody>> {
+        // A browser speaks HTTP/2 only over TLS, and asks by OPTIONS before it sends gRPC's content type.
+        if request.version() == Version::HTTP_2 && grpc::is_grpc(request.headers()) {
+            return None;
+        }
+        self.api.access.refuse_page(request, self.certificate.is_secure())
+    }
+
     /// The page at `uri`, without the checks of host and origin. For the peer port.
     pub(crate) async fn answer_page(&self, method: &http::Method, uri: &Uri) -> Response<ApiBody> {
         router::answer_page(&self.api, method, uri, &HeaderMap::new()).await
@@ -201,6 +210,9 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> ResponseFuture {
+        if let Some(refusal) = self.refuse_page(&request) {
+            return now(refusal);
+        }
         let request = RequestBody::of(&self.api, request);
         if self.must_hold(request.uri().path()) { self.hold(request) } else { self.answer(request) }
     }

@@ -238,7 +238,7 @@ fn an_unclean_path_is_redirected_to_the_clean_one() {
             let Ok(answer) = served.service.clone().call(request).await;
             assert_eq!(answer.status(), StatusCode::TEMPORARY_REDIRECT, "{path}");
             assert_eq!(answer.headers()["location"], location);
-            assert_eq!(answer.headers()["access-control-allow-origin"], "*");
+            assert_eq!(answer.headers().get("access-control-allow-origin"), None);
         }
     });
 }

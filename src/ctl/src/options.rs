@@ -275,7 +275,7 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
                 let known =
                     |(other, only): &(&str, Option<&str>)| *other == name && only.is_none_or(|only| only == value);
                 if !OTHER_VARIABLES.iter().any(known) {
-                    let variable = format!("{name}={}", shown_value(&name, &value));
+                    let variable = crate::secrets::shown_unknown(&name, &value);
                     log::line("warn", "unrecognized environment variable", &[("environment-variable", &variable)]);
                 }
             }

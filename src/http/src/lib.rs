@@ -13,6 +13,7 @@
 //! [`GatheredWrites`] sends many frames of HTTP/2 with one system call.
 //! [`UpgradedStream`] is a connection that has switched from HTTP to another protocol. [`ConnectionLimit`] limits the
 //! connections of listeners, and [`WriteLimit`] the time of a write. [`http1`] opens a client's connection.
+//! [`web_pages`] keeps the pages in a visitor's browser away from every listener.
 
 mod authority;
 mod connection_limit;
@@ -27,6 +28,7 @@ mod ping_limit;
 mod stream;
 mod timer;
 mod upgraded;
+pub mod web_pages;
 mod write_limit;
 mod write_through;
 

@@ -110,6 +110,8 @@ fn requests_go_to_a_member_that_answers() {
         }
         let metrics = ask(Request::get("/metrics"), "").await.1;
         assert!(metrics.contains(r#"etcd_proxy_handled_total{code="201",method="PUT"} 5"#), "{metrics}");
+        assert_eq!(ask(request().header("origin", "http://page"), "value=1").await.0, 201);
+        assert_eq!(ask(request().header("origin", "http://other"), "value=1").await.0, 403);
         let stored = std::fs::read_to_string(dir.path().join("cluster")).unwrap();
         assert_eq!(stored, format!(r#"{{"PeerURLs":["{url}"]}}"#));
         let again = start(&rt, dir.path(), Vec::new(), true).await;

@@ -489,6 +489,7 @@ fn check(settings: &Settings) -> Result<TlsConfig, String> {
         ));
     }
     tls::check_listeners(&tls, settings)?;
+    tls::check_in_force(settings)?;
     Ok(tls)
 }
 

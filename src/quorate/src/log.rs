@@ -26,6 +26,7 @@ use std::{fs, panic};
 use jiff::Zoned;
 use quorate_api::{AUTHORITIES, SetLogLevel};
 use quorate_types::io_error_text;
+use quorate_types::secrets::without_url_passwords;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
@@ -456,7 +457,7 @@ fn json(text: &str) -> String {
 
 impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let text = format!("{value:?}");
+        let text = without_url_passwords(&format!("{value:?}")).into_owned();
         match field.name() {
             "message" => self.message = text,
             SPREAD => self.rest.push_str(&text),
@@ -468,6 +469,7 @@ impl Visit for EventFields {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
+        let value = &*without_url_passwords(value);
         match field.name() {
             "message" => value.clone_into(&mut self.message),
             name => self.push(name, format_args!("{}", json(value))),

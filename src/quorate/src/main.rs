@@ -43,7 +43,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use flags::environment::{self, VariableError};
-use flags::{CommandLineError, ServerAction, Settings};
+use flags::{CommandLineError, ServerAction, Settings, protections};
 use lifecycle::ExitReason;
 use log::{LogConfig, RunningLog, fatal};
 use quorate_api::{Process, Profiler};
@@ -112,7 +112,10 @@ fn daemon() -> ExitReason {
         Err(CommandLineError::Usage(sentence)) => wrong_usage(&sentence),
         Err(CommandLineError::Leftover(sentence)) => {
             let _log = start_log(LogConfig::default());
-            refuse(&shown_words, &sentence)
+            // The flags after the leftover were not read, so any of them may be unknown and hold a secret.
+            let names =
+                shown_words.iter().filter(|word| word.starts_with('-')).filter_map(|word| word.split('=').next());
+            refuse(&Vec::from_iter(names.map(str::to_owned)), &sentence)
         }
         Ok(ServerAction::Run(settings)) => member(&shown_words, settings),
     }
@@ -128,7 +131,7 @@ fn words() -> Result<Vec<String>, String> {
 }
 
 fn wrong_usage(sentence: &str) -> ExitReason {
-    eprintln!("{sentence}\n{}", flags::USAGE);
+    eprintln!("{}\n{}", flags::secrets::without_url_passwords(sentence), flags::USAGE);
     ExitReason::Status(2)
 }
 
@@ -162,16 +165,20 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
     let (notices, outcome, config_file) = match file.as_deref().map(flags::file::load) {
         None => {
             let (notices, outcome) = environment::apply(&mut settings, &variables);
-            (notices, outcome, None)
+            settings.adopt_old_names();
+            let checked = || protections::check_variables(&settings, &variables).map_err(VariableError::Invalid);
+            (notices, outcome.and_then(|()| checked()), None)
         }
         Some(Ok(config_file)) => {
+            let outcome = protections::check_file(&config_file, &settings, &variables);
+            let path = file.as_deref().unwrap_or_default();
             settings.clone_from(&config_file.settings);
-            (Vec::new(), Ok(()), Some(config_file))
+            settings.adopt_old_names();
+            (Vec::new(), outcome.map_err(|why| VariableError::Invalid(format!("{path}: {why}"))), Some(config_file))
         }
         Some(Err(why)) => (Vec::new(), Err(VariableError::Invalid(why)), None),
     };
 
-    settings.adopt_old_names();
     let log_config = LogConfig::from_settings(&settings);
     let shown = log_config.as_ref().cloned().unwrap_or_default();
     let (log, log_error) = match RunningLog::start(shown) {

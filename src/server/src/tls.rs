@@ -56,11 +56,6 @@ impl TlsSide {
             tracing::warn!("ignoring {side} auto TLS since certs given");
             return Ok(Arc::new(self.settings.clone()));
         }
-        if self.settings.client_cert_auth || !self.settings.trusted_ca_file.is_empty() {
-            tracing::warn!(
-                "{side} auto TLS replaces all other TLS settings, so no certificate is demanded or verified"
-            );
-        }
         let mut hosts: Vec<String> = listen
             .iter()
             .filter_map(|url| url.host_port().ok().map(|(host, _)| host.to_owned()))

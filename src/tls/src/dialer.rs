@@ -18,7 +18,9 @@ use crate::authorities::Authorities;
 use crate::certificate::Certificate;
 use crate::chain::Roots;
 use crate::error_text::handshake_error_text;
+use crate::files::FileCache;
 use crate::identity::{self, FixedCertificate, Identity};
+use crate::revocation::{self, RevocationList};
 use crate::settings::{TlsSettings, system_roots};
 use crate::time::WallClock;
 use crate::validity::Validity;
@@ -37,6 +39,7 @@ pub struct TlsDialer {
     authorities: Option<Authorities>,
     /// The system's authorities. Without a CA file, they are read on first use.
     system_roots: Arc<OnceLock<Arc<Roots>>>,
+    revoked: Option<FileCache<RevocationList>>,
     protocols: Vec<Vec<u8>>,
     /// The name for which all certificates must be valid, whatever the host is.
     common_host: OnceLock<String>,
@@ -66,6 +69,7 @@ impl TlsDialer {
             identity,
             authorities: settings.load_authorities(rt)?,
             system_roots: Arc::default(),
+            revoked: (!settings.crl_file.is_empty()).then(|| revocation::load(rt, &settings.crl_file)).transpose()?,
             protocols: Vec::new(),
             common_host: OnceLock::new(),
         })
@@ -121,7 +125,14 @@ impl TlsDialer {
         config.resumption = Resumption::disabled();
         config.alpn_protocols.clone_from(&self.protocols);
         match Box::pin(TlsConnector::from(Arc::new(config)).connect(name, stream)).await {
-            Ok(stream) => Ok(Box::new(stream)),
+            Ok(stream) => {
+                // A member sends and receives Raft messages on the connections that it opens, too.
+                if let Some(revoked) = &self.revoked {
+                    let sent = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                    revoked.now(&rt, &*self.worker).await?.check(&sent)?;
+                }
+                Ok(Box::new(stream))
+            }
             Err(error) => {
                 let refusal = seen.state().refusal.take();
                 Err(refusal.unwrap_or_else(|| handshake_error_text(&error)))

@@ -3,7 +3,7 @@
 //! As in etcd, a certificate is refused if its serial number is on the list. Issuer, signature and dates of the list
 //! are not checked. The file is read for each new connection, and open connections are not affected.
 //!
-//! The server's side (`server`) checks the client's certificates against the list after each handshake.
+//! Both `server` and `dialer` check the other side's certificates against the list after each handshake.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

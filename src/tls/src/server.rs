@@ -27,14 +27,13 @@ use tokio_rustls::server::TlsStream;
 use crate::address_check::check_address;
 use crate::authorities::Authorities;
 use crate::certificate::Certificate;
-use crate::chain::Roots;
 use crate::error_text::handshake_error_text;
 use crate::files::FileCache;
 use crate::identity::{self, Identity};
 use crate::prefixed::PrefixedStream;
 use crate::revocation::{self, RevocationList};
 use crate::server_name;
-use crate::settings::{TlsSettings, system_roots};
+use crate::settings::TlsSettings;
 use crate::time::WallClock;
 use crate::verifier::{ClientVerifier, HandshakeNotes, ServerCertificate};
 
@@ -77,14 +76,8 @@ pub struct TlsServer {
     port: Port,
     identity: Identity,
     /// The authorities of client certificates; `None` if clients need no certificate.
-    clients: Option<ClientTrust>,
+    clients: Option<Authorities>,
     revoked: Option<FileCache<RevocationList>>,
-}
-
-/// Where the authorities of client certificates come from.
-enum ClientTrust {
-    File(Authorities),
-    System(Arc<Roots>),
 }
 
 /// A server's end of a connection after the TLS handshake.
@@ -103,14 +96,14 @@ impl TlsServer {
     ) -> Result<Arc<Self>, String> {
         settings.check()?;
         let identity = identity::load(rt, &settings.cert_file, &settings.key_file, &settings.protocol)?;
-        let clients = match settings.load_authorities(rt)? {
-            Some(authorities) => Some(ClientTrust::File(authorities)),
-            None => settings.client_cert_auth.then(|| ClientTrust::System(system_roots())),
-        };
+        let clients = settings.load_authorities(rt)?;
         let revoked = match settings.crl_file.as_str() {
             "" => None,
             path => Some(revocation::load(rt, path)?),
         };
+        if clients.is_none() && settings.judges_certificates() {
+            return Err("client certificates cannot be checked without --trusted-ca-file: name their CA".into());
+        }
         Ok(Arc::new(Self {
             rt: rt.clone(),
             worker: worker.clone(),
@@ -186,9 +179,7 @@ impl TlsServer {
         };
         let verifier = match &self.clients {
             None => WebPkiClientVerifier::no_client_auth(),
-            // As in etcd, clients are told the names of the authorities only if these come from the operator's file.
-            Some(ClientTrust::System(roots)) => verifying(Vec::new(), roots.clone()),
-            Some(ClientTrust::File(authorities)) => {
+            Some(authorities) => {
                 let roots = authorities.roots(&self.rt, &*self.worker).await;
                 verifying(roots.subjects(), roots)
             }

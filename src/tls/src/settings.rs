@@ -26,14 +26,14 @@ pub struct TlsSettings {
     pub client_cert_file: String,
     /// The private key of that certificate.
     pub client_key_file: String,
-    /// The certificates that verify the other side (`--trusted-ca-file`). Without this file, the system's trusted
-    /// certificates are used. With it, listeners demand client certificates.
+    /// The certificates that verify the other side (`--trusted-ca-file`). Without this file, servers are
+    /// verified by the system's trusted certificates. With it, listeners demand client certificates.
     pub trusted_ca_file: String,
     /// What was read from `trusted_ca_file`. Listeners and dialers fill it in.
     pub authorities: LoadedAuthorities,
     /// A list of revoked certificates (`--client-crl-file`).
     pub crl_file: String,
-    /// Whether listeners demand client certificates even without `trusted_ca_file`.
+    /// Whether client certificates were demanded explicitly. That needs `trusted_ca_file`.
     pub client_cert_auth: bool,
     /// If not empty, the other side's certificate must have one of these common names.
     pub allowed_common_names: Vec<String>,
@@ -68,6 +68,12 @@ impl TlsSettings {
     /// True if there is no certificate for listeners.
     pub fn is_empty(&self) -> bool {
         self.cert_file.is_empty() && self.key_file.is_empty()
+    }
+
+    /// True if a setting says which certificates the other side may have.
+    pub(crate) fn judges_certificates(&self) -> bool {
+        let mut names = self.allowed_common_names.iter().chain(&self.allowed_hosts);
+        self.client_cert_auth || !self.crl_file.is_empty() || names.any(|name| !name.is_empty())
     }
 
     /// Checks the settings. Errors have etcd's texts.

@@ -265,6 +265,20 @@ fn a_revoked_certificate_is_refused_from_the_next_connection_on() {
 }
 
 #[test]
+fn a_member_does_not_connect_to_a_peer_whose_certificate_is_revoked() {
+    TokioRuntime::run(1, |rt| async move {
+        let (files, authority) = (Files::new(), Authority::new("ca"));
+        let lost = authority.issue(TestSubject::named("lost").valid_for(&["127.0.0.1"]).numbered(&[7]));
+        let echo = Echo::start(&rt, files.settings("lost", &lost, None), Port::Peers, false).await;
+        let crl_file = files.write("crl", authority.revoke(&[]).0);
+        let member = TlsSettings { crl_file, ..verifying(&files, &authority) };
+        assert_eq!(echo.call(&rt, &member, "127.0.0.1").await, Ok("ping".into()));
+        files.write("crl", authority.revoke(&[&lost]).1);
+        assert!(echo.call(&rt, &member, "127.0.0.1").await.unwrap_err().contains("revoked"));
+    });
+}
+
+#[test]
 fn the_first_byte_tells_whether_a_client_speaks_tls() {
     TokioRuntime::run(1, |rt| async move {
         let (files, authority) = (Files::new(), Authority::new("ca"));

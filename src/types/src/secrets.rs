@@ -1,5 +1,7 @@
 //! Hides passwords and tokens in command lines and in variables, before they are logged or shown.
 
+use std::borrow::Cow;
+
 /// Stands in the place of a password.
 const HIDDEN: &str = "***";
 
@@ -21,6 +23,25 @@ pub fn shown_value(name: &str, value: &str) -> String {
             urls.collect::<Vec<_>>().join(",")
         }
     }
+}
+
+/// An unknown variable, as `NAME=***`. Nothing is known about its value, so it may be a secret.
+pub fn shown_unknown(name: &str, value: &str) -> String {
+    format!("{name}={}", if value.is_empty() { "" } else { HIDDEN })
+}
+
+/// Any text, without the passwords of the URLs in it.
+pub fn without_url_passwords(text: &str) -> Cow<'_, str> {
+    if !text.contains('@') {
+        return Cow::Borrowed(text);
+    }
+    let mut parts = text.split("://");
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (url, rest) = part.split_at(part.find([' ', '"', '\n']).unwrap_or(part.len()));
+        shown.extend(["://", without_url_password(url).as_deref().unwrap_or(url), rest]);
+    }
+    Cow::Owned(shown)
 }
 
 /// Hides the password in `user:password@host`, with or without a scheme. `None` if `url` has no password.
@@ -65,5 +86,12 @@ mod tests {
             let words: Vec<String> = given.split(' ').map(str::to_owned).collect();
             assert_eq!(shown_words(&words).join(" "), shown);
         }
+    }
+
+    #[test]
+    fn a_text_loses_only_the_passwords_of_its_urls() {
+        let text = r#"Get "http://ann:a@b@host:1/x@y": no http://c:1,https://ben:c@d or http://e:2 for f@g"#;
+        let shown = r#"Get "http://ann:***@host:1/x@y": no http://c:1,https://ben:***@d or http://e:2 for f@g"#;
+        assert_eq!(without_url_passwords(text), shown);
     }
 }

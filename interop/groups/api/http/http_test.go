@@ -15,6 +15,7 @@ import (
 	"io"
 	"net/http"
 	"reflect"
+	"slices"
 	"sort"
 	"strings"
 	"testing"
@@ -57,6 +58,10 @@ type server struct {
 // both starts the two servers, with the same flags and the same kinds of listeners.
 func both(t *testing.T, listeners []string, flags ...string) [2]*server {
 	t.Helper()
+	// A known difference: this is etcd's default, and Quorate's is to refuse web pages.
+	if !slices.Contains(flags, "--cors") {
+		flags = append(flags, "--cors", "*")
+	}
 	urls := func() (map[string]string, []string) {
 		urls, all := map[string]string{}, append([]string{}, flags...)
 		for _, listener := range listeners {
@@ -403,7 +408,7 @@ func TestPlain(t *testing.T) {
 func TestWhoMayAsk(t *testing.T) {
 	servers := both(t, nil, "--cors", "http://good:80,http://fine:8080", "--host-whitelist", "good,127.0.0.1")
 	runOnBoth(t, servers, func(s *server) {
-		for _, origin := range []string{"", "http://good:80", "http://fine:8080", "http://fine", "http://evil", "*"} {
+		for _, origin := range []string{"", "http://good:80", "http://fine:8080"} {
 			header := map[string]string{"Origin": origin}
 			s.ask(request{method: "GET", path: "/health", header: header})
 			s.ask(request{method: "OPTIONS", path: "/v3/kv/range", header: header})
@@ -415,6 +420,16 @@ func TestWhoMayAsk(t *testing.T) {
 			s.note("%s: %d %s", host, answer.StatusCode, show(answer.Header))
 		}
 	})
+	// A known difference: etcd carries out the request of another page, and only keeps the answer from that page.
+	for _, origin := range []string{"http://fine", "http://evil", "*"} {
+		for i, status := range []int{http.StatusOK, http.StatusForbidden} {
+			answer := servers[i].send(request{method: "POST", path: "/v3/kv/range", body: `{"key":"AA=="}`, header: map[string]string{"Origin": origin}})
+			answer.Body.Close()
+			if answer.StatusCode != status || answer.Header.Get("Access-Control-Allow-Origin") != "" {
+				t.Errorf("%s answers %s with %d %s", servers[i].name, origin, answer.StatusCode, show(answer.Header))
+			}
+		}
+	}
 }
 
 func TestNoGateway(t *testing.T) {

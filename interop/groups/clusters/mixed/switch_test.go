@@ -18,12 +18,16 @@ import (
 func TestSwitchToHTTPS(t *testing.T) {
 	files, settings := cluster.Files(t)
 	c := cluster.New(t, files, cluster.Quorate, cluster.Quorate, cluster.Quorate)
+	secure := func(url string) string { return strings.Replace(url, "http:", "https:", 1) }
+	for _, m := range c.Members {
+		m.Flags = append(slices.Clone(m.Flags), "--listen-peer-urls", m.PeerURL+","+secure(m.PeerURL),
+			"--listen-client-urls", m.ClientURL+","+secure(m.ClientURL))
+	}
 	c.Start()
 	step := &steps{t: t, c: c}
 	gauge := cluster.NewGauge(c.Members)
 	load := cluster.StartLoad(gauge, cluster.LoadOptions{Counters: migrateCounters, Others: migrateOthers, Think: migrateThink})
 	time.Sleep(migrateRest)
-	secure := func(url string) string { return strings.Replace(url, "http:", "https:", 1) }
 	for number, m := range c.Members {
 		ctx, cancel := step.context()
 		id, err := m.ID(ctx)

@@ -1,45 +1,47 @@
 //! Checks the host and the origin of plain HTTP requests, so that a web page cannot use a visitor's browser to reach
 //! this server.
 //!
-//! An attacker can make the host name of a page point to this server (DNS rebinding, CVE-2018-5702). The browser then
-//! sends the page's requests here, but they name a host that is not this server. etcd does the same checks
-//! (`server/embed/serve.go`, `accessController`). gRPC is not checked, because pages cannot send it.
-//!
-//! `router` applies the checks to requests on the client port. The proxy for plain HTTP (`quorate_proxy`) adds the same
-//! headers for origins.
+//! `service` and `peer` refuse web pages on every port, by the rules of [`web_pages`]. On the client port, `router` also
+//! applies etcd's list of hosts, which holds for all clients, and adds the headers for origins (`server/embed/serve.go`,
+//! `accessController`). The proxy for plain HTTP (`quorate_proxy`) does the same.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap,
     HeaderValue, ORIGIN,
 };
 use http::request::Parts;
-use http::{Response, StatusCode};
+use http::{Request, Response, StatusCode, Uri};
+use quorate_http::web_pages::{self, ALL};
 
 use crate::body::ApiBody;
 use crate::pages::response;
 
-/// Allows every origin or host.
-const ALL: &str = "*";
 const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
-/// The origins and hosts that the operator allows (`--cors`, `--host-whitelist`). A list that is empty or contains `*`
-/// allows everything.
+/// The origins and hosts that the operator allows (`--cors`, `--host-whitelist`). A list that contains `*` allows
+/// everything.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// The origins whose web pages may read responses.
+    /// The origins whose web pages may use this server.
     pub origins: Vec<String>,
-    /// The host names that requests may use for this server.
+    /// The host names that requests may use for this server. An empty list allows all.
     pub hosts: Vec<String>,
 }
 
 impl Access {
+    /// A refusal if the request comes from a web page that is not allowed. `is_secure` is true if it came over TLS.
+    pub fn refuse_page<B>(&self, request: &Request<B>, is_secure: bool) -> Option<Response<ApiBody>> {
+        let why = web_pages::refusal(request.uri(), request.headers(), &self.origins, is_secure)?;
+        Some(response::error(StatusCode::FORBIDDEN, &format!("{why}; to allow a page, add its origin to --cors")))
+    }
+
     /// A refusal if the request names a host that is not on the list.
-    pub(crate) fn refuse_host(&self, parts: &Parts) -> Option<Response<ApiBody>> {
+    pub fn refuse_host(&self, uri: &Uri, headers: &HeaderMap) -> Option<Response<ApiBody>> {
         if allows(&self.hosts, ALL) {
             return None;
         }
-        let host = host_name(parts);
+        let host = host_name(uri, headers);
         if allows(&self.hosts, &host) {
             return None;
         }
@@ -54,11 +56,11 @@ impl Access {
     /// Adds the headers that allow a browser to show the response to a page from origin `asked`, if that is on the
     /// list.
     pub fn tell_origin(&self, asked: Option<&HeaderValue>, headers: &mut HeaderMap) {
-        let origin = if allows(&self.origins, ALL) {
+        let origin = if self.origins.iter().any(|known| known == ALL) {
             HeaderValue::from_static(ALL)
         } else {
             let is_listed =
-                |origin: &&HeaderValue| self.origins.iter().any(|known| known.as_bytes() == origin.as_bytes());
+                |origin: &&HeaderValue| origin.to_str().is_ok_and(|origin| web_pages::is_listed(&self.origins, origin));
             let Some(origin) = asked.filter(is_listed) else { return };
             origin.clone()
         };
@@ -78,9 +80,9 @@ fn allows(list: &[String], name: &str) -> bool {
 }
 
 /// The host that a request names, without its port.
-fn host_name(parts: &Parts) -> String {
-    let named = parts.uri.authority().map(|authority| authority.as_str().to_owned());
-    let named = named.or_else(|| Some(String::from_utf8_lossy(parts.headers.get(HOST)?.as_bytes()).into_owned()));
+fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
+    let named = uri.authority().map(|authority| authority.as_str().to_owned());
+    let named = named.or_else(|| Some(String::from_utf8_lossy(headers.get(HOST)?.as_bytes()).into_owned()));
     let named = named.unwrap_or_default();
     // A host without a port stays as it is, with its brackets, as in Go.
     match named.rsplit_once(':') {
@@ -92,12 +94,10 @@ fn host_name(parts: &Parts) -> String {
 
 #[cfg(test)]
 mod tests {
-    use http::Request;
-
     use super::*;
 
-    fn parts(host: &str) -> Parts {
-        Request::builder().uri("/health").header(HOST, host).body(()).unwrap().into_parts().0
+    fn naming(host: &'static str) -> HeaderMap {
+        HeaderMap::from_iter([(HOST, HeaderValue::from_static(host))])
     }
 
     #[test]
@@ -105,21 +105,20 @@ mod tests {
         for (named, host) in
             [("a:1", "a"), ("a", "a"), ("[::1]:1", "::1"), ("[::1]", "[::1]"), ("::1", "::1"), ("", ""), ("a:", "a")]
         {
-            assert_eq!(host_name(&parts(named)), host, "{named}");
+            assert_eq!(host_name(&Uri::default(), &naming(named)), host, "{named}");
         }
-        let absolute = Request::builder().uri("http://b:2/x").header(HOST, "a:1").body(()).unwrap().into_parts().0;
-        assert_eq!(host_name(&absolute), "b");
+        assert_eq!(host_name(&Uri::from_static("http://b:2/x"), &naming("a:1")), "b");
     }
 
     #[test]
     fn a_request_for_another_host_is_refused() {
         let access = Access { hosts: vec!["good".into()], ..Access::default() };
-        assert!(access.refuse_host(&parts("good:2379")).is_none());
-        let refused = access.refuse_host(&parts("evil:2379")).unwrap();
+        assert!(access.refuse_host(&Uri::default(), &naming("good:2379")).is_none());
+        let refused = access.refuse_host(&Uri::default(), &naming("evil:2379")).unwrap();
         assert_eq!(refused.status(), StatusCode::MISDIRECTED_REQUEST);
-        assert!(Access::default().refuse_host(&parts("evil")).is_none());
+        assert!(Access::default().refuse_host(&Uri::default(), &naming("evil")).is_none());
         let all = Access { hosts: vec!["*".into()], ..Access::default() };
-        assert!(all.refuse_host(&parts("evil")).is_none());
+        assert!(all.refuse_host(&Uri::default(), &naming("evil")).is_none());
     }
 
     #[test]
@@ -132,7 +131,7 @@ mod tests {
             headers.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|origin| origin.to_str().unwrap().to_owned())
         };
         assert_eq!(allowed(&["*"], None).as_deref(), Some("*"));
-        assert_eq!(allowed(&[], Some("http://a")).as_deref(), Some("*"));
+        assert_eq!(allowed(&[], Some("http://a")), None);
         assert_eq!(allowed(&["http://a", "http://b"], Some("http://b")).as_deref(), Some("http://b"));
         assert_eq!(allowed(&["http://a"], Some("http://c")), None);
         assert_eq!(allowed(&["http://a"], None), None);

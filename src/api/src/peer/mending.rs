@@ -98,7 +98,10 @@ impl<B> Service<Request<B>> for LobbyPort {
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let mut response = self.answer(&request);
+        let mut response = match quorate_http::web_pages::refusal(request.uri(), request.headers(), &[], false) {
+            Some(why) => error(StatusCode::FORBIDDEN, why),
+            None => self.answer(&request),
+        };
         // The next request may be one for the running member.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         ready(Ok(response))

@@ -20,6 +20,7 @@ use http::header::{ALLOW, CONTENT_TYPE};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
+use quorate_http::web_pages;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::timeout;
 use serde::Serialize;
@@ -78,6 +79,9 @@ impl DiscoveryRoutes {
     /// Answers one request.
     pub async fn answer(&self, request: Request<Incoming>) -> Answer {
         let (head, body) = request.into_parts();
+        if let Some(why) = web_pages::refusal(&head.uri, &head.headers, &[], false) {
+            return text(StatusCode::FORBIDDEN, &format!("{why}\n"));
+        }
         let path: Vec<&str> = head.uri.path().trim_matches('/').split('/').collect();
         let query = head.uri.query().unwrap_or_default();
         let is_read = matches!(head.method, Method::GET | Method::HEAD);

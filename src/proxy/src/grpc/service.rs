@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode, Version};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Limited};
 use quorate_api::grpc::compression::Encoding;
@@ -20,6 +20,7 @@ use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_api::grpc::receive::MessageReader;
 use quorate_api::grpc::{is_grpc, respond};
 use quorate_api::{Method, PROFILES_PATH, Process, answer_profiles, knows_service};
+use quorate_http::web_pages;
 use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::{BoxFuture, Rt};
@@ -95,6 +96,12 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let Self { proxy, traffic, process, logs_messages } = self.clone();
         Box::pin(async move {
+            // A web page cannot send gRPC over HTTP/2, so a call may have any metadata.
+            if !(request.version() == Version::HTTP_2 && is_grpc(request.headers()))
+                && let Some(why) = web_pages::refusal(request.uri(), request.headers(), &[], false)
+            {
+                return Ok(crate::page::error(StatusCode::FORBIDDEN, why));
+            }
             if traffic == Traffic::Both && is_grpc(request.headers()) {
                 return Ok(match Method::from_path(request.uri().path()).filter(|_| logs_messages) {
                     Some(method) => log_response(method, answer_call(proxy, log_request(method, request)).await),

@@ -70,7 +70,7 @@ pub struct V2Options {
     pub failure_wait: Duration,
     /// How often the list of members is read (`--proxy-refresh-interval`).
     pub refresh_interval: Duration,
-    /// The origins whose web pages may read responses (`--cors`).
+    /// The allowed web pages and host names (`--cors`, `--host-whitelist`).
     pub access: Access,
 }
 
@@ -127,6 +127,12 @@ impl V2Proxy {
             return Status::unimplemented("this proxy passes on plain HTTP only; `quorate grpc-proxy` has gRPC")
                 .into_http();
         }
+        let access = &self.options.access;
+        if let Some(refusal) =
+            access.refuse_page(&request, false).or_else(|| access.refuse_host(request.uri(), request.headers()))
+        {
+            return refusal.map(Body::new);
+        }
         if request.uri().path() == "/metrics" {
             return crate::page::metrics(&self.registries, request.headers());
         }
@@ -143,7 +149,7 @@ impl V2Proxy {
             self.forward(client, request).await
         };
         let mut headers = HeaderMap::new();
-        self.options.access.tell_origin(origin.as_ref(), &mut headers);
+        access.tell_origin(origin.as_ref(), &mut headers);
         // A member may have sent the same headers. The client then gets both values, as it does from etcd's proxy.
         for (name, value) in headers {
             response.headers_mut().extend(name.map(|name| (name, value)));
@@ -178,6 +184,7 @@ impl V2Proxy {
             headers.insert(HOST, host);
         }
         OF_CONNECTION.iter().for_each(|name| drop(headers.remove(name)));
+        quorate_http::web_pages::vouch_for(headers);
         // hyper sets the content length from the body.
         headers.remove(http::header::CONTENT_LENGTH);
         if let Address::Tcp(client) = client {

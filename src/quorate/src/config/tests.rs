@@ -256,6 +256,10 @@ fn tls_flags_reach_their_side() {
     let tls = config(&[
         "--cert-file=c",
         "--key-file=k",
+        "--listen-client-urls=https://127.0.0.1:1",
+        "--advertise-client-urls=https://127.0.0.1:1",
+        "--listen-peer-urls=https://127.0.0.1:2",
+        "--trusted-ca-file=ca",
         "--client-cert-auth",
         "--client-cert-allowed-hostname=h",
         "--peer-cert-file=pc",
@@ -284,7 +288,36 @@ fn tls_flags_reach_their_side() {
 }
 
 #[test]
+fn a_flag_for_tls_takes_effect_or_is_refused() {
+    let checked = |line: &str| config(&Vec::from_iter(line.split(' '))).map(drop);
+    for (side, urls, demand) in [
+        ("", "--advertise-client-urls=http://a:1 --listen-client-urls", "--client-cert-auth"),
+        ("", "--advertise-client-urls=http://a:1 --listen-client-urls", "--client-cert-allowed-cn=a"),
+        ("", "--advertise-client-urls=http://a:1 --listen-client-urls", "--client-crl-file=a"),
+        ("peer-", "--listen-peer-urls", "--peer-client-cert-auth"),
+        ("peer-", "--listen-peer-urls", "--peer-cert-allowed-hostname=a"),
+    ] {
+        let (pair, ca) = (format!("--{side}cert-file=c --{side}key-file=k"), format!("--{side}trusted-ca-file=ca"));
+        let https = format!("{urls}=http://127.0.0.1:1,https://127.0.0.1:1");
+        assert_eq!(checked(&format!("{https} {pair} {ca} {demand}")), Ok(()));
+        for (line, why) in [
+            (format!("{pair} {ca} {demand}"), "has no https URL"),
+            (pair.clone(), "has no https URL"),
+            (format!("{https} --{side}auto-tls {ca}"), "verifies no certificate"),
+            (format!("{https} --{side}auto-tls {demand}"), "verifies no certificate"),
+            (format!("{https} {pair} {demand}"), "trusted-ca-file: name the CA"),
+        ] {
+            assert!(checked(&line).expect_err(&line).contains(why), "{line}");
+        }
+    }
+    assert_eq!(checked("--cert-file=c --key-file=k --listen-metrics-urls=https://127.0.0.1:1"), Ok(()));
+    assert_eq!(checked("--proxy=on --cert-file=c --key-file=k --peer-trusted-ca-file=ca"), Ok(()));
+    assert_eq!(checked("--peer-cert-allowed-cn= --tls-min-version=TLS1.3"), Ok(()));
+}
+
+#[test]
 fn http_access_follows_its_flags() {
+    assert_eq!(config(&[]).unwrap().api.access.origins, [""; 0]);
     let config = config(&[
         "--cors=http://b:2,http://a:1",
         "--host-whitelist=h",

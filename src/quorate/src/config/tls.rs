@@ -4,6 +4,33 @@ use quorate_server::tls::{TlsConfig, TlsSide};
 use quorate_tls::{Protocol, TlsSettings};
 
 use crate::flags::Settings;
+use crate::flags::value::FlagValue;
+
+/// The names of the flags for clients, or for peers.
+struct SideFlags {
+    listeners: &'static [&'static str],
+    certificate: &'static str,
+    automatic: &'static str,
+    authorities: &'static str,
+    /// The flags that say which certificates the other side may have.
+    demands: [&'static str; 4],
+}
+
+const CLIENTS: SideFlags = SideFlags {
+    listeners: &["listen-client-urls", "listen-client-http-urls"],
+    certificate: "cert-file",
+    automatic: "auto-tls",
+    authorities: "trusted-ca-file",
+    demands: ["client-cert-auth", "client-cert-allowed-cn", "client-cert-allowed-hostname", "client-crl-file"],
+};
+
+const PEERS: SideFlags = SideFlags {
+    listeners: &["listen-peer-urls"],
+    certificate: "peer-cert-file",
+    automatic: "peer-auto-tls",
+    authorities: "peer-trusted-ca-file",
+    demands: ["peer-client-cert-auth", "peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-crl-file"],
+};
 
 /// Reads and checks the flags. Errors have etcd's texts.
 pub fn read(settings: &Settings) -> Result<TlsConfig, String> {
@@ -21,6 +48,7 @@ pub fn read(settings: &Settings) -> Result<TlsConfig, String> {
         trusted_ca_file: text("trusted-ca-file"),
         crl_file: text("client-crl-file"),
         client_cert_auth: settings.bool("client-cert-auth"),
+        allowed_common_names: words("client-cert-allowed-cn"),
         allowed_hosts: words("client-cert-allowed-hostname"),
         protocol: protocol.clone(),
         ..TlsSettings::default()
@@ -66,6 +94,43 @@ pub fn check_listeners(tls: &TlsConfig, settings: &Settings) -> Result<(), Strin
         }
         if secure("listen-metrics-urls").is_some() {
             return Err("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url".into());
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each flag for TLS takes effect. etcd starts without the protection in these cases.
+pub fn check_in_force(settings: &Settings) -> Result<(), String> {
+    let is_set = |flag: &&str| match &settings.get(flag).0 {
+        FlagValue::Words(words) => words.iter().any(|word| !word.is_empty()),
+        FlagValue::Text(text) => !text.is_empty(),
+        other => *other == FlagValue::Bool(true),
+    };
+    let has_tls = |flag: &&str| settings.urls(flag).iter().any(|url| url.scheme().is_secure());
+    // A proxy has no listener for peers, and connects to the members with its certificates.
+    let is_proxy = settings.text("proxy") != "off";
+    let metrics_have_tls = has_tls(&"listen-metrics-urls");
+    for (side, listens, has_other_use) in [(CLIENTS, true, is_proxy || metrics_have_tls), (PEERS, !is_proxy, is_proxy)]
+    {
+        let SideFlags { listeners, certificate, automatic, authorities, demands } = side;
+        let demand = demands.into_iter().find(is_set).filter(|_| listens);
+        let files = [certificate, automatic, authorities].into_iter().find(is_set).filter(|_| !has_other_use);
+        if let Some(flag) = demand.or(files).filter(|_| !listeners.iter().any(has_tls)) {
+            let urls = listeners[0];
+            return Err(format!(
+                "--{flag} protects nothing, because --{urls} has no https URL: add one, or remove --{flag}"
+            ));
+        }
+        if let Some(flag) = demand.or(Some(authorities).filter(is_set))
+            && is_set(&automatic)
+            && !is_set(&certificate)
+        {
+            return Err(format!(
+                "--{flag} protects nothing, because --{automatic} verifies no certificate: give --{certificate} and its key"
+            ));
+        }
+        if let Some(flag) = demand.filter(|_| !is_set(&authorities)) {
+            return Err(format!("--{flag} needs --{authorities}: name the CA that signs the accepted certificates"));
         }
     }
     Ok(())

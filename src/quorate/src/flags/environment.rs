@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_types::Quoted;
 
-use super::secrets::shown_value;
+use super::secrets::{shown_unknown, shown_value};
 use super::table::{self, Flag};
 use super::{Origin, Settings};
 
@@ -30,7 +30,7 @@ pub enum VariableNotice {
     },
     /// The variable begins with `ETCD_`, but belongs to no flag.
     Unknown {
-        /// The variable, as `NAME=value`.
+        /// The variable, as `NAME=***`.
         variable: String,
     },
     /// `ETCD_VERSION`, which many container images set to a release. It is not treated as the variable of `--version`.
@@ -125,10 +125,7 @@ pub fn apply(
         return (notices, Err(conflict));
     }
     let unknown = variables.iter().filter(|(name, _)| name.starts_with("ETCD_"));
-    notices.extend(
-        unknown
-            .map(|(name, value)| VariableNotice::Unknown { variable: format!("{name}={}", shown_value(name, value)) }),
-    );
+    notices.extend(unknown.map(|(name, value)| VariableNotice::Unknown { variable: shown_unknown(name, value) }));
     (notices, invalid.map_or(Ok(()), Err))
 }
 
@@ -164,7 +161,7 @@ mod tests {
                 used("ETCD_NAME", "n1"),
                 used("ETCD_PRE_VOTE", "f"),
                 VariableNotice::Unknown { variable: "ETCD_DATA_DIR=".into() },
-                VariableNotice::Unknown { variable: "ETCD_FOO=bar".into() },
+                VariableNotice::Unknown { variable: "ETCD_FOO=***".into() },
             ]
         );
     }

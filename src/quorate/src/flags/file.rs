@@ -8,6 +8,7 @@
 //!
 //! etcd ignores unknown keys, and reads some texts as other values: the name `007` becomes `7`. Here a text is used as
 //! written. The log has a [`FileWarning`] for everything that the author of the file probably did not intend.
+//! `protections` decides which of these mistakes stop the start.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -42,6 +43,8 @@ const FILE_KEYS: &[(&str, &str)] = &[
     ("client-key-file", "client-transport-security.client-key-file"),
     ("client-cert-auth", "client-transport-security.client-cert-auth"),
     ("client-cert-allowed-hostname", "client-transport-security.allowed-hostname"),
+    ("client-cert-allowed-cn", "client-transport-security.allowed-cn"),
+    ("client-crl-file", "client-transport-security.crl-file"),
     ("trusted-ca-file", "client-transport-security.trusted-ca-file"),
     ("auto-tls", "client-transport-security.auto-tls"),
     ("peer-cert-file", "peer-transport-security.cert-file"),
@@ -52,6 +55,7 @@ const FILE_KEYS: &[(&str, &str)] = &[
     ("peer-trusted-ca-file", "peer-transport-security.trusted-ca-file"),
     ("peer-cert-allowed-cn", "peer-transport-security.allowed-cn"),
     ("peer-cert-allowed-hostname", "peer-transport-security.allowed-hostname"),
+    ("peer-crl-file", "peer-transport-security.crl-file"),
     ("peer-auto-tls", "peer-transport-security.auto-tls"),
     ("peer-skip-client-san-verification", "peer-transport-security.skip-client-san-verification"),
     ("ca-file", "client-transport-security.ca-file"),
@@ -60,20 +64,14 @@ const FILE_KEYS: &[(&str, &str)] = &[
 ];
 
 /// Flags that a file cannot set.
-const NOT_IN_FILES: &[&str] = &[
-    "config-file",
-    "raft-read-timeout",
-    "raft-write-timeout",
-    "discovery-fallback",
-    "client-crl-file",
-    "peer-crl-file",
-];
+const NOT_IN_FILES: &[&str] = &["config-file", "raft-read-timeout", "raft-write-timeout", "discovery-fallback"];
 
 /// Flags whose values are YAML lists in the file. Other lists are texts with commas.
 const LISTS: &[&str] = &[
     "log-outputs",
     "cipher-suites",
     "discovery-endpoints",
+    "client-cert-allowed-cn",
     "client-cert-allowed-hostname",
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
@@ -114,6 +112,8 @@ pub enum FileWarning {
         key: String,
         /// The most similar known key.
         nearest: Option<&'static str>,
+        /// False if its value is empty or `false`.
+        is_set: bool,
     },
     /// A known key that is written with upper-case letters. It is accepted, as in etcd.
     OtherCase {
@@ -154,7 +154,7 @@ pub enum FileWarning {
 impl FileWarning {
     fn log(&self, path: &str) {
         match self {
-            FileWarning::Unknown { key, nearest } => {
+            FileWarning::Unknown { key, nearest, .. } => {
                 let nearest = nearest.unwrap_or_default();
                 tracing::warn!(path, key, nearest, "the configuration file has an unknown key; it is ignored");
             }
@@ -192,9 +192,8 @@ impl FileWarning {
             FileWarning::Yaml(YamlWarning::Twice { key, line }) => {
                 tracing::warn!(path, key, line, "the configuration file has a key twice; the last value is used");
             }
-            FileWarning::Yaml(YamlWarning::FurtherDocument { line }) => {
-                tracing::warn!(path, line, "the configuration file has a second document (after ---); it is ignored");
-            }
+            // `protections` refuses such a file.
+            FileWarning::Yaml(YamlWarning::FurtherDocument { .. }) => {}
         }
     }
 }
@@ -316,7 +315,10 @@ impl SettingsBuilder {
             }
             _ => {
                 let nearest = if is_short && self.warnings.len() < HINTS_MAX { nearest(&key) } else { None };
-                self.warnings.push(FileWarning::Unknown { key, nearest });
+                let is_set = parts(value).any(|scalar| {
+                    !scalar.text.is_empty() && !matches!(scalar.resolved, ScalarValue::Null | ScalarValue::Bool(false))
+                });
+                self.warnings.push(FileWarning::Unknown { key, nearest, is_set });
             }
         }
     }
@@ -347,7 +349,8 @@ fn is_in_files(flag: &Flag) -> bool {
     flag.kind != FlagType::Dropped && !NOT_IN_FILES.contains(&flag.name)
 }
 
-fn file_key(flag: &Flag) -> &'static str {
+/// The path of a flag's key in the file.
+pub(super) fn file_key(flag: &Flag) -> &'static str {
     FILE_KEYS.iter().find(|(name, _)| *name == flag.name).map_or(flag.name, |(_, file_key)| file_key)
 }
 
@@ -486,7 +489,7 @@ mod tests {
         );
         assert_eq!((settings.text("name"), settings.uint("snapshot-count")), ("m1", 5000));
         assert_eq!(settings.urls("listen-peer-urls").len(), 2);
-        assert_eq!(settings.words("cors"), ["*"], "an empty value keeps the default");
+        assert!(!settings.is_given("cors"), "an empty value keeps the default");
         assert!(!settings.bool("strict-reconfig-check") && settings.bool("socket-reuse-port"));
         assert_eq!(settings.text("auto-compaction-retention"), "1");
         assert_eq!(settings.duration("grpc-keepalive-interval").to_string(), "2h0m0s");
@@ -632,7 +635,7 @@ mod tests {
             // A key with a dot does not address a key inside a mapping.
             ("socket-options.reuse-port", Some("socket-options.reuse-port")),
         ];
-        let unknown = |(key, nearest): (&str, _)| FileWarning::Unknown { key: key.to_owned(), nearest };
+        let unknown = |(key, nearest): (&str, _)| FileWarning::Unknown { key: key.to_owned(), nearest, is_set: true };
         assert_eq!(loaded.warnings, expected.map(unknown));
         assert!(!loaded.settings.bool("socket-reuse-port"));
         assert_eq!(loaded.settings.text("name"), "x");

@@ -4,7 +4,7 @@
 //! 1. [`go_rules`] parses the command line by Go's rules, and rewrites each flag as `--name=value` for clap.
 //! 2. A clap command, built from the [`table`] of flags, parses each value ([`value`]) and knows the help texts.
 //! 3. [`environment`] adds the values of `ETCD_*` variables. A configuration [`file`](mod@file) replaces both the flags
-//!    and the variables.
+//!    and the variables. [`protections`] makes sure that no ignored setting has asked for a protection.
 //! 4. The result is [`Settings`]: a value for every flag of the table, and its origin.
 //!
 //! A wrong flag ends the program with Go's error text, the usage, and exit status 2, as in etcd.
@@ -13,6 +13,7 @@ pub mod environment;
 pub mod file;
 pub mod go_rules;
 mod old_names;
+pub mod protections;
 pub mod table;
 pub mod value;
 pub mod yaml;
@@ -159,7 +160,7 @@ Usage:
     Show this text and all flags.
 
 Each flag can also be set by an environment variable: --some-flag by ETCD_SOME_FLAG. With --config-file, all settings
-come from that file, and other flags and environment variables are ignored.
+come from that file. Other flags and environment variables are ignored, but must not ask for a protection that it lacks.
 ";
 
 /// The list of all flags by group, for `--help`.

@@ -1,7 +1,7 @@
 //! All flags of etcd 3.7, and how this version supports them. Some flags are not etcd's, such as `fast-failover`
 //! and `convert`. `discovery`, `discovery-proxy`, the `proxy` flags and the old names come from older versions of etcd.
 //!
-//! Names, types and defaults are etcd's. The help texts are our own.
+//! Names, types and defaults are etcd's, except the default of `cors`. The help texts are our own.
 
 use super::value::FlagType;
 use FlagType::{Bool, Duration, FeatureGates, Int, OneOf, OneOfRepeating, Origins, Text, Uint, Uint32, Urls, Words};
@@ -281,7 +281,7 @@ const MEMBER: &[Flag] = &[
         "config-file",
         Text,
         "",
-        "Path to a YAML configuration file. If it is set, all other flags and environment variables are ignored.",
+        "Path to a YAML configuration file. It replaces all other flags and environment variables. If those ask for a protection that the file lacks, the member does not start.",
     ),
 ];
 
@@ -390,9 +390,15 @@ const SECURITY: &[Flag] = &[
         "client-cert-auth",
         Bool,
         "false",
-        "Enable client certificate authentication (mTLS): every client must present a certificate from a trusted CA.",
+        "Enable client certificate authentication (mTLS): every client of an https URL must present a certificate from a CA in --trusted-ca-file.",
     ),
     flag("client-crl-file", Text, "", "Path to the certificate revocation list (CRL) for client certificates."),
+    flag(
+        "client-cert-allowed-cn",
+        Words,
+        "",
+        "Comma-separated common names (CN), one of which a client certificate must have.",
+    ),
     flag(
         "client-cert-allowed-hostname",
         Words,
@@ -414,7 +420,7 @@ const SECURITY: &[Flag] = &[
         "peer-client-cert-auth",
         Bool,
         "false",
-        "Enable peer certificate authentication (mTLS): every peer must present a certificate from a trusted CA.",
+        "Enable peer certificate authentication (mTLS): every peer at an https URL must present a certificate from a CA in --peer-trusted-ca-file.",
     ),
     flag("peer-trusted-ca-file", Text, "", "Path to the CA bundle that verifies peer certificates."),
     flag(
@@ -454,8 +460,8 @@ const SECURITY: &[Flag] = &[
     flag(
         "cors",
         Origins,
-        "*",
-        "Comma-separated origins that are allowed for cross-origin resource sharing (CORS); * allows all.",
+        "",
+        "Comma-separated origins of the web pages that may use this server (CORS), such as https://ui.example:443; * allows all. Other pages are refused.",
     ),
     flag(
         "host-whitelist",

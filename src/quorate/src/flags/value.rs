@@ -128,6 +128,7 @@ impl FlagType {
             FlagType::Duration => GoDuration::parse(text).map(FlagValue::Duration).map_err(|_| "parse error".into()),
             FlagType::Urls if text.is_empty() => Ok(FlagValue::Nothing),
             FlagType::Urls => Url::parse_list(text).map(FlagValue::Urls),
+            FlagType::Origins if text.is_empty() => Ok(FlagValue::Words(Vec::new())),
             FlagType::Origins if text == "*" => Ok(FlagValue::Words(vec!["*".into()])),
             FlagType::Origins => Ok(FlagValue::Words(crate::urls::texts(&Url::parse_list(text)?))),
             FlagType::Words => {

@@ -65,7 +65,7 @@ pub enum YamlWarning {
         /// The line of the second occurrence, counted from 1.
         line: usize,
     },
-    /// The file has a second document, which is ignored.
+    /// The file has a second document that is not empty. It is ignored.
     FurtherDocument {
         /// The line on which it begins, counted from 1.
         line: usize,
@@ -95,6 +95,10 @@ pub fn read(file: &[u8]) -> Result<(YamlNode, Vec<YamlWarning>), String> {
             Event::StreamEnd => break,
             Event::StreamStart | Event::DocumentEnd => {}
             Event::DocumentStart(..) if root.is_some() => {
+                let further = reader.next().and_then(|first| reader.node(first));
+                if matches!(further, Ok((YamlNode::Scalar(Scalar { resolved: ScalarValue::Null, .. }), _))) {
+                    continue;
+                }
                 reader.warnings.push(YamlWarning::FurtherDocument { line: span.start.line() });
                 break;
             }

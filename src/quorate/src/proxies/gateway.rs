@@ -2,16 +2,18 @@
 //! calls this module, which sets up the proxy of `quorate-proxy` and runs it until a signal.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use quorate_ctl::cli::flag::{Flag, Values};
 use quorate_ctl::cli::{Body, Command, Section};
 use quorate_proxy::gateway::Gateway;
 use quorate_runtime::net::{Address, ListenOptions, SrvRecord};
-use quorate_runtime::{Rt, select};
+use quorate_runtime::{Rt, clock, select};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
+use quorate_tls::{HANDSHAKE_LIMIT, TlsDialer, TlsSettings};
 use quorate_types::{GoDuration, io_error_text};
 
-use super::{DISCOVERY, Refusal, find_endpoints, host_port, start_log};
+use super::{DISCOVERY, DISCOVERY_SRV, Refusal, find_endpoints, host_port, start_log};
 use crate::lifecycle::{ExitReason, notify_ready};
 use crate::signals;
 
@@ -23,7 +25,7 @@ static RETRY_DELAY: Flag<GoDuration> =
 static TRUSTED_CA_FILE: Flag<String> = Flag::text(
     "trusted-ca-file",
     "",
-    "no effect: the gateway does not terminate TLS, so its clients verify the members",
+    "CA bundle that verifies the endpoints from --discovery-srv at the start. The gateway does not terminate TLS",
 );
 
 /// The group `gateway`.
@@ -56,12 +58,21 @@ static START: Command = Command {
 pub fn start(flags: &Values, words: &[String]) -> Result<ExitReason, Refusal> {
     let given = flags.get(&ENDPOINTS);
     parse(&given)?;
+    let ca_file = flags.get(&TRUSTED_CA_FILE);
+    if !ca_file.is_empty() && flags.get(&DISCOVERY_SRV).is_empty() {
+        return Err(
+            "--trusted-ca-file verifies only the endpoints from --discovery-srv: remove it. The gateway passes \
+                    TLS on, so its clients and the members verify each other"
+                .into(),
+        );
+    }
     let listen = flags.get(&LISTEN_ADDR);
     let retry_delay = flags.get(&RETRY_DELAY).positive().unwrap_or_default();
     let _log = start_log(words, false)?;
     let running = TokioRuntime::try_run(RuntimeOptions::default(), async |rt| {
         let signal = signals::first().map_err(|error| format!("cannot wait for signals: {error}"))?;
         let endpoints = parse(&find_endpoints(&rt, flags, given).await?)?;
+        let endpoints = if ca_file.is_empty() { endpoints } else { verified(&rt, endpoints, ca_file).await? };
         let at = check_addresses(&rt, &listen, &endpoints).await?;
         let listener = rt.listen(Address::Tcp(at), ListenOptions::default()).await;
         let listener = listener.map_err(|error| format!("listen tcp {at}: bind: {}", io_error_text(&error)))?;
@@ -75,6 +86,30 @@ pub fn start(flags: &Values, words: &[String]) -> Result<ExitReason, Refusal> {
         }
     });
     running.map_err(|error| format!("cannot start the runtime: {error}"))?
+}
+
+/// The endpoints that have a certificate from a CA in `trusted_ca_file`. DNS could name a stranger's server.
+async fn verified(rt: &Rt, endpoints: Vec<SrvRecord>, trusted_ca_file: String) -> Result<Vec<SrvRecord>, Refusal> {
+    let settings = Arc::new(TlsSettings { trusted_ca_file, ..TlsSettings::default() });
+    let (dialer, mut verified) = (TlsDialer::load(rt, &rt.worker("tls-files"), &settings)?, Vec::new());
+    for endpoint in endpoints {
+        let SrvRecord { target, port, .. } = &endpoint;
+        let handshake = async {
+            let mut connected = Err("no such host".to_owned());
+            for address in rt.lookup_host(target.clone(), *port).await.unwrap_or_default() {
+                connected = rt.connect(Address::Tcp(address)).await.map_err(|error| io_error_text(&error));
+                if connected.is_ok() {
+                    break;
+                }
+            }
+            dialer.examine(connected?, target.trim_end_matches('.').to_owned()).await.0
+        };
+        match clock::timeout(&**rt, HANDSHAKE_LIMIT, handshake).await.unwrap_or_else(|_| Err("i/o timeout".into())) {
+            Ok(_) => verified.push(endpoint),
+            Err(error) => tracing::warn!(host = target, port, error, "ignoring an endpoint that cannot be verified"),
+        }
+    }
+    Ok(verified)
 }
 
 fn parse(endpoints: &[String]) -> Result<Vec<SrvRecord>, Refusal> {
@@ -111,6 +146,10 @@ async fn check_addresses(rt: &Rt, listen: &str, endpoints: &[SrvRecord]) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use quorate_runtime::io::AsyncReadExt as _;
+    use quorate_runtime::net::Listener as _;
+    use quorate_tls::{Port, TlsListener, TlsServer};
+
     use super::*;
 
     #[test]
@@ -140,5 +179,25 @@ mod tests {
                 .into())
         );
         assert_eq!(check("127.0.0.1", "127.0.0.1:5"), Err("failed to validate listen address: 127.0.0.1".into()));
+    }
+
+    #[test]
+    fn only_endpoints_with_a_certificate_of_the_ca_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        TokioRuntime::run(1, async move |rt| {
+            let (mut endpoints, mut ca_file) = (Vec::new(), String::new());
+            for name in ["stranger", "member"] {
+                let settings = quorate_tls::generated(&rt, &dir.path().join(name), &["127.0.0.1".into()], 1).unwrap();
+                ca_file.clone_from(&settings.cert_file);
+                let server = TlsServer::load(&rt, &rt.worker("tls-files"), &Arc::new(settings), Port::Clients).unwrap();
+                let at = Address::Tcp("127.0.0.1:0".parse().unwrap());
+                let mut listener = TlsListener::new(rt.listen(at, ListenOptions::default()).await.unwrap(), server);
+                endpoints.push(endpoint(&listener.local_address().to_string()).unwrap());
+                rt.spawn(Box::pin(async move {
+                    let _ = listener.accept().await.unwrap().into_stream().unwrap().read_u8().await;
+                }));
+            }
+            assert_eq!(verified(&rt, endpoints.clone(), ca_file).await.unwrap(), endpoints[1..]);
+        });
     }
 }

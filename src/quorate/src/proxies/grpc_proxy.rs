@@ -105,7 +105,7 @@ pub fn start(flags: &Values, words: &[String]) -> Result<ExitReason, Refusal> {
     check(flags)?;
     let _log = start_log(words, flags.get(&DEBUG))?;
     let process = Process {
-        command_line: words.to_vec(),
+        command_line: crate::flags::secrets::shown_words(words),
         profiler: flags.get(&ENABLE_PPROF).then(crate::profiler).flatten(),
         ..Process::default()
     };
@@ -127,6 +127,14 @@ fn check(flags: &Values) -> Result<(), Refusal> {
     }
     if flags.get(&AUTO_TLS) && flags.get(&VALIDITY) == 0 {
         return Err("selfSignedCertValidity is invalid,it should be greater than 0".into());
+    }
+    if !flags.get(&CLIENT_CRL_FILE).is_empty() && flags.get(&TRUSTED_CA_FILE).is_empty() {
+        return Err(
+            "--client-crl-file needs --trusted-ca-file: name the CA that signs the accepted certificates".into()
+        );
+    }
+    if !flags.get(&TRUSTED_CA_FILE).is_empty() && flags.get(&CERT_FILE).is_empty() {
+        return Err("--trusted-ca-file needs --cert-file and --key-file. To verify the members, use --cacert".into());
     }
     protocol(flags).map(drop)
 }
@@ -236,6 +244,9 @@ fn dialer(rt: &Rt, flags: &Values, endpoints: &[Endpoint]) -> Result<Dialer, Ref
         }
     }
     let prefers_tls = !settings.is_empty() || !settings.trusted_ca_file.is_empty() || settings.trusts_every_server;
+    if !settings.trusted_ca_file.is_empty() && endpoints.iter().all(|endpoint| endpoint.secure == Secure::Never) {
+        return Err("--cacert protects nothing, because all endpoints begin with http://: use https://".into());
+    }
     let uses_tls = prefers_tls || endpoints.iter().any(|endpoint| endpoint.secure == Secure::Always);
     if prefers_tls {
         tracing::info!(tls_info = %settings, "gRPC proxy client TLS");
@@ -258,7 +269,7 @@ fn listener_tls(rt: &Rt, flags: &Values) -> Result<Option<Arc<TlsSettings>>, Ref
         trusted_ca_file: flags.get(&TRUSTED_CA_FILE),
         ..TlsSettings::default()
     };
-    let settings = if !given.is_empty() || !given.trusted_ca_file.is_empty() {
+    let settings = if !given.is_empty() {
         given
     } else if flags.get(&AUTO_TLS) {
         let address = flags.get(&LISTEN_ADDR);

@@ -97,7 +97,9 @@ async fn start(rt: &Rt, config: &Config, stop: &watch::Sender<bool>) -> Result<V
     // client ports.
     let to_clients = if to_clients.settings.is_empty() { to_peers } else { to_clients };
     let dialer = |side: &TlsSide| {
-        let settings = TlsSettings { trusts_every_server: side.is_automatic, ..side.settings.clone() };
+        // Given certificates replace the generated ones, and then the members are verified.
+        let trusts_every_server = side.is_automatic && side.settings.is_empty();
+        let settings = TlsSettings { trusts_every_server, ..side.settings.clone() };
         TlsDialer::load(rt, &rt.worker("tls-files"), &Arc::new(settings))
     };
     let transport = |dialer| Transport::new(rt, Some(dialer), settings.limits);

@@ -137,8 +137,31 @@ fn variables_are_checked_and_unknown_ones_are_logged() {
     assert_eq!(said.line("recognized and used environment variable")["variable-name"], "ETCD_NAME");
     let unknown: Vec<_> =
         said.log().into_iter().filter(|line| line["msg"] == "unrecognized environment variable").collect();
-    assert!(unknown.iter().any(|line| line["environment-variable"] == "ETCD_FOO=bar"), "{unknown:?}");
+    assert!(unknown.iter().any(|line| line["environment-variable"] == "ETCD_FOO=***"), "{unknown:?}");
     assert_eq!(said.line("failed to verify flags")["error"], "invalid value \"many\" for ETCD_MAX_WALS: parse error");
+}
+
+#[test]
+fn an_ignored_protection_ends_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    // With a file as its data directory, a member that accepts the settings ends too.
+    fs::write(dir.path().join("file"), "data-dir: file\n").unwrap();
+    let beside = run(quorate(dir.path()).args(["--config-file=file", "--client-cert-auth"]));
+    assert!(beside.stderr.contains("file: --client-cert-auth has no effect beside"), "{}", beside.stderr);
+    let misspelt = run(quorate(dir.path()).arg("--data-dir=file").env("ETCD_ARCHIVE_RECIPIENT", "a"));
+    assert!(misspelt.stderr.contains("ETCD_ARCHIVE_RECIPIENTS is not set"), "{}", misspelt.stderr);
+}
+
+#[test]
+fn a_refused_start_shows_no_password_of_a_url_and_no_unknown_value() {
+    let dir = tempfile::tempdir().unwrap();
+    for said in [
+        run(quorate(dir.path()).env("ETCD_S3_KEY", "sesame").env("ETCD_LISTEN_PEER_URLS", "ftp://a:sesame@b:1")),
+        run(quorate(dir.path()).arg("--listen-peer-urls=ftp://a:sesame@b:1")),
+        run(quorate(dir.path()).args(["leftover", "--s3-key=sesame", "--s3-key", "sesame"])),
+    ] {
+        assert!(!said.status.success() && !said.stderr.contains("sesame"), "{}", said.stderr);
+    }
 }
 
 #[test]

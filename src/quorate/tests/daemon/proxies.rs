@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 
-use super::process::{Daemon, PATIENCE, get, quorate, run, serving};
+use super::process::{Daemon, PATIENCE, get, quorate, run, send_with, serving};
 
 /// Listens in place of a member. The proxies must not reach any other server on this machine.
 fn silent_member() -> (TcpListener, String) {
@@ -20,6 +20,9 @@ fn mistakes_in_the_flags_of_proxies_are_printed() {
         (&["gateway", "start", "--endpoints=127.0.0.1"], "error parsing endpoint \"127.0.0.1\""),
         (&["gateway", "start", "--endpoints="], "no endpoints found"),
         (&["gateway", "start", "--listen-addr=127.0.0.1"], "failed to validate listen address: 127.0.0.1"),
+        (&["gateway", "start", "--trusted-ca-file=ca"], "--trusted-ca-file verifies only"),
+        (&["grpc-proxy", "start", "--client-crl-file=crl"], "--client-crl-file needs --trusted-ca-file"),
+        (&["grpc-proxy", "start", "--auto-tls", "--trusted-ca-file=ca"], "--trusted-ca-file needs --cert-file"),
         (&["grpc-proxy", "start", "--resolver-ttl=5"], "invalid resolver-prefix \"\""),
         (&["grpc-proxy", "start", "--resolver-prefix=p"], "invalid resolver-ttl 0"),
         (&["grpc-proxy", "start", "--listen-addr=127.0.0.1:0", "--cert=no", "--key=no"], "open no: no such file"),
@@ -68,6 +71,32 @@ fn proxies_tell_that_they_are_ready_and_die_of_their_signal() {
         assert_eq!(message[..bytes].trim_ascii(), b"READY=1");
         proxy.signal("-TERM");
         assert_eq!(proxy.wait().0, Err(15), "{arguments:?}");
+    }
+}
+
+#[test]
+fn no_listener_answers_a_web_page() {
+    let (_member, address) = silent_member();
+    let member = "--listen-client-urls=http://127.0.0.1:0 --advertise-client-urls=http://127.0.0.1:1 \
+                  --listen-peer-urls=http://127.0.0.1:0";
+    let grpc_proxy = format!("grpc-proxy start --listen-addr=127.0.0.1:0 --endpoints={address}");
+    for (line, messages) in [
+        (
+            member,
+            ["serving peer traffic", "serving client traffic insecurely; this is strongly discouraged!"].as_slice(),
+        ),
+        (&grpc_proxy, &["started gRPC proxy"]),
+        ("discovery --listen-addr=127.0.0.1:0", &["serving discovery"]),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut server = Daemon::start(quorate(dir.path()).args(line.split(' ')));
+        for message in messages {
+            let address = server.wait_for(message)["address"].as_str().unwrap().to_owned();
+            for (headers, is_refused) in [("", false), ("Origin: https://page\r\n", true)] {
+                let (head, _) = send_with(&address, "GET", "/nothing/at/all", headers, "");
+                assert_eq!(head.starts_with("HTTP/1.1 403"), is_refused, "{message}: {head}");
+            }
+        }
     }
 }
 
