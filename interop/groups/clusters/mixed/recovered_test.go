@@ -13,6 +13,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdutl/v3/snapshot"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
 	"quorate/interop/harness/cluster"
@@ -120,17 +122,38 @@ func TestARestoredClusterWithEtcdMembers(t *testing.T) {
 	}
 }
 
+// forgetCommitOfAddition leaves the WAL of a stopped etcd as a kill usually does: its commit index is just below the last
+// membership change. etcd writes a new commit index only together with a later entry.
+func forgetCommitOfAddition(c *cluster.Cluster, m *cluster.Member) {
+	snapshots, err := wal.ValidSnapshotEntries(zap.NewNop(), m.WALDir())
+	c.Must(err)
+	log, err := wal.Open(zap.NewNop(), m.WALDir(), snapshots[len(snapshots)-1])
+	c.Must(err)
+	_, state, entries, err := log.ReadAll()
+	c.Must(err)
+	for _, entry := range entries {
+		if entry.GetType() == raftpb.EntryConfChange {
+			state.Commit = new(entry.GetIndex() - 1)
+		}
+	}
+	c.Must(log.Save(state, nil))
+	c.Must(log.Close())
+}
+
 // An etcd that was killed may know a lower commit index than its database contains. It sends that index together with
 // the database. Until the new member has accepted the database, nothing more can be committed.
 func TestQuorateJoinsAnEtcdThatWasKilled(t *testing.T) {
 	c := cluster.New(t, []string{"--snapshot-count", "100", "--snapshot-catchup-entries", "1"}, cluster.Etcd37)
 	c.Start()
 	step := &steps{t: t, c: c}
-	fewPuts(step, 300)
+	// No snapshot is due at the last entry.
+	fewPuts(step, 350)
 	joiner := c.Announce(cluster.Quorate)
-	// etcd writes its database every 100 ms.
-	time.Sleep(200 * time.Millisecond)
+	// A defragmentation makes etcd write its database.
+	_, err := c.Members[0].Client().Defragment(t.Context(), c.Members[0].ClientURL)
+	c.Must(err)
 	c.Must(c.Members[0].Kill())
+	forgetCommitOfAddition(c, c.Members[0])
 	c.Must(c.Members[0].Spawn())
 	// Until etcd has applied its WAL again, its list may lack the joiner, which would then refuse to start.
 	c.Eventually("etcd lists the new member", func(ctx context.Context) error {

@@ -74,6 +74,10 @@ impl RequestParameters {
         for pair in text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
             let end = pair.iter().position(|byte| *byte == b'=');
             let (name, value) = end.map_or((pair, &b""[..]), |end| (&pair[..end], &pair[end + 1..]));
+            // Without an escape there is nothing to check, and most of the time would go into two copies.
+            if !pair.contains(&b'%') && !NAMES.iter().any(|known| known.as_bytes() == name) {
+                continue;
+            }
             let (name, value) = (decoded(name)?, decoded(value)?);
             if NAMES.contains(&name.as_str()) && self.get(&name).is_none() {
                 self.0.push((name, value));
