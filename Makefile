@@ -41,7 +41,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
 CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-compare bench-members bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
+.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-compare bench-members bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -135,6 +135,10 @@ unit: ## run unit, golden and property tests, and the simulator's chaos seeds
 	$(STEP) "build" $(BUILD_ALL)
 	$(STEP) "tests" $(CARGO) test $(WORKSPACE) --no-fail-fast
 
+hunts: ## check that the exams and the runs on volumes find their seeded bugs, and that they repeat to the bit
+	$(STEP) "build" $(BUILD_ALL)
+	$(STEP) "hunts" $(CARGO) test $(WORKSPACE) --tests -- --ignored
+
 sim: ## run only the simulator's chaos seeds (SIM_SEEDS=n for more, SIM_SEED=n for a single seed)
 	$(CARGO) test $(WORKSPACE) --test chaos -- --nocapture
 
@@ -173,12 +177,13 @@ deny: $(TOOLS)/installed ## dependencies: licences, sources, banned crates, unus
 advisories: $(TOOLS)/installed ## look the dependencies up in RustSec's database; needs the internet
 	$(TOOLS)/bin/cargo-deny --locked check advisories
 
-release: ## build the server and quorate-bench, in target/release
-	$(CARGO) build --release --locked --bin quorate --bin quorate-bench --examples
-
-server: ## build only the server, the links to its tools, and the programs with which interop reads its files, in target/release
-	$(STEP) "build of the server" $(CARGO) build --release --locked --bin quorate --examples
+release: ## build the server and the links to its tools, in target/release
+	$(CARGO) build --release --locked -p quorate --bin quorate
 	@$(call tool-links,release)
+
+server: ## for developers: build the server, its links and interop's programs incrementally, in target/optimised
+	$(STEP) "build of the server" $(CARGO) build --profile optimised --locked --bin quorate --examples
+	@$(call tool-links,optimised)
 
 # Debug builds of the same programs, with the simulator's hooks. If the tests have been built, nothing is left to build.
 debug-server:
@@ -195,18 +200,18 @@ server-with-bugs: ## build a server whose seeded bugs can be switched on, for te
 interop-tools: $(TOOLS)/installed ## install and build ahead what `make interop` needs beside the server
 	$(STEP) "tools for interop" python3 interop/prepare.py
 
-# `make nightly` does the same with release builds.
+# `make nightly` does the same with optimised builds.
 interop: lint debug-server ## test with etcd's own tools and clients, and with etcd and quorate in one cluster
 	python3 interop/interop.py $(call programs,debug) --at-a-time 3 --only $(SHORT)
 
 interop-clusters: server sim-binary server-with-bugs ## test clusters of real processes: member changes, migration under load, faults, discovery, proxies
-	python3 interop/interop.py $(call programs,release) --only $(CLUSTERS)
+	python3 interop/interop.py $(call programs,optimised) --only $(CLUSTERS)
 
 interop-full: server sim-binary server-with-bugs ## both with more rounds and the long migration, and clients in Node.js, Rust and Java
-	python3 interop/interop.py --full $(call programs,release)
+	python3 interop/interop.py --full $(call programs,optimised)
 
 interop-full-%: server sim-binary server-with-bugs
-	python3 interop/interop.py --full $(call programs,release) --part $*
+	python3 interop/interop.py --full $(call programs,optimised) --part $*
 
 # The path of a program that interop installs or builds.
 interop-path = $$(cd interop && python3 -c 'from harness import install; print(install.$(1)($(2)))' | tail -1)
@@ -269,7 +274,7 @@ profiled-scenarios profiled-bugs: profiled
 	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
 
 # The builds are parts of their own, so that they do not count for the first test.
-PARTS = check features unit sim-binary server release measured measured-before profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) \
+PARTS = check features unit hunts sim-binary server release measured measured-before profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) \
     bench-nodes bench-nodes-tls $(BENCH_PARTS) fuzz soak-plain soak-membership same-trace profiled-scenarios profiled-bugs
 
 nightly: ## everything that takes too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz bench-calls")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures puts with the archive beside without it, in alternating rounds, and prints the medians.
 
-    interop/archive_cost.py --server target/release/quorate --bench target/release/quorate-bench
+    interop/archive_cost.py --server target/dist/quorate --bench target/dist/quorate-bench
 """
 
 import argparse

@@ -129,16 +129,16 @@ APART = "QUORATE_INTEROP_APART"
 
 def parse_options():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    release = ROOT / "target" / "release"
-    parser.add_argument("--server", type=Path, default=release / "quorate", help="the server's binary (%(default)s)")
+    built = ROOT / "target" / "optimised"
+    parser.add_argument("--server", type=Path, default=built / "quorate", help="the server's binary (%(default)s)")
     parser.add_argument("--server-flag", action="append", default=[], dest="server_flags", help="an additional flag for the server")
-    parser.add_argument("--wal-dump", type=Path, default=release / "examples" / "wal_dump", help="prints a log (%(default)s)")
-    parser.add_argument("--bolt-copy", type=Path, default=release / "examples" / "bolt_copy", help="copies a bbolt file (%(default)s)")
-    parser.add_argument("--snapshot-copy", type=Path, default=release / "examples" / "snapshot_copy", help="imports and exports a snapshot (%(default)s)")
-    parser.add_argument("--many-calls", type=Path, default=release / "examples" / "many_calls", help="makes many calls on one connection (%(default)s)")
-    parser.add_argument("--ctl", type=Path, default=release / "quoratectl", help="the client for the command line (%(default)s)")
+    parser.add_argument("--wal-dump", type=Path, default=built / "examples" / "wal_dump", help="prints a log (%(default)s)")
+    parser.add_argument("--bolt-copy", type=Path, default=built / "examples" / "bolt_copy", help="copies a bbolt file (%(default)s)")
+    parser.add_argument("--snapshot-copy", type=Path, default=built / "examples" / "snapshot_copy", help="imports and exports a snapshot (%(default)s)")
+    parser.add_argument("--many-calls", type=Path, default=built / "examples" / "many_calls", help="makes many calls on one connection (%(default)s)")
+    parser.add_argument("--ctl", type=Path, default=built / "quoratectl", help="the client for the command line (%(default)s)")
     parser.add_argument("--v2-server", type=Path, help="a server with the v2 API, for the group ctl2 instead of --server")
-    parser.add_argument("--utl", type=Path, default=release / "quorateutl", help="the offline tools (%(default)s)")
+    parser.add_argument("--utl", type=Path, default=built / "quorateutl", help="the offline tools (%(default)s)")
     parser.add_argument("--sim", type=Path, default=ROOT / "target" / "debug" / "quorate-sim", help="the simulator, to check histories (%(default)s)")
     parser.add_argument(
         "--server-with-bugs", type=Path, default=ROOT / "target" / "debug" / "quorate-with-bugs",

@@ -15,7 +15,8 @@ from pathlib import Path
 from groups.simulator.soak_job import process
 from harness.server import Server, free_ports
 
-RELEASE = Path(__file__).resolve().parent.parent / "target" / "release"
+# Where `make measured` builds.
+MEASURED = Path(__file__).resolve().parent.parent / "target" / "dist"
 # Each with its workload of quorate-bench and the prefix for top. Below `bench/` each key is a row, and nearly each call
 # replaces one.
 CASES = {"put": ("put", ""), "get": ("get", ""), "get, a row for each key": ("get", "bench/")}
@@ -36,8 +37,8 @@ def measure(options: argparse.Namespace, server: Server, workload: str, top: lis
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", type=Path, default=RELEASE / "quorate", help="the server's program (%(default)s)")
-    parser.add_argument("--bench", type=Path, default=RELEASE / "quorate-bench", help="the load generator (%(default)s)")
+    parser.add_argument("--server", type=Path, default=MEASURED / "quorate", help="the server's program (%(default)s)")
+    parser.add_argument("--bench", type=Path, default=MEASURED / "quorate-bench", help="the load generator (%(default)s)")
     parser.add_argument("--rounds", type=int, default=8, help="pairs of measurements for each case (%(default)s)")
     parser.add_argument("--seconds", type=int, default=2, choices=range(1, 51), metavar="N", help="length of a measurement (%(default)s)")
     parser.add_argument("--keys", type=int, default=100_000, help="number of keys (%(default)s)")

@@ -20,7 +20,7 @@ bin=$root$prefix/bin share=$root$prefix/share
 [ -f "$binary" ] || { echo "$binary does not exist; build it with 'make release'" >&2; exit 1; }
 # All packages are made with this script. Only the tests of the packages set the variable.
 if [ $# -gt 0 ] && [ -z "${QUORATE_TEST_PACKAGE:-}" ] && [[ $("$(realpath "$binary")" --version) == *"NOT A RELEASE"* ]]; then
-    echo "$binary has seeded bugs, and is only for tests; build a release with 'make server'" >&2
+    echo "$binary has seeded bugs, and is only for tests; build a release with 'make release'" >&2
     exit 1
 fi
 

@@ -15,8 +15,7 @@ built=$home/$host/release/quorate-sim
 
 build() {
     # RUSTFLAGS replaces the flags of .cargo/config.toml, so `--cfg madsim` is repeated here.
-    CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 \
-        CARGO_TARGET_DIR=$home RUSTFLAGS="--cfg madsim $1" cargo build --release --target "$host" "${@:2}" --bin quorate-sim
+    CARGO_PROFILE_RELEASE_LTO=thin CARGO_TARGET_DIR=$home RUSTFLAGS="--cfg madsim $1" cargo build --release --target "$host" "${@:2}" --bin quorate-sim
 }
 
 mkdir -p "$home"

@@ -245,7 +245,7 @@ func command(t *testing.T, variable string, arguments ...string) *exec.Cmd {
 	t.Helper()
 	program := os.Getenv(variable)
 	if program == "" {
-		t.Fatalf("%s must name one of quorate's examples (target/release/examples)", variable)
+		t.Fatalf("%s must name one of quorate's examples (target/optimised/examples)", variable)
 	}
 	return exec.Command(program, arguments...)
 }

@@ -217,7 +217,7 @@ func dump(t *testing.T, dir string) ([]dumped, error) {
 	t.Helper()
 	program := os.Getenv("QUORATE_WAL_DUMP")
 	if program == "" {
-		t.Fatal("QUORATE_WAL_DUMP must name the program that prints a log (target/release/examples/wal_dump)")
+		t.Fatal("QUORATE_WAL_DUMP must name the program that prints a log (target/optimised/examples/wal_dump)")
 	}
 	var stdout, stderr bytes.Buffer
 	command := exec.Command(program, dir)
