@@ -24,6 +24,7 @@ use crate::calls::{admission, dispatch, elsewhere};
 use crate::grpc::respond;
 use crate::pages::{response, router};
 use crate::services::concurrency::queued_key;
+use crate::services::snapshot::WantedState;
 use crate::state::{Api, ApiOptions, ClientAddress};
 use crate::{errors, grpc, top};
 
@@ -94,14 +95,18 @@ impl ApiService {
     }
 
     /// A service for a member that may not be ready yet. Until it is, it only tells its status, the members, its health
-    /// and its metrics. All other requests wait, as they would if their connection was not accepted.
+    /// and its metrics, and gives a rescue copy. All other requests wait, as they would if their connection was not accepted.
     pub fn holding_until_ready(&self) -> Self {
         Self { holds: true, ..self.clone() }
     }
 
-    fn must_hold(&self, path: &str) -> bool {
-        let is_status = || matches!(Method::from_path(path), Some(Method::Status | Method::MemberList));
-        self.holds && !self.api.member.is_ready() && !is_status() && !router::is_for_operators(path)
+    fn must_hold(&self, path: &str, headers: &http::HeaderMap) -> bool {
+        let needs_no_quorum = || match Method::from_path(path) {
+            Some(Method::Status | Method::MemberList) => true,
+            Some(Method::Snapshot) => WantedState::of(headers) == WantedState::Rescue,
+            _ => router::is_for_operators(path),
+        };
+        self.holds && !self.api.member.is_ready() && !needs_no_quorum()
     }
 
     /// Answers `request` once the member is ready.
@@ -209,6 +214,6 @@ where
             return now(refusal);
         }
         let request = RequestBody::of(&self.api, request);
-        if self.must_hold(request.uri().path()) { self.hold(request) } else { self.answer(request) }
+        if self.must_hold(request.uri().path(), request.headers()) { self.hold(request) } else { self.answer(request) }
     }
 }

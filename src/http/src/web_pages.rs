@@ -10,7 +10,7 @@
 
 use std::net::IpAddr;
 
-use hyper::header::{ACCEPT_LANGUAGE, AsHeaderName, HOST, ORIGIN, SEC_WEBSOCKET_KEY};
+use hyper::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, AsHeaderName, HOST, ORIGIN, SEC_WEBSOCKET_KEY};
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Uri};
 
@@ -67,10 +67,11 @@ pub fn vouch_for(headers: &mut HeaderMap) {
     }
 }
 
-/// A page can remove none of these headers. Browsers send both `Sec-Fetch-*` headers or neither; Node.js sends a
-/// language and only the mode.
+/// A page can remove none of these headers. Browsers send both `Sec-Fetch-*` headers or neither, and offer Brotli only
+/// where they send them. Node.js sends a language and only the mode, and Deno a language and Brotli.
 fn is_browser(headers: &HeaderMap) -> bool {
-    headers.contains_key(FETCH_SITE) || headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key(FETCH_MODE)
+    let is_library = headers.contains_key(FETCH_MODE) || text(headers, ACCEPT_ENCODING).contains("br");
+    headers.contains_key(FETCH_SITE) || headers.contains_key(ACCEPT_LANGUAGE) && !is_library
 }
 
 fn needs_no_dns(host: &str) -> bool {
@@ -123,6 +124,7 @@ mod tests {
         for request in [
             "member:2379",
             "member:2379 user-agent=Mozilla/5.0",
+            "member:2379 accept-language=* accept-encoding=gzip,br",
             "member:2379 accept-language=* sec-fetch-mode=cors",
             "member:2379 origin=http://member:2379 sec-websocket-key=a",
             "member:2379 origin=http://localhost/ sec-websocket-key=a",

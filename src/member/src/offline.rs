@@ -12,4 +12,4 @@ pub use crate::maintenance::disk_room::volume::fit;
 pub use crate::maintenance::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};
 pub use crate::start::data_dir::{DirContent, UNFINISHED, claim, has_member, is_locked, lock, lock_files, sync_names};
 pub use crate::start::new_log::{Identity, NewLog};
-pub use crate::start::raise::{is_raise, keeps_revisions_marker};
+pub use crate::start::raise::{copy_marker, is_raise, keeps_revisions_marker};

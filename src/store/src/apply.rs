@@ -306,7 +306,9 @@ fn start_request(
     } else if let Some(compaction) = request.compaction {
         compact(state, Revision(compaction.revision)).map(Response::Compaction)
     } else if let Some(RaiseRevisionRequest { to, by }) = request.raise_revision {
-        let raised = if to > state.revision { to } else { state.revision.saturating_add(by.max(1)) };
+        let raise = |from: i64| if to > from { to } else { from.saturating_add(by.max(1)) };
+        state.v2.raise_index(raise);
+        let raised = raise(state.revision);
         skip_to(state, raised);
         compact(state, Revision(if bug!("history-before-a-bump-stays") { 0 } else { raised })).map(|_| Response::Empty)
     } else if let Some(grant) = request.lease_grant {

@@ -145,6 +145,11 @@ impl Store {
             open::open(disk, path, &options)?;
         let file_bytes = database.file().occupied_bytes().unwrap_or_default();
         let flushed_membership = Arc::clone(&state.membership);
+        let mut upkeep = Upkeep::new(carried, file_bytes);
+        // The last process may have stopped between a compaction and its trim.
+        if record.compact_finished.0 > 0 {
+            upkeep.compacted();
+        }
         Ok(Self {
             pending_bytes_max: options.pending_bytes_max,
             options,
@@ -162,7 +167,7 @@ impl Store {
             file,
             durable: record,
             file_bytes,
-            jobs: JobSchedule::new(flushed_membership, Upkeep::new(carried, file_bytes)),
+            jobs: JobSchedule::new(flushed_membership, upkeep),
             poisoned: false,
         })
     }

@@ -114,7 +114,7 @@ async fn open(
     };
     if head[0] == HANDSHAKE_RECORD {
         return match server.open(PrefixedStream::new(head, stream), &client, &certificate).await {
-            Some(opened) => ServerStream::Secure(opened),
+            Some(stream) => ServerStream::Secure { revocation: server.revocation_of(&stream, client), stream },
             None => ServerStream::Closed,
         };
     }
@@ -152,8 +152,8 @@ fn is_http(head: &[u8]) -> bool {
 enum ServerStream {
     /// The handshake. It runs when the connection is read or written.
     Opening(BoxFuture<'static, ServerStream>),
-    /// An open connection with TLS.
-    Secure(SecureStream),
+    /// An open connection with TLS. It is closed when `revocation` ends.
+    Secure { stream: SecureStream, revocation: Option<BoxFuture<'static, ()>> },
     /// An open connection without TLS.
     Plain(PrefixedStream),
     /// The connection was refused. Reads return the end of the stream.
@@ -161,10 +161,15 @@ enum ServerStream {
 }
 
 impl ServerStream {
-    /// Completes the handshake.
+    /// Completes the handshake, and closes the connection if the client's certificate has been revoked.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if let ServerStream::Opening(opening) = self {
             *self = ready!(opening.as_mut().poll(context));
+        }
+        if let ServerStream::Secure { revocation: Some(revocation), .. } = self
+            && revocation.as_mut().poll(context).is_ready()
+        {
+            *self = ServerStream::Closed;
         }
         Poll::Ready(())
     }
@@ -178,7 +183,7 @@ impl AsyncRead for ServerStream {
     ) -> Poll<io::Result<()>> {
         ready!(self.poll_open(context));
         match &mut *self {
-            ServerStream::Secure(stream) => Pin::new(stream).poll_read(context, buffer),
+            ServerStream::Secure { stream, .. } => Pin::new(stream).poll_read(context, buffer),
             ServerStream::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             ServerStream::Opening(_) | ServerStream::Closed => Poll::Ready(Ok(())),
         }
@@ -189,7 +194,7 @@ impl AsyncWrite for ServerStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_open(context));
         match &mut *self {
-            ServerStream::Secure(stream) => Pin::new(stream).poll_write(context, data),
+            ServerStream::Secure { stream, .. } => Pin::new(stream).poll_write(context, data),
             ServerStream::Plain(stream) => Pin::new(stream).poll_write(context, data),
             ServerStream::Opening(_) | ServerStream::Closed => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
         }
@@ -202,7 +207,7 @@ impl AsyncWrite for ServerStream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_open(context));
         match &mut *self {
-            ServerStream::Secure(stream) => Pin::new(stream).poll_write_vectored(context, data),
+            ServerStream::Secure { stream, .. } => Pin::new(stream).poll_write_vectored(context, data),
             ServerStream::Plain(stream) => Pin::new(stream).poll_write_vectored(context, data),
             ServerStream::Opening(_) | ServerStream::Closed => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
         }
@@ -215,7 +220,7 @@ impl AsyncWrite for ServerStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            ServerStream::Secure(stream) => Pin::new(stream).poll_flush(context),
+            ServerStream::Secure { stream, .. } => Pin::new(stream).poll_flush(context),
             ServerStream::Plain(stream) => Pin::new(stream).poll_flush(context),
             // Nothing was written.
             ServerStream::Opening(_) | ServerStream::Closed => Poll::Ready(Ok(())),
@@ -224,7 +229,7 @@ impl AsyncWrite for ServerStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            ServerStream::Secure(stream) => Pin::new(stream).poll_shutdown(context),
+            ServerStream::Secure { stream, .. } => Pin::new(stream).poll_shutdown(context),
             ServerStream::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             ServerStream::Opening(_) | ServerStream::Closed => {
                 *self = ServerStream::Closed;

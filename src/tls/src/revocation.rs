@@ -1,7 +1,7 @@
 //! Lists of revoked certificates (`--client-crl-file`, `--peer-crl-file`).
 //!
 //! As in etcd, a certificate is refused if its serial number is on the list. Issuer, signature and dates of the list
-//! are not checked. The file is read for each new connection, and open connections are not affected.
+//! are not checked. The file is read for each new connection, and `server` repeats that for open ones.
 //!
 //! Both `server` and `dialer` check the other side's certificates against the list after each handshake.
 

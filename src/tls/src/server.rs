@@ -15,9 +15,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_runtime::clock::MonoTime;
 use quorate_runtime::net::{Address, ClientCertificate};
 use quorate_runtime::spawn::Worker;
-use quorate_runtime::{Rt, bug, clock, mark};
+use quorate_runtime::{BoxFuture, Rt, bug, clock, mark};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -39,6 +40,9 @@ use crate::verifier::{ClientVerifier, HandshakeNotes, ServerCertificate};
 
 /// Longest time for a handshake with all checks, as in etcd.
 pub const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+
+/// Open connections are compared with the revocation list this often.
+const REVOCATION_INTERVAL_NANOS: u64 = 2_000_000_000;
 
 /// The kind of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +145,27 @@ impl TlsServer {
                 None
             }
         }
+    }
+
+    /// Ends when a certificate of the client of `stream` is revoked. `None` if there is no list.
+    pub(crate) fn revocation_of(
+        self: Arc<Self>,
+        stream: &SecureStream,
+        client: Address,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let revoked = self.revoked.clone()?;
+        let sent = stream.get_ref().1.peer_certificates()?.to_vec();
+        Some(Box::pin(async move {
+            loop {
+                // All connections wake at the same time, and so share a read of the file.
+                let next = (self.rt.mono_now().as_nanos() + 1).next_multiple_of(REVOCATION_INTERVAL_NANOS);
+                self.rt.sleep_until(MonoTime::from_nanos(next)).await;
+                if let Ok(Err(error)) = revoked.now(&self.rt, &*self.worker).await.map(|list| list.check(&sent)) {
+                    tracing::warn!(remote_addr = %client, error, "closed a connection");
+                    return;
+                }
+            }
+        }))
     }
 
     async fn handshake(

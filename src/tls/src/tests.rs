@@ -246,7 +246,7 @@ fn a_changed_ca_file_counts_for_the_next_connection_unless_it_is_broken() {
 }
 
 #[test]
-fn a_revoked_certificate_is_refused_from_the_next_connection_on() {
+fn a_revoked_certificate_is_refused_and_loses_its_connections() {
     TokioRuntime::run(1, |rt| async move {
         let (files, authority) = (Files::new(), Authority::new("ca"));
         let server = authority.issue(TestSubject::named("s").valid_for(&["127.0.0.1"]));
@@ -256,8 +256,14 @@ fn a_revoked_certificate_is_refused_from_the_next_connection_on() {
         let echo = Echo::start(&rt, settings, Port::Clients, false).await;
         let client = files.settings("lost", &lost, Some(&authority));
         assert_eq!(echo.call(&rt, &client, "127.0.0.1").await, Ok("ping".into()));
+        let dialer = TlsDialer::load(&rt, &rt.worker("files"), &Arc::new(client.clone())).unwrap();
+        let mut open = dialer.secure(echo.dial(&rt).await, "127.0.0.1".to_owned()).await.unwrap();
+        // The server has checked `open` when it answers a later connection.
+        assert_eq!(echo.call(&rt, &client, "127.0.0.1").await, Ok("ping".into()));
         files.write("crl", authority.revoke(&[&lost]).1);
         assert_refused(&echo.call(&rt, &client, "127.0.0.1").await, "closed connection");
+        let closed = quorate_runtime::clock::timeout(&*rt, std::time::Duration::from_secs(60), open.read_u8()).await;
+        assert!(closed.expect("the connection stays open").is_err());
         rt.remove_file(Path::new(&files.path("crl"))).unwrap();
         // The list cannot be read.
         assert_refused(&echo.call(&rt, &client, "127.0.0.1").await, "closed connection");

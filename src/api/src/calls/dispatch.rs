@@ -18,14 +18,11 @@ use crate::calls::request_body::RequestBody;
 use crate::grpc::compression::Encoding;
 use crate::grpc::respond;
 use crate::limits::stream_pieces::BodyInPieces;
-use crate::services::snapshot::WantedState;
+use crate::services::snapshot::{SNAPSHOT, WantedState};
 use crate::state::{Api, ClientAddress};
 
 /// With this header a defragmentation also erases the log. The response repeats it, because etcd ignores it.
 const ERASE: HeaderName = HeaderName::from_static("quorate-erase");
-
-/// In a request for a snapshot: `current` or `rescue`. The response has the id of the member's history in it.
-const SNAPSHOT: HeaderName = HeaderName::from_static("quorate-snapshot");
 
 /// Answers a gRPC call from a listener.
 pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody>) -> ResponseFuture {
@@ -92,11 +89,7 @@ fn erase(call: GrpcCall) -> ResponseFuture {
 
 /// A learner sends snapshots too.
 fn snapshot(call: GrpcCall) -> ResponseFuture {
-    let wanted = match call.request.headers().get(SNAPSHOT) {
-        None => WantedState::Unsaid,
-        Some(value) if value == "rescue" => WantedState::Rescue,
-        Some(_) => WantedState::Current,
-    };
+    let wanted = WantedState::of(call.request.headers());
     let history = (wanted != WantedState::Unsaid).then(|| format!("{:x}", call.api.member.history_id()));
     let answer = server_stream(call, |_| true, move |api, _: SnapshotRequest| api.snapshot(wanted));
     Box::pin(async move {

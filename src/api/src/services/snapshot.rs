@@ -105,6 +105,20 @@ impl Api {
     }
 }
 
+/// In a request for a snapshot: `current` or `rescue`. The response has the id of the member's history in it.
+pub const SNAPSHOT: http::HeaderName = http::HeaderName::from_static("quorate-snapshot");
+
+impl WantedState {
+    /// The state that a request with these headers wants.
+    pub fn of(headers: &http::HeaderMap) -> Self {
+        match headers.get(SNAPSHOT) {
+            None => Self::Unsaid,
+            Some(value) if value == "rescue" => Self::Rescue,
+            Some(_) => Self::Current,
+        }
+    }
+}
+
 impl OpenSnapshot {
     async fn begin(api: Arc<Api>, wanted: WantedState) -> Result<Self, Status> {
         api.require_admin().await?;

@@ -109,7 +109,14 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
     })?;
     part.finish(path).map_err(interrupted)?;
     if invocation.flag(&KEEP_LAST) {
-        let last = path.with_file_name(format!("last-{}.snapshot", history.as_deref().unwrap_or("unknown")));
+        // Without an id, the link of another cluster would be replaced.
+        let Some(history) = history.filter(|id| id != "0") else {
+            return Err(interrupted(format!(
+                "{shown} is saved, but --keep-last has made no link: the member does not name its history, as etcd and \
+                 Quorate 0.4.0 do not. Upgrade it, or leave out the flag"
+            )));
+        };
+        let last = path.with_file_name(format!("last-{history}.snapshot"));
         part_file::link(path, &last).map_err(|why| interrupted(format!("{shown} is saved, but {why}")))?;
     }
     match is_rescue {

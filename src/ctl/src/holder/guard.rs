@@ -120,8 +120,8 @@ fn reap(program: Pid, events: &mpsc::Sender<Event>) -> Result<(), mpsc::SendErro
     }
 }
 
-/// Returns when the program has exited by itself, or else when no descendant is left. A program that exits by itself
-/// may have started a daemon on purpose. A program that was stopped or killed leaves children that still do its work.
+/// Returns when the program has succeeded, or else when no descendant is left. A program that succeeds may have started
+/// a daemon on purpose. One that was stopped or has failed leaves children that still do its work.
 fn supervise(descendants: &Descendants, mut deadlines: Deadlines, events: &mpsc::Receiver<Event>) -> Ending {
     let mut ending = Ending { was_stopped: false, status: Err("the program has no exit status".into()) };
     let mut is_stopping = false;
@@ -138,7 +138,7 @@ fn supervise(descendants: &Descendants, mut deadlines: Deadlines, events: &mpsc:
         let is_due = now() >= deadlines.stop_at;
         ending.was_stopped |= is_due;
         let status = ending.status.as_ref().ok().map(|status| ExitStatus::from_raw(*status));
-        if !ending.was_stopped && status.is_some_and(|status| status.code().is_some()) {
+        if !ending.was_stopped && status.is_some_and(|status| status.success()) {
             return ending;
         }
         if now() >= deadlines.kill_at {

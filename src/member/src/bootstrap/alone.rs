@@ -121,9 +121,10 @@ pub fn force(
         let raise = (!is_only_voter(&membership, own)).then(|| raise::request(rt.wall_now()).encode_to_vec());
         let raise = raise.map(|data| (raftpb::EntryType::EntryNormal, data));
         let changes = changes.iter().map(|change| (raftpb::EntryType::EntryConfChange, change.encode_to_vec()));
-        append(rt, config, own, log, raise.into_iter().chain(changes))?;
+        set_marker(rt, config)?;
+        append(own, log, raise.into_iter().chain(changes))?;
     }
-    remove_marker(rt, config)?;
+    remove_marker(rt, config, marker(config))?;
     tracing::info!(
         cluster_id = %cluster_id,
         local_member_id = %own,
@@ -132,6 +133,34 @@ pub fn force(
         "forcing restart member"
     );
     Ok(dropped)
+}
+
+/// Raises the revision at the first start of a copy of the only voter. The original may have served since the copy was
+/// made, and no other member has those writes.
+pub fn raise_in_copy(
+    rt: &Rt,
+    config: &MemberConfig,
+    own: MemberId,
+    store: &Store,
+    log: &mut RecoveredLog,
+) -> Result<(), StartError> {
+    let path = raise::copy_marker(config);
+    if !rt.exists(&path).map_err(|source| DataDirError::Io { path: path.clone(), source })? {
+        return Ok(());
+    }
+    let mut membership = store.membership();
+    let mut is_alone = is_only_voter(&membership, own);
+    for change in log.entries.iter().filter(|entry| entry.index() > store.durable_index().0).filter_map(conf_change) {
+        let _ = membership.apply(&change, config.max_learners);
+        is_alone &= is_only_voter(&membership, own);
+    }
+    if is_alone {
+        // The only voter commits all that it has.
+        log.hard_state.commit = log.entries.last().map(raftpb::Entry::index).max(log.hard_state.commit);
+        let raise = (raftpb::EntryType::EntryNormal, raise::request(rt.wall_now()).encode_to_vec());
+        append(own, log, std::iter::once(raise))?;
+    }
+    remove_marker(rt, config, path)
 }
 
 fn is_only_voter(membership: &Membership, own: MemberId) -> bool {
@@ -178,8 +207,6 @@ fn changes(membership: &Membership, own: MemberId) -> Vec<raftpb::ConfChange> {
 
 /// Writes entries with these `contents` after the log's last entry, as committed entries.
 fn append(
-    rt: &Rt,
-    config: &MemberConfig,
     own: MemberId,
     log: &mut RecoveredLog,
     contents: impl Iterator<Item = (raftpb::EntryType, Vec<u8>)>,
@@ -197,7 +224,6 @@ fn append(
         .collect();
     let hard_state =
         raftpb::HardState { term: Some(term), vote: Some(own.0), commit: Some(commit + entries.len() as u64) };
-    set_marker(rt, config)?;
     log.wal.append(&Batch { hard_state: Some(hard_state), entries: entries.clone(), sync: true })?;
     log.entries.extend(entries);
     log.hard_state = hard_state;
@@ -213,8 +239,7 @@ fn set_marker(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
     set().map_err(|source| StartError::DataDir(DataDirError::Io { path: path.clone(), source }))
 }
 
-fn remove_marker(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
-    let path = marker(config);
+fn remove_marker(rt: &Rt, config: &MemberConfig, path: PathBuf) -> Result<(), StartError> {
     let remove = || -> std::io::Result<()> {
         if rt.exists(&path)? {
             rt.remove_file(&path)?;

@@ -361,6 +361,7 @@ fn restart(rt: &Rt, config: &MemberConfig, lock: Box<dyn FileLock>) -> Result<Me
             Vec::new()
         }
     };
+    alone::raise_in_copy(rt, config, id, &store, &mut log)?;
     if !dropped.is_empty() {
         history.branch(log.hard_state.commit());
     }

@@ -41,6 +41,11 @@ pub fn keeps_revisions_marker(config: &MemberConfig) -> PathBuf {
     config.member_dir().join("keeps-revisions")
 }
 
+/// The marker file of a copy of a stopped member, until its first start.
+pub fn copy_marker(config: &MemberConfig) -> PathBuf {
+    config.member_dir().join("is-a-copy")
+}
+
 /// The request that raises the revision at the time `now`.
 pub fn request(now: WallTime) -> InternalRaftRequest {
     let micros = i64::try_from(now.unix_nanos() / 1000).unwrap_or(i64::MAX);

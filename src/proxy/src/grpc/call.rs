@@ -38,9 +38,12 @@ const ABOUT_CALLER: [HeaderName; 5] = [
     HeaderName::from_static("grpc-timeout"),
 ];
 
-/// Headers about the encoding of messages, for calls that pass as they are.
-const ABOUT_MESSAGES: [HeaderName; 2] =
-    [HeaderName::from_static("grpc-encoding"), HeaderName::from_static("grpc-accept-encoding")];
+/// Headers about the messages, for calls that pass as they are.
+const ABOUT_MESSAGES: [HeaderName; 3] = [
+    HeaderName::from_static("grpc-encoding"),
+    HeaderName::from_static("grpc-accept-encoding"),
+    HeaderName::from_static("quorate-snapshot"),
+];
 
 /// The pause before a read is repeated, and how often it is repeated.
 const REPEAT_PAUSE: Duration = Duration::from_millis(25);

@@ -302,7 +302,7 @@ fn a_flag_for_tls_takes_effect_or_is_refused() {
         assert_eq!(checked(&format!("{https} {pair} {ca} {demand}")), Ok(()));
         for (line, why) in [
             (format!("{pair} {ca} {demand}"), "has no https URL"),
-            (pair.clone(), "has no https URL"),
+            (format!("--{side}auto-tls"), "has no https URL"),
             (format!("{https} --{side}auto-tls {ca}"), "verifies no certificate"),
             (format!("{https} --{side}auto-tls {demand}"), "verifies no certificate"),
             (format!("{https} {pair} {demand}"), "trusted-ca-file: name the CA"),
@@ -312,6 +312,11 @@ fn a_flag_for_tls_takes_effect_or_is_refused() {
     }
     assert_eq!(checked("--cert-file=c --key-file=k --listen-metrics-urls=https://127.0.0.1:1"), Ok(()));
     assert_eq!(checked("--proxy=on --cert-file=c --key-file=k --peer-trusted-ca-file=ca"), Ok(()));
+    let only_for_http = "--listen-client-http-urls=https://127.0.0.1:1 --trusted-ca-file=ca --client-cert-auth";
+    for line in ["--cert-file=c --key-file=k".to_owned(), format!("--cert-file=c --key-file=k {only_for_http}")] {
+        assert!(checked(&line).expect_err(&line).contains("--listen-client-urls has no https URL"));
+    }
+    assert_eq!(checked("--peer-cert-file=c --peer-key-file=k --peer-trusted-ca-file=ca"), Ok(()));
     assert_eq!(checked("--peer-cert-allowed-cn= --tls-min-version=TLS1.3"), Ok(()));
 }
 

@@ -110,13 +110,15 @@ pub fn check_in_force(settings: &Settings) -> Result<(), String> {
     // A proxy has no listener for peers, and connects to the members with its certificates.
     let is_proxy = settings.text("proxy") != "off";
     let metrics_have_tls = has_tls(&"listen-metrics-urls");
-    for (side, listens, has_other_use) in [(CLIENTS, true, is_proxy || metrics_have_tls), (PEERS, !is_proxy, is_proxy)]
-    {
+    // A member also connects to its peers with these files.
+    let dials_peers = is_proxy || is_set(&PEERS.certificate);
+    let sides = [(CLIENTS, true, is_proxy || metrics_have_tls), (PEERS, !is_proxy, dials_peers)];
+    for (side, listens, has_other_use) in sides {
         let SideFlags { listeners, certificate, automatic, authorities, demands } = side;
         let demand = demands.into_iter().find(is_set).filter(|_| listens);
         let files = [certificate, automatic, authorities].into_iter().find(is_set).filter(|_| !has_other_use);
-        if let Some(flag) = demand.or(files).filter(|_| !listeners.iter().any(has_tls)) {
-            let urls = listeners[0];
+        let urls = listeners[0];
+        if let Some(flag) = demand.filter(|_| !has_tls(&urls)).or(files.filter(|_| !listeners.iter().any(has_tls))) {
             return Err(format!(
                 "--{flag} protects nothing, because --{urls} has no https URL: add one, or remove --{flag}"
             ));

@@ -70,7 +70,7 @@ pub fn check_file(file: &ConfigFile, flags: &Settings, variables: &BTreeMap<Stri
     for mut ignored in [flags.clone(), of_variables] {
         ignored.adopt_old_names();
         let is_dropped = |flag: &&Flag| ignored.differs(flag) && ignored.get(flag.name).0 != used.get(flag.name).0;
-        if let Some(flag) = protections().find(is_dropped) {
+        if let Some(flag) = protections().chain(table::find("enable-v2")).find(is_dropped) {
             let is_variable = ignored.origin(flag.name) == Origin::Environment;
             let given = if is_variable { variable(flag) } else { format!("--{}", flag.name) };
             return Err(format!("{given} has no effect beside a configuration file: set {}", place(flag)));
@@ -216,6 +216,7 @@ mod tests {
             assert!(with_file("name: a", flags, others).expect_err(given).starts_with(given));
             assert_eq!(with_file("client-transport-security: {trusted-ca-file: ca}", flags, others), Ok(()));
         }
+        assert!(with_file("name: a", "--enable-v2=false", "").is_err());
         assert_eq!(with_file("name: a", "--name=b --client-cert-auth=false", "ETCD_DATA_DIR=c"), Ok(()));
     }
 }

@@ -75,6 +75,20 @@ fn each_restore_begins_above_all_earlier_revisions_unless_it_is_told_to_keep_the
 }
 
 #[test]
+fn a_copy_of_the_only_voter_begins_above_the_revisions_of_the_original() {
+    let work = tempfile::tempdir().unwrap();
+    let dir = work.path();
+    put(dir, &serving(&mut start(dir)));
+    printed(utl(dir, "backup --data-dir data --to copy"));
+    let seen = put(dir, &serving(&mut start(dir)));
+    fs::remove_dir_all(dir.join("data")).unwrap();
+    fs::rename(dir.join("copy"), dir.join("data")).unwrap();
+    let after = put(dir, &serving(&mut start(dir)));
+    assert!(after > seen, "{after}");
+    assert_eq!(put(dir, &serving(&mut start(dir))), after + 1);
+}
+
+#[test]
 fn a_survivor_gives_only_a_rescue_copy_and_continues_above_the_lost_revisions() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path();
@@ -95,6 +109,10 @@ fn a_survivor_gives_only_a_rescue_copy_and_continues_above_the_lost_revisions() 
     assert!(utl(dir, "backup --data-dir data-3 --to copy --timeout 1ms").stderr.contains("cannot confirm"));
 
     kill(survivor);
+    // Without a quorum it never becomes ready.
+    let mut restarted = start_of_three(dir, "3", &[]);
+    printed(ask(dir, &serving(&mut restarted), "snapshot save --rescue again.db"));
+    kill(restarted);
     let mut forced = start_of_three(dir, "3", &["--force-new-cluster"]);
     let address = serving(&mut forced);
     let after = put(dir, &address);

@@ -127,7 +127,7 @@ fn a_compacted_value_does_not_stay_as_a_dictionary() {
 
 #[test]
 fn a_compacted_value_leaves_the_file() {
-    for len in [10, 2000, 20_000] {
+    for (len, restarts) in [(10, false), (2000, false), (20_000, false), (10, true)] {
         let (mut bench, dice) = (uncached(), &mut Dice(1));
         let (head, secret) = ([random(dice, len), vec![1; len / 2]].concat(), random(dice, 64));
         put(&mut bench, "/a/secret", [&secret[..], &head].concat());
@@ -137,6 +137,20 @@ fn a_compacted_value_leaves_the_file() {
         assert!(has_it(&bench), "{len}");
         delete(&mut bench, "/a/secret");
         compact(&mut bench);
+        if restarts {
+            // It stops after the compaction, and before the trim.
+            loop {
+                bench.now = bench.now.max(bench.store.next_job_at().unwrap());
+                let Some(job) = bench.store.take_job(bench.now) else { continue };
+                let finished = bench.store.finish_job(job.run(&bench.disk), bench.now).unwrap();
+                if finished.iter().any(|job| matches!(job, crate::Finished::Compacted(_))) {
+                    break;
+                }
+            }
+            bench = bench.reopen().unwrap();
+            assert!(has_it(&bench));
+            put(&mut bench, "/b", vec![0]);
+        }
         bench.run_jobs().unwrap();
         assert!(!has_it(&bench), "{len}");
     }

@@ -466,3 +466,14 @@ fn an_entry_leaves_its_reads_of_the_file_to_a_worker() {
         assert_eq!((reads > 0, in_dir + usize::from(get(&bench, "/a").is_ok())), (true, keys_left));
     }
 }
+
+#[test]
+fn a_raise_skips_indexes_for_good() {
+    let mut bench = bench();
+    set(&mut bench, "/a", "1");
+    bench.run_jobs().unwrap();
+    let raise = quorate_proto::etcdserverpb::RaiseRevisionRequest { to: 5000, by: 1 };
+    bench.apply(entry(|request| request.raise_revision = Some(raise)));
+    bench.run_jobs().unwrap();
+    assert_eq!(set(&mut bench.reopen().unwrap(), "/a", "2").index, 5001);
+}

@@ -97,6 +97,14 @@ impl V2State {
         }
     }
 
+    /// Skips the indexes that a restore has given up. Watches from any of them then find their history cleared.
+    pub(crate) fn raise_index(&mut self, raise: impl Fn(i64) -> i64) {
+        if self.is_used {
+            self.index = raise(self.index.cast_signed()).cast_unsigned();
+            self.history.forget_old(self.index);
+        }
+    }
+
     /// Changes, adds or removes a node. `old` is the node before the change.
     pub(super) fn set_node(&mut self, path: &str, old: Option<&NodeRecord>, new: Option<NodeRecord>) {
         if let Some(old) = old {

@@ -57,6 +57,7 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
         files::copy(rt, file, copy, |bytes| bar.inc(bytes))?;
     }
     drop_applied_entries(rt, new_config)?;
+    files::write(rt, &offline::copy_marker(new_config), b"")?;
     for dir in dirs(new_config) {
         files::sync_dir(rt, &dir)?;
     }

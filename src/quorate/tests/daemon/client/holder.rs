@@ -188,7 +188,7 @@ fn a_pause_or_a_silent_endpoint_ends_no_holder() {
 #[test]
 fn the_program_keeps_its_terminal_and_may_leave_a_daemon() {
     let site = Site::new();
-    let script = "read line </dev/tty; echo got $line; nohup sleep 90 >/dev/null 2>&1 & echo $! >pid; sleep 1; exit 3";
+    let script = "read line </dev/tty; echo got $line; nohup sleep 90 >/dev/null 2>&1 & echo $! >pid; sleep 1";
     let program = Path::new(env!("CARGO_BIN_EXE_quorate")).display();
     let line = format!("'{program}' quoratectl --endpoints {} lock a -- sh -c '{script}'", site.address);
     let mut command = Command::new("script");
@@ -197,10 +197,18 @@ fn the_program_keeps_its_terminal_and_may_leave_a_daemon() {
     let mut keyboard = terminal.stdin.take().unwrap();
     keyboard.write_all(b"it\n").unwrap();
     let output = terminal.wait_with_output().unwrap();
-    assert!(
-        output.status.code() == Some(3) && String::from_utf8_lossy(&output.stdout).contains("got it"),
-        "{output:?}"
-    );
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("got it"), "{output:?}");
     assert!(!site.is_gone());
     signal("-KILL", fs::read_to_string(site.dir.path().join("pid")).unwrap().trim());
+}
+
+/// A script that traps a signal ends like this, while its children still do the work.
+#[test]
+fn a_program_that_fails_leaves_no_process() {
+    let site = Site::new();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["quoratectl", "--endpoints", &site.address, "lock", "a", "--", "sh", "-c"]);
+    let status = command.arg("sleep 90 & echo $! >pid; exit 143").current_dir(&site.dir).status().unwrap();
+    assert_eq!(status.code(), Some(143));
+    assert!(site.is_gone());
 }
