@@ -8,7 +8,8 @@ use quorate_archive::Point;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
-use quorate_utl::{ArchivedPast, output_on};
+use quorate_undelete::ArchivedPast as _;
+use quorate_utl::{ArchiveHistory, output_on};
 use serde_json::Value;
 
 use super::scene::{RETENTION, SNAPSHOT_INTERVAL, Scene, app, text};
@@ -56,7 +57,7 @@ pub async fn question(scene: &Scene, rt: &Rt, states: &[State], dice: &mut Dice)
     let stale = output_on(rt, &["archive", "verify", ARCHIVE, "--max-age=1ms"]).await;
     demand(stale.is_err_and(|said| said.contains("FAULT: the last state is")), "verify accepts an old last state")?;
 
-    let past = Box::pin(ArchivedPast::open(rt, ARCHIVE, Point::Latest, "", None)).await?;
+    let past = Box::pin(ArchiveHistory::open(rt, ARCHIVE, "", Point::Latest, "", None)).await?;
     let origins = past.origins(&BTreeSet::from([last.revision])).await?;
     let ages_ms = Vec::from_iter(origins.values().map(|origin| last.time_ms.saturating_sub(origin.time_ms)));
     demand(matches!(ages_ms[..], [500..1300]), &format!("the last write was {ages_ms:?} ms before its state"))?;

@@ -9,8 +9,8 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use quorate_undelete::{Deletions, Fate, Past, Plan, Rules, UndeleteError, Wanted, Written};
-use quorate_utl::ArchivedPast;
+use quorate_undelete::{ArchivedPast as _, Deletions, Fate, Past, Plan, Rules, UndeleteError, Wanted, Written};
+use quorate_utl::ArchiveHistory;
 
 use super::archive::{self, State};
 use super::scene::{Members, Scene, app, key};
@@ -54,13 +54,9 @@ pub async fn play(scene: &Scene) -> Verdict {
     let point = if matches!(form, Form::At(_)) { Point::Time(earlier.time_ms) } else { Point::Latest };
     let copy = match dice.percent(50) {
         true => {
-            let past = Box::pin(ArchivedPast::open(&rt, ARCHIVE, point, "", None)).await?;
+            let past = Box::pin(ArchiveHistory::open(&rt, ARCHIVE, "", point, "", None)).await?;
             let oldest = past.windows().pop().ok_or("the archive has no window")?;
-            Some(if point == Point::Latest {
-                Box::pin(past.history(oldest)).await?
-            } else {
-                Box::pin(past.at(point)).await?
-            })
+            Some(if point == Point::Latest { past.history(oldest).await? } else { past.at(point).await? })
         }
         false => None,
     };

@@ -13,7 +13,7 @@ use quorate_member::Member;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_runtime::Rt;
 use quorate_store::View;
-use quorate_utl::ArchivedPast;
+use quorate_utl::ArchiveHistory;
 use serde_json::Value;
 
 use super::by;
@@ -365,7 +365,7 @@ fn figures(member: &Member) -> [f64; 3] {
 
 /// The state that `undelete --from` reads.
 async fn replay(rt: &Rt, series: &str, point: Point) -> Result<ArchivedState, String> {
-    let copy = ArchivedPast::open(rt, ARCHIVE, point, series, None).await?.at(point).await?;
+    let copy = ArchiveHistory::open(rt, ARCHIVE, "", point, series, None).await?.copy_at(point).await?;
     state_of(copy.view()).ok_or_else(|| "the replayed database cannot be read".to_owned())
 }
 

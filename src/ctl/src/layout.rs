@@ -2,7 +2,7 @@
 
 use std::env;
 
-use quorate_utl::usage::escaped_key;
+use quorate_types::escaped_key;
 
 use crate::cli::Invocation;
 use crate::cli::flag::Definition;
@@ -292,8 +292,14 @@ mod tests {
         flags
             .set(&options::ENDPOINTS.definition, "https://first.example.org:2379,https://second.example.org:2379")
             .unwrap();
-        let invocation =
-            Invocation { program: "ctl".into(), path: Vec::new(), flags, arguments: Vec::new(), before_dashes: None };
+        let invocation = Invocation {
+            program: "ctl".into(),
+            files: &crate::no_files::NoFiles,
+            path: Vec::new(),
+            flags,
+            arguments: Vec::new(),
+            before_dashes: None,
+        };
         let command = NextCommand::own("du").word(shell_word(&escaped_key(b"it's\n"))).remark("why");
         let expected = r"
 Next:

@@ -31,6 +31,8 @@ pub mod fuzzing;
 mod holder;
 mod layout;
 mod log;
+#[cfg(any(test, feature = "testing"))]
+mod no_files;
 mod offline;
 mod options;
 mod output;
@@ -48,13 +50,15 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use bytes::Bytes;
+use quorate_cli::files::Files;
 pub use quorate_types::secrets;
 
 use cli::completion::{COMPLETE, COMPLETE_NAMES, complete};
 use commands::ROOT;
 
-/// Runs the program and returns its exit status. The first argument is its name, as it was called.
-pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+/// Runs the program and returns its exit status. The first argument is its name, as it was called. `files` does
+/// the parts of commands that read snapshots, archives and data directories.
+pub fn run(arguments: impl IntoIterator<Item = OsString>, files: &'static dyn Files) -> ExitCode {
     let mut arguments = arguments.into_iter();
     let program = arguments.next().unwrap_or_default();
     let program = Path::new(&program).file_name().map_or("quoratectl".into(), |name| name.to_string_lossy());
@@ -64,17 +68,17 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Some(word) if word == COMPLETE.as_bytes() => complete(&ROOT, &program, &words[1..], true),
         Some(word) if word == COMPLETE_NAMES.as_bytes() => complete(&ROOT, &program, &words[1..], false),
         Some(word) if word == holder::guard::GUARD.as_bytes() => holder::guard::run(&words[1..]),
-        _ if v2::is_wanted(&words, &api) => v2::run(&program, &words),
+        _ if v2::is_wanted(&words, &api) => v2::run(&program, files, &words),
         // Guides for etcd 2 and 3.3 ask for the version like this.
         Some(b"-v" | b"-version" | b"--version") if words.len() == 1 => {
-            cli::execute(&program, cli::find(&ROOT, vec!["version".into()]))
+            cli::execute(&program, files, cli::find(&ROOT, vec!["version".into()]))
         }
         _ => {
             let found = cli::find(&ROOT, words);
             if let Some(arguments) = offline::arguments(&found) {
-                return offline::run(arguments);
+                return files.run(arguments);
             }
-            cli::execute(&program, found)
+            cli::execute(&program, files, found)
         }
     };
     match done {

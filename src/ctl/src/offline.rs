@@ -3,7 +3,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::process::ExitCode;
 
 use bytes::Bytes;
 
@@ -42,11 +41,6 @@ fn without_server_flags(words: Vec<Bytes>) -> Vec<Bytes> {
         }
     }
     kept
-}
-
-/// Runs quorateutl with these arguments, in this process.
-pub fn run(arguments: Vec<OsString>) -> ExitCode {
-    quorate_utl::run([OsString::from("quorateutl")].into_iter().chain(arguments))
 }
 
 #[cfg(test)]

@@ -63,9 +63,8 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Request};
 use quorate_raft::transport::{Carrier, Transport};
 use quorate_runtime::Rt;
-use quorate_store::{
-    Auth, AuthInfo, HashKv, KeyAccess, Member as StoredMember, ReadError, Response, StoreError, Usage, UsageQuery, View,
-};
+use quorate_store::{Auth, AuthInfo, HashKv, KeyAccess, Member as StoredMember, ReadError, Response, StoreError, View};
+use quorate_types::usage::{Usage, UsageQuery};
 use quorate_types::{ClusterId, Error, LeaseId, MemberId, Revision};
 
 pub use auth::{Credentials, TokenClaims, TokenKind, TokenSigner};

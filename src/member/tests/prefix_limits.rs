@@ -8,8 +8,8 @@ use quorate_proto::etcdserverpb::{
     InternalRaftRequest, PutRequest, RequestHeader,
 };
 use quorate_runtime_tokio::TokioRuntime;
-use quorate_store::UsageQuery;
 use quorate_types::Error;
+use quorate_types::usage::UsageQuery;
 
 #[derive(Debug)]
 struct Fixed(&'static str);

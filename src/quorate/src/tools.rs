@@ -34,7 +34,7 @@ pub fn run(mut words: Vec<OsString>) -> Option<ExitCode> {
     }
     Some(match Tool::named(words.first()?)? {
         #[cfg(feature = "tools")]
-        Tool::Ctl => quorate_ctl::run(words),
+        Tool::Ctl => quorate_ctl::run(words, &quorate_utl::FileReader),
         #[cfg(feature = "tools")]
         Tool::Utl => quorate_utl::run(words),
         #[cfg(not(feature = "tools"))]

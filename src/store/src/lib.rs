@@ -118,7 +118,6 @@ pub use snapshot::{
 };
 pub use store::entry_read::{EntryRead, EntryReadOutcome};
 pub use store::{Compacted, Defragmented, Finished, Retired, Store};
-pub use usage::{Amount, LimitedPrefix, PrefixUsage, Usage, UsageQuery, UsageTally, escaped_key};
 pub use verify::verify_database;
 pub use view::{Change, StoreReader, View};
 

@@ -17,6 +17,7 @@ use quorate_proto::etcdserverpb::{
     AlarmMember, InternalRaftRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use quorate_proto::raftpb::ConfState;
+use quorate_types::usage::{UsageQuery, UsageTally};
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Revision, Term};
 
 use crate::alarm::ActiveAlarms;
@@ -39,7 +40,7 @@ use crate::rows::Rows;
 use crate::snapshot::{self, SnapshotExport, SnapshotSource, StateWithoutRows};
 use crate::state::StoreState;
 use crate::sync::Arc;
-use crate::usage::{UsageQuery, UsageTally};
+use crate::usage::count_row;
 use crate::v2::{self, V2Admission, V2Time, V2View};
 
 /// The state after one entry.
@@ -350,7 +351,7 @@ impl View {
         let mut tally = UsageTally::new(query);
         tally.revisions = (self.revision, self.compacted);
         let mut scan = self.rows.scan(self.revision)?;
-        while scan.next(|row| tally.add_row(&self.index, row.revision, row.encoded))?.is_some() {}
+        while scan.next(|row| count_row(&mut tally, &self.index, row.revision, row.encoded))?.is_some() {}
         if let Some(mut pairs) = self.v2.snapshot() {
             while let Some((key, value)) = pairs.next()? {
                 v2::count_pair(&mut tally, &key, &value).expect("the store's own pairs are valid");

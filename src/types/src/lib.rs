@@ -4,6 +4,7 @@
 
 mod duration;
 mod error;
+mod escaped_key;
 #[doc(hidden)]
 pub mod history;
 mod human_bytes;
@@ -16,9 +17,11 @@ mod quoted;
 pub mod secrets;
 mod time_limits;
 mod url;
+pub mod usage;
 
 pub use duration::GoDuration;
 pub use error::{Error, GrpcCode};
+pub use escaped_key::escaped_key;
 pub use human_bytes::HumanBytes;
 pub use ids::{ClusterId, LeaseId, LogIndex, MemberId, Revision, Term};
 pub use io_error::io_error_text;

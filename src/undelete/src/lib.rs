@@ -14,6 +14,7 @@ mod live;
 mod namespace;
 mod past;
 mod plan;
+mod stored;
 mod write;
 
 pub use deletion::{Deletion, Deletions, last_deletion};
@@ -21,4 +22,5 @@ pub use live::{Live, Server};
 pub use namespace::{EarlyDeletions, Namespace, Teardown};
 pub use past::{Change, KeyRange, Past, Span, UndeleteError};
 pub use plan::{Fate, Plan, Planned, Rules, Wanted};
+pub use stored::{ArchivedPast, Origin, Reading, StoredPast, Window};
 pub use write::Written;

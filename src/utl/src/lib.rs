@@ -5,13 +5,13 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `cli` `failure` `output` `terminal` | commands and flags; errors and exit codes; output formats; text for 80 columns |
+//! | `cli` `failure` `output` | commands and flags; errors and exit codes; output formats |
 //! | `snapshot` | shows a snapshot, and restores one into a new data directory |
 //! | `archive` | lists and verifies an archive, and restores any of its states |
 //! | `convert` | turns a directory of etcd into one of Quorate, and back |
 //! | `check` `dump` `hashkv` | examine a member and change nothing |
 //! | `backup` | copies a member, also while it runs; `quoratectl backup` uses it too |
-//! | `usage` | counts keys by prefix, for `quoratectl du` |
+//! | `for_ctl` `usage` | read files for `quoratectl`'s commands `du`, `history`, `undelete` and `backup` |
 //! | `explain` | tells from logs what happened to a cluster |
 //! | `defrag` `migrate` `about` | the other commands |
 //! | `snap_file` `old_log` | etcd's Raft snapshots, and the log of etcd 2 |
@@ -39,6 +39,7 @@ mod dump;
 mod explain;
 mod failure;
 mod files;
+mod for_ctl;
 mod hashkv;
 mod hooks;
 mod migrate;
@@ -51,10 +52,9 @@ mod progress;
 mod snap_file;
 mod snapshot;
 mod stopped;
-pub mod terminal;
 #[cfg(test)]
 mod testing;
-pub mod usage;
+mod usage;
 mod with_disk;
 
 use std::ffi::OsString;
@@ -68,17 +68,17 @@ use dump::wal::EntryFilter;
 use failure::{ExitStatus, Failure, Outcome};
 use migrate::Release;
 use output::Out;
+use quorate_cli::files::BackupRequest;
 use quorate_runtime::Rt;
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
+use snapshot::encrypted::Decrypted;
 use snapshot::restore::RestoreOptions;
 use stopped::Owner;
 
-pub use archive::parse_time;
-pub use archive::past::{ArchivedPast, Origin, PastCopy, Window};
-pub use backup::{BackupRequest, back_up};
+pub use archive::past::{ArchiveHistory, PastCopy};
 pub use convert::{Conversion, Original, check_platform, convert_for_start, needs_conversion, prepare_start};
+pub use for_ctl::FileReader;
 pub use overlay::read_only;
-pub use snapshot::encrypted::{Decrypted, nameless_file};
 
 /// Runs a command line. The first argument is the name under which the program was called; help texts use it.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -157,7 +157,7 @@ async fn run_saying(rt: &Rt, words: &[&str], say: Say<'_>, out: Out<'_>) -> Resu
     executed.await.map_err(|failure| failure.text(". "))
 }
 
-/// Makes the copy of [`back_up`] on a runtime of the caller. New files get no other owner.
+/// Makes the copy of `quoratectl backup` on a runtime of the caller. New files get no other owner.
 ///
 /// # Errors
 /// As [`run_on`].

@@ -5,22 +5,14 @@ use std::time::Duration;
 
 use quorate_runtime::Rt;
 use quorate_store::{Store, StoreOptions, usage_of_file};
-
-pub use quorate_store::{Amount, PrefixUsage, Usage, UsageQuery, UsageTally, escaped_key};
+use quorate_types::usage::{UsageQuery, UsageTally};
 
 use crate::failure::{Failure, Outcome};
 use crate::stopped::{ClaimedMember, DatabaseKind, Owner, data_dir_of};
 use crate::{overlay, snapshot};
 
 /// Counts the keys in a snapshot, in a data directory of Quorate or etcd, or in the database of one.
-///
-/// # Errors
-/// The text says what is wrong, and what the operator can do.
-pub async fn of_files(rt: &Rt, path: &Path, query: UsageQuery) -> Result<UsageTally, String> {
-    count(rt, path, query).await.map_err(|failure| failure.text(". "))
-}
-
-async fn count(rt: &Rt, path: &Path, query: UsageQuery) -> Outcome<UsageTally> {
+pub async fn count(rt: &Rt, path: &Path, query: UsageQuery) -> Outcome<UsageTally> {
     let in_use = || Failure::new(format!("a member runs on {}", path.display())).advise("Leave out --from to ask it");
     let is_dir = rt.metadata(path).map_err(Failure::io("stat", path))?.is_dir;
     let above = overlay::read_only(rt);

@@ -17,10 +17,10 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use futures_util::FutureExt as _;
+use quorate_cli::files::BackupRequest;
 use quorate_member::{MemberConfig, offline};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, parent_dir, remove_all};
-use quorate_utl::BackupRequest;
 
 use self::holdings::Parts;
 use crate::world::release::Minor;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response, StatusCode, Uri};
 use quorate_runtime::net::ClientCertificate;
-use quorate_store::UsageQuery;
 use quorate_types::Revision;
+use quorate_types::usage::UsageQuery;
 use serde_json::json;
 
 use crate::body::ApiBody;

@@ -17,6 +17,7 @@ pub mod help;
 pub mod words;
 
 use bytes::Bytes;
+use quorate_cli::files::Files;
 use quorate_types::Quoted;
 
 use crate::failure::Failure;
@@ -108,6 +109,8 @@ pub struct Section {
 pub struct Invocation {
     /// The program's name, as it was called.
     pub program: String,
+    /// Reads snapshots, archives and data directories.
+    pub files: &'static dyn Files,
     /// The commands from the root to this one.
     pub path: Vec<&'static Command>,
     /// The flags from the command line.
@@ -174,7 +177,7 @@ pub fn find(root: &'static Command, mut words: Vec<Bytes>) -> CommandMatch {
 }
 
 /// Parses the flags of a command and runs it. Prints the help text instead for a group, or for `--help`.
-pub fn execute(program: &str, found: CommandMatch) -> Result<(), Failure> {
+pub fn execute(program: &str, files: &'static dyn Files, found: CommandMatch) -> Result<(), Failure> {
     let command = found.command();
     if found.path.len() == 1
         && let Some(at) = words::plain_positions(&found.words, &found.known()).first()
@@ -191,7 +194,7 @@ pub fn execute(program: &str, found: CommandMatch) -> Result<(), Failure> {
     let ParsedWords { flags, arguments, before_dashes } = parsed;
     match command.body {
         Body::Run(run) if !flags.is_on(&HELP) => {
-            run(&Invocation { program: program.to_owned(), path: found.path, flags, arguments, before_dashes })
+            run(&Invocation { program: program.to_owned(), files, path: found.path, flags, arguments, before_dashes })
         }
         _ => {
             crate::screen::print(help::help(program, &found.path).as_bytes());

@@ -7,11 +7,11 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_cli::files::{Files, nameless_file};
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_runtime::Rt;
-use quorate_types::{Error, HumanBytes};
-use quorate_utl::usage::{self, Amount, Usage, UsageQuery, UsageTally, escaped_key};
-use quorate_utl::{Decrypted, nameless_file};
+use quorate_types::usage::{Amount, Usage, UsageQuery, UsageTally};
+use quorate_types::{Error, HumanBytes, escaped_key};
 use serde_json::{Value, json};
 
 use super::endpoint::status_of;
@@ -65,15 +65,14 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let options = GlobalOptions::read(invocation)?;
     let is_json = layout::wants_json(&options)?;
     let from = invocation.flags.has(&FROM.definition).then(|| invocation.flag(&FROM));
+    let (files, identity) = (invocation.files, invocation.flag(&IDENTITY));
     let (usage, status) = with_runtime(async |rt| match &from {
         Some(path) => {
-            let file = Decrypted::open(&rt, Path::new(path), &invocation.flag(&IDENTITY)).map_err(Failure::error)?;
-            let tally = usage::of_files(&rt, &file.path, query.clone()).await;
-            Ok((tally.map_err(|text| Failure::error(file.named(&text)))?.finish(), None))
+            let tally = files.usage(&rt, Path::new(path), &identity, query.clone()).await;
+            Ok((tally.map_err(Failure::error)?.finish(), None))
         }
-        None => Box::pin(of_cluster(&rt, &options, &query)).await.map(|(usage, status)| (usage, Some(status))),
+        None => Box::pin(of_cluster(&rt, files, &options, &query)).await.map(|(usage, status)| (usage, Some(status))),
     })?;
-    let identity = invocation.flag(&IDENTITY);
     let next = next(&usage, &query, status.as_ref(), from.as_deref().map(|path| (path, &*identity)));
     if is_json {
         let mut json = json!(usage);
@@ -87,7 +86,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn of_cluster(rt: &Rt, options: &GlobalOptions, query: &UsageQuery) -> Result<(Usage, StatusResponse), Failure> {
+async fn of_cluster(
+    rt: &Rt,
+    files: &dyn Files,
+    options: &GlobalOptions,
+    query: &UsageQuery,
+) -> Result<(Usage, StatusResponse), Failure> {
     let explained = |failure: Failure| {
         let is_refused =
             [Error::PermissionDenied, Error::UserEmpty].iter().any(|it| failure.text().contains(it.message()));
@@ -115,7 +119,7 @@ async fn of_cluster(rt: &Rt, options: &GlobalOptions, query: &UsageQuery) -> Res
         // An etcd, or a port that serves only gRPC.
         _ => {}
     }
-    let mut tally = of_snapshot(&client, options, query).await.map_err(explained)?;
+    let mut tally = of_snapshot(&client, files, options, query).await.map_err(explained)?;
     // The snapshot of an etcd lacks the keys of the v2 API. From 3.6 on it has none.
     if ["3.3.", "3.4.", "3.5."].iter().any(|release| status.version.starts_with(release))
         && let Ok(page) = client.visit("/v2/keys/?recursive=true").await.page
@@ -129,7 +133,12 @@ async fn of_cluster(rt: &Rt, options: &GlobalOptions, query: &UsageQuery) -> Res
     Ok((tally.finish(), status))
 }
 
-async fn of_snapshot(client: &GrpcClient, options: &GlobalOptions, query: &UsageQuery) -> Result<UsageTally, Failure> {
+async fn of_snapshot(
+    client: &GrpcClient,
+    files: &dyn Files,
+    options: &GlobalOptions,
+    query: &UsageQuery,
+) -> Result<UsageTally, Failure> {
     // The snapshot has all secrets of the cluster. Its file has no name, so that even `kill -9` leaves nothing.
     let (_file, path) = nameless_file(client.rt()).map_err(Failure::error)?;
     let advice = format!(
@@ -140,7 +149,7 @@ async fn of_snapshot(client: &GrpcClient, options: &GlobalOptions, query: &Usage
     let file = std::fs::OpenOptions::new().write(true).open(&path);
     let file = file.map_err(|error| Failure::error(format!("could not open {}: {error}. {advice}", path.display())))?;
     download(client, options, (&file, &path), None, "rescue").await.map_err(|failure| failure.map_text(with_advice))?;
-    usage::of_files(client.rt(), &path, query.clone()).await.map_err(Failure::error)
+    files.usage(client.rt(), &path, "", query.clone()).await.map_err(Failure::error)
 }
 
 /// Counts the files below a node of the v2 API. The parser of JSON limits the depth.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_cli::terminal::counted;
 use quorate_client::reclaim::{self, AlarmOutcome, ClusterCalls, MemberRoom, ReclaimPlan, Refusal};
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AuthUserListRequest, CompactionRequest, DefragmentRequest, Member, MemberListRequest,
@@ -10,7 +11,6 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_types::{Error, HumanBytes};
 use quorate_undelete::{KeyRange, Live, Past as _};
-use quorate_utl::terminal::counted;
 use serde_json::{Value, json};
 
 use super::endpoint::status_of;

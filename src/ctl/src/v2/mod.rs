@@ -16,6 +16,7 @@ pub mod options;
 mod output;
 
 use bytes::Bytes;
+use quorate_cli::files::Files;
 
 use crate::cli::flag::Definition;
 use crate::failure::Failure;
@@ -67,8 +68,8 @@ pub fn is_wanted(words: &[Bytes], api: &str) -> bool {
 }
 
 /// Runs a command line. `program` is the name under which the program was called.
-pub fn run(program: &str, words: &[Bytes]) -> Result<(), Failure> {
-    cli::execute(&PROGRAM, program, words)
+pub fn run(program: &str, files: &'static dyn Files, words: &[Bytes]) -> Result<(), Failure> {
+    cli::execute(&PROGRAM, program, files, words)
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 use quorate_runtime::{clock, join, select, spawn};
-use quorate_store::{StoreError, View, escaped_key};
-use quorate_types::Revision;
+use quorate_store::{StoreError, View};
+use quorate_types::{Revision, escaped_key};
 
 use super::{PrefixLimits, PrefixRules};
 use crate::metrics::registry::register;

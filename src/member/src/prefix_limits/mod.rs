@@ -22,8 +22,9 @@ use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestOp, Tx
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use quorate_runtime::{bug, mark, select};
-use quorate_store::{AuthInfo, LimitedPrefix, escaped_key};
-use quorate_types::Error;
+use quorate_store::AuthInfo;
+use quorate_types::usage::LimitedPrefix;
+use quorate_types::{Error, escaped_key};
 
 pub(crate) use self::count::run;
 use self::count::{LimitMetrics, Tally};

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use quorate_runtime::Rt;
+use quorate_types::usage::{UsageQuery, UsageTally};
 
 use super::V2;
 use super::file::SnapshotFile;
 use crate::error::StoreError;
-use crate::usage::{UsageQuery, UsageTally};
+use crate::usage::count_row;
 use crate::v2;
 
 /// Counts what a member with these data would count. Reads all rows twice, and needs memory for the key index.
@@ -19,7 +20,7 @@ pub fn usage_of_file(rt: &Rt, bolt_file: &Path, query: UsageQuery) -> Result<Usa
     tally.revisions = (newest.max(compacted), compacted);
     for row in file.rows() {
         let row = row?;
-        tally.add_row(&index, row.revision, &row.encoded);
+        count_row(&mut tally, &index, row.revision, &row.encoded);
     }
     for pair in file.pairs(V2) {
         let (key, value) = pair?;

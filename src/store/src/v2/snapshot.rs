@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_types::usage::UsageTally;
 use redb::WriteTransaction;
 
 use super::event::Event;
@@ -22,7 +23,6 @@ use super::record::{EventRecord, NodeRecord, StoreRecord};
 use super::state::NodeTotals;
 use super::tables;
 use crate::error::{FileName, StoreError};
-use crate::usage::UsageTally;
 
 const EVENT: u8 = b'e';
 const NODE: u8 = b'n';

@@ -2,6 +2,7 @@
 
 use quorate_archive::times::Utc;
 use quorate_archive::{Flaw, Moment, Series};
+use quorate_cli::terminal::{command, counted, wrapped};
 use quorate_runtime::Rt;
 use serde_json::{Value, json};
 
@@ -9,7 +10,6 @@ use super::OpenArchive;
 use crate::convert::Say;
 use crate::failure::Outcome;
 use crate::output::Format;
-use crate::terminal::{command, counted, wrapped};
 
 /// Prints each series, and what the archive lacks.
 pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outcome {

@@ -8,13 +8,12 @@ pub mod restore;
 pub mod scratch;
 pub mod verify;
 
-use jiff::tz::TimeZone;
-use quorate_archive::{Archive, ArchiveError, Catalog, Identities, Location, times};
-use quorate_runtime::{Rt, disk};
+use quorate_archive::{Archive, ArchiveError, Catalog, Identities, Location};
+use quorate_cli::terminal::shell_word;
+use quorate_runtime::Rt;
 use quorate_types::Quoted;
 
 use crate::failure::{ExitStatus, Failure, Outcome};
-use crate::terminal::shell_word;
 
 /// An archive with its listing.
 pub struct OpenArchive {
@@ -54,25 +53,6 @@ impl From<ArchiveError> for Failure {
 
 fn bad_arguments(what: impl std::fmt::Display) -> Failure {
     Failure::with_status(ExitStatus::BadArguments, what)
-}
-
-/// Reads a time in the past as an operator writes it, and returns it in milliseconds since 1970.
-///
-/// # Errors
-/// The text says what is wrong.
-pub fn parse_time(rt: &Rt, text: &str) -> Result<u64, String> {
-    // jiff is built without its search for zones by name.
-    let named = || {
-        let name = std::env::var("TZ").ok()?;
-        let name = name.trim_start_matches(':');
-        TimeZone::tzif(name, &disk::read_file(&**rt, format!("/usr/share/zoneinfo/{name}").as_ref()).ok()?).ok()
-    };
-    // As in the C library, a machine without any setting has UTC.
-    let unset = || {
-        (std::env::var_os("TZ").is_none() && !rt.exists("/etc/localtime".as_ref()).unwrap_or(true))
-            .then_some(TimeZone::UTC)
-    };
-    times::parse(text, rt.wall_now().unix_millis(), TimeZone::try_system().ok().or_else(named).or_else(unset).as_ref())
 }
 
 #[cfg(test)]

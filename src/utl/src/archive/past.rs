@@ -13,7 +13,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
 use quorate_store::{Restoration, Store, View, import_restored};
 use quorate_types::{ClusterId, Error, LogIndex, Revision, Term};
-use quorate_undelete::{Change, KeyRange, Past, Span, UndeleteError};
+use quorate_undelete::{ArchivedPast, Change, KeyRange, Origin, Reading, Span, StoredPast, UndeleteError, Window};
 
 use super::OpenArchive;
 use super::replay::{Replay, store_options};
@@ -31,35 +31,12 @@ pub struct PastCopy {
     is_checked: bool,
 }
 
-/// When a revision was made, and by whom.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
-    /// Milliseconds since 1970.
-    pub time_ms: u64,
-    /// The user; empty if the request had none, or if a lease may have expired.
-    pub user: String,
-}
-
 /// The series of an archive that are of one log, the newest first.
-pub struct ArchivedPast {
+pub struct ArchiveHistory {
     rt: Rt,
     open: OpenArchive,
     series: Vec<Series>,
     flaws: Vec<Flaw>,
-}
-
-/// A part of an archive: a series from one of its snapshots to its end.
-#[derive(Clone, Copy, Debug)]
-pub struct Window {
-    series: usize,
-    base: Stamp,
-}
-
-impl Window {
-    /// The window has every change after this revision.
-    pub fn first_revision(&self) -> i64 {
-        self.base.revision
-    }
 }
 
 fn text(failure: Failure) -> String {
@@ -76,11 +53,6 @@ fn author(request: &InternalRaftRequest) -> &str {
 }
 
 impl PastCopy {
-    /// True if `from` names a snapshot, and not an archive.
-    pub fn is_snapshot(rt: &Rt, from: &str) -> bool {
-        !from.contains("://") && !rt.metadata(from.as_ref()).is_ok_and(|found| found.is_dir)
-    }
-
     /// Reads a snapshot of Quorate or of etcd, or a copy of etcd's database.
     ///
     /// # Errors
@@ -105,37 +77,27 @@ impl PastCopy {
         Self { view: store.reader().view(), _store: store, times: Vec::new(), is_checked: true }
     }
 
-    /// A warning if the values are from a file without a checksum.
-    pub fn warning(&self) -> Option<&'static str> {
-        (!self.is_checked).then_some(checksum::UNCHECKED)
-    }
-
     /// The whole state.
     pub fn view(&self) -> &View {
         &self.view
     }
-
-    /// The newest revision.
-    pub fn revision(&self) -> i64 {
-        self.view.revision().0
-    }
 }
 
-impl Past for PastCopy {
-    async fn span(&self, _: &KeyRange) -> Result<Span, UndeleteError> {
-        Ok(Span { oldest: self.view.compact_revision().0.max(1), newest: self.revision() })
+impl StoredPast for PastCopy {
+    fn revisions(&self) -> Span {
+        Span { oldest: self.view.compact_revision().0.max(1), newest: self.view.revision().0 }
     }
 
-    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, UndeleteError> {
-        let (wanted, oldest, newest) = (request.revision, self.view.compact_revision().0, self.revision());
-        self.view.range(&request).map_err(|error| match error.to_string() {
+    fn read(&self, request: &RangeRequest) -> Result<RangeResponse, UndeleteError> {
+        let (wanted, oldest, newest) = (request.revision, self.view.compact_revision().0, self.view.revision().0);
+        self.view.range(request).map_err(|error| match error.to_string() {
             text if text == Error::Compacted.message() => UndeleteError::Compacted { wanted, oldest },
             text if text == Error::FutureRev.message() => UndeleteError::Future { wanted, newest },
             text => UndeleteError::Other(text),
         })
     }
 
-    async fn changes(&self, keys: &KeyRange, span: Span, visit: &mut dyn FnMut(Change)) -> Result<(), UndeleteError> {
+    fn visit_changes(&self, keys: &KeyRange, span: Span, visit: &mut dyn FnMut(Change)) -> Result<(), UndeleteError> {
         let visited = self.view.visit_rows(Revision(span.newest), |row| {
             if row.revision.0 >= span.oldest && keys.contains(row.key) {
                 let pair = KeyValue {
@@ -152,31 +114,22 @@ impl Past for PastCopy {
         visited.map_err(|error| UndeleteError::Other(error.to_string()))
     }
 
-    fn time_ms(&self, revision: i64) -> Option<u64> {
+    fn warning(&self) -> Option<&'static str> {
+        (!self.is_checked).then_some(checksum::UNCHECKED)
+    }
+
+    fn made_at_ms(&self, revision: i64) -> Option<u64> {
         self.times.get(self.times.partition_point(|(known, _)| *known < revision)).map(|(_, time_ms)| *time_ms)
     }
 }
 
-impl ArchivedPast {
+impl ArchiveHistory {
     /// Opens an archive, and chooses the series that has `point`, as [`quorate_archive::Catalog::choose`] does.
+    /// `identity` names the files with the private keys.
     ///
     /// # Errors
     /// The text says what is wrong, and what is possible.
     pub async fn open(
-        rt: &Rt,
-        location: &str,
-        point: Point,
-        named: &str,
-        cluster: Option<u64>,
-    ) -> Result<Self, String> {
-        Self::open_with(rt, location, "", point, named, cluster).await
-    }
-
-    /// Opens an archive as [`ArchivedPast::open`] does, with the private keys in the files `identity`.
-    ///
-    /// # Errors
-    /// As [`ArchivedPast::open`].
-    pub async fn open_with(
         rt: &Rt,
         location: &str,
         identity: &str,
@@ -199,24 +152,37 @@ impl ArchivedPast {
         opened.await.map_err(text)
     }
 
-    /// The last state of the chosen series.
-    pub fn end(&self) -> Moment {
+    /// The state at the `point` for which the archive was opened.
+    ///
+    /// # Errors
+    /// As [`ArchiveHistory::open`].
+    pub async fn copy_at(&self, point: Point) -> Result<PastCopy, String> {
+        let replayed = async {
+            let (archive, series) = (&self.open.archive, &self.series[0]);
+            let mut replay =
+                Replay::before(&self.rt, archive, series, point, &Scratch::temporary(&self.rt)?.path).await?;
+            replay.reach(series, point).await?;
+            Ok(PastCopy::of(replay.finish()?.0))
+        };
+        replayed.await.map_err(text)
+    }
+}
+
+impl ArchivedPast for ArchiveHistory {
+    fn end(&self) -> Moment {
         self.series[0].end().expect("a series without a snapshot is never chosen")
     }
 
-    /// The cluster that has written the chosen series.
-    pub fn cluster_id(&self) -> u64 {
+    fn cluster_id(&self) -> u64 {
         self.series[0].cluster.0
     }
 
-    /// Sentences about what the archive lacks, and where it ends.
-    pub fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<String> {
         let flaws = self.flaws.iter().map(|flaw| format!("Note: {}.", flaw.to_string().trim_end_matches('.')));
         flaws.chain([format!("The archive ends with {}.", self.end())]).collect()
     }
 
-    /// The highest revision that the archive shows the cluster to have had, even if it cannot restore it.
-    pub fn last_known_revision(&self) -> i64 {
+    fn last_known_revision(&self) -> i64 {
         let lost = |flaw| match flaw {
             Flaw::LostEnd { reached, .. } => Some(reached.revision),
             // How much follows is unknown.
@@ -227,24 +193,11 @@ impl ArchivedPast {
         self.flaws.iter().copied().filter_map(lost).fold(self.end().revision, i64::max)
     }
 
-    /// The state at the `point` for which the archive was opened.
-    ///
-    /// # Errors
-    /// As [`ArchivedPast::open`].
-    pub async fn at(&self, point: Point) -> Result<PastCopy, String> {
-        let replayed = async {
-            let (archive, series) = (&self.open.archive, &self.series[0]);
-            let mut replay =
-                Replay::before(&self.rt, archive, series, point, &Scratch::temporary(&self.rt)?.path).await?;
-            replay.reach(series, point).await?;
-            Ok(PastCopy::of(replay.finish()?.0))
-        };
-        replayed.await.map_err(text)
+    fn at(&self, point: Point) -> Reading<'_, Box<dyn StoredPast>> {
+        Box::pin(async move { Ok(Box::new(self.copy_at(point).await?) as Box<dyn StoredPast>) })
     }
 
-    /// Windows that reach further and further back. Each has twice as many snapshots as the one before, so that a search
-    /// for a recent change reads little.
-    pub fn windows(&self) -> Vec<Window> {
+    fn windows(&self) -> Vec<Window> {
         let mut windows = Vec::new();
         for (series, of) in self.series.iter().enumerate() {
             let holes = of.holes();
@@ -260,12 +213,8 @@ impl ArchivedPast {
         windows
     }
 
-    /// The revisions of a window up to its first hole, whatever the cluster has compacted meanwhile.
-    ///
-    /// # Errors
-    /// As [`ArchivedPast::open`].
-    pub async fn history(&self, window: Window) -> Result<PastCopy, String> {
-        let replayed = async {
+    fn history(&self, window: Window) -> Reading<'_, Box<dyn StoredPast>> {
+        let replayed = async move {
             let (archive, series, base) =
                 (&self.open.archive, &self.series[window.series], Point::Index(window.base.index));
             let mut replay =
@@ -279,42 +228,40 @@ impl ArchivedPast {
             let stamps = series.pieces.iter().map(|piece| &piece.last).chain(&series.snapshots);
             let mut times = Vec::from_iter(stamps.map(|stamp| (stamp.revision, stamp.time_ms)));
             times.sort_unstable();
-            Ok(PastCopy { times, ..PastCopy::of(replay.finish()?.0) })
+            Ok(Box::new(PastCopy { times, ..PastCopy::of(replay.finish()?.0) }) as Box<dyn StoredPast>)
         };
-        replayed.await.map_err(text)
+        Box::pin(async move { replayed.await.map_err(text) })
     }
 
-    /// The origins of those `revisions` whose entries are in the archive.
-    ///
-    /// # Errors
-    /// The archive cannot be reached.
-    pub async fn origins(&self, revisions: &BTreeSet<i64>) -> Result<BTreeMap<i64, Origin>, String> {
-        let mut origins = BTreeMap::new();
-        for series in &self.series {
-            // The first piece that ends at a revision or after it has the entry that made it.
-            let piece_of = |revision: &i64| {
-                series.pieces.get(series.pieces.partition_point(|piece| piece.last.revision < *revision))
-            };
-            for name in revisions.iter().filter_map(piece_of).collect::<BTreeSet<_>>() {
-                let piece = match self.open.archive.piece(series.id, *name).await {
-                    Err(error) if error.is_damage() => continue,
-                    piece => piece.map_err(|error| error.to_string())?,
+    fn origins<'a>(&'a self, revisions: &'a BTreeSet<i64>) -> Reading<'a, BTreeMap<i64, Origin>> {
+        Box::pin(async move {
+            let mut origins = BTreeMap::new();
+            for series in &self.series {
+                // The first piece that ends at a revision or after it has the entry that made it.
+                let piece_of = |revision: &i64| {
+                    series.pieces.get(series.pieces.partition_point(|piece| piece.last.revision < *revision))
                 };
-                let earlier = series.pieces.iter().rev().find(|earlier| earlier.last.index + 1 == name.first);
-                let mut before = earlier.map(|earlier| earlier.last.revision);
-                for (record, _) in piece.records {
-                    let has_made = before.replace(record.revision).is_some_and(|before| before < record.revision);
-                    if has_made && record.kind == RecordKind::Request && revisions.contains(&record.revision) {
-                        let user = match LoggedRequest::decode(record.data) {
-                            Ok(LoggedRequest::V3(request)) => author(&request).to_owned(),
-                            _ => String::new(),
-                        };
-                        origins.insert(record.revision, Origin { time_ms: record.time_ms, user });
+                for name in revisions.iter().filter_map(piece_of).collect::<BTreeSet<_>>() {
+                    let piece = match self.open.archive.piece(series.id, *name).await {
+                        Err(error) if error.is_damage() => continue,
+                        piece => piece.map_err(|error| error.to_string())?,
+                    };
+                    let earlier = series.pieces.iter().rev().find(|earlier| earlier.last.index + 1 == name.first);
+                    let mut before = earlier.map(|earlier| earlier.last.revision);
+                    for (record, _) in piece.records {
+                        let has_made = before.replace(record.revision).is_some_and(|before| before < record.revision);
+                        if has_made && record.kind == RecordKind::Request && revisions.contains(&record.revision) {
+                            let user = match LoggedRequest::decode(record.data) {
+                                Ok(LoggedRequest::V3(request)) => author(&request).to_owned(),
+                                _ => String::new(),
+                            };
+                            origins.insert(record.revision, Origin { time_ms: record.time_ms, user });
+                        }
                     }
                 }
             }
-        }
-        Ok(origins)
+            Ok(origins)
+        })
     }
 }
 

@@ -5,19 +5,20 @@
 
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
+use quorate_cli::terminal::{command, shell_word, wrapped};
+use quorate_cli::time::parse_time;
 use quorate_member::offline::begin_restored_history;
 use quorate_runtime::Rt;
 use serde_json::json;
 
 use super::replay::Replay;
-use super::{OpenArchive, bad_arguments, parse_time};
+use super::{OpenArchive, bad_arguments};
 use crate::cli::Values;
 use crate::convert::Say;
 use crate::failure::Outcome;
 use crate::new_dir::NewDir;
 use crate::output::Format;
 use crate::snapshot::restore::{self, RestoreOptions};
-use crate::terminal::{command, shell_word, wrapped};
 
 /// The flags that mean something only with `--archive`.
 pub const FLAGS: [&str; 4] = ["to-time", "to-revision", "to-index", "series"];

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_archive::{Archive, ArchiveError, Catalog, Flaw, Moment, Point, Series};
+use quorate_cli::terminal::{command, counted, shell_word, wrapped};
 use quorate_runtime::Rt;
 use serde_json::json;
 
@@ -14,7 +15,6 @@ use crate::cli::Values;
 use crate::convert::Say;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
-use crate::terminal::{command, counted, shell_word, wrapped};
 
 /// How often a series is verified anew because the retention has shortened it meanwhile.
 const REPEATS: usize = 3;

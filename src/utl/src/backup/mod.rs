@@ -19,6 +19,7 @@ mod tests;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_cli::files::BackupRequest;
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
 
@@ -35,21 +36,6 @@ pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, to: &Path, 
         Some(claimed) => same_member::copy(rt, &claimed, &new),
         None => new_cluster::copy_running(rt, data_dir, new, &|text| tracing::info!("{text}")).await,
     }
-}
-
-/// The directories and options of `quoratectl backup`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupRequest {
-    /// The data directory, of Quorate or of etcd.
-    pub data_dir: PathBuf,
-    /// The directory of its log, if that is not in the data directory.
-    pub wal_dir: Option<PathBuf>,
-    /// The new directory.
-    pub new_dir: PathBuf,
-    /// A separate new directory for the log.
-    pub new_wal_dir: Option<PathBuf>,
-    /// Whether to copy the keys of the v3 API from a directory of etcd. A copy of our own directories always has them.
-    pub with_v3: bool,
 }
 
 /// `quoratectl backup`: copies a data directory of Quorate or of etcd. The copy is the first member of another cluster.

@@ -3,36 +3,17 @@
 //! Its content goes into a file without a name, so that nothing stays on the disk, however the command ends. The runtime
 //! has no such files, and simulated runs never encrypt.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write as _};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_archive::{Identities, is_encrypted};
+use quorate_cli::files::nameless_file;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
 use quorate_types::io_error_text;
 
 use crate::failure::Failure;
-
-/// Makes a file in `$TMPDIR` that has no name, and returns it with a path by which this process can open it again.
-///
-/// # Errors
-/// The text says what is wrong.
-pub fn nameless_file(rt: &Rt) -> Result<(File, PathBuf), String> {
-    let named = std::env::temp_dir().join(format!("quoratectl-{:016x}", rt.random_u64()));
-    let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&named);
-    let file = made.and_then(|file| fs::remove_file(&named).map(|()| file)).map_err(|error| {
-        format!(
-            "cannot make {}: {}; set TMPDIR to a directory with room for a snapshot",
-            named.display(),
-            io_error_text(&error)
-        )
-    })?;
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
-    Ok((file, path))
-}
 
 /// A path as the user has given it, or the decrypted copy of that file.
 pub struct Decrypted {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_cli::terminal::wrapped;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
 use quorate_types::HumanBytes;
@@ -17,7 +18,6 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{self, CommandOutput, Format, Out};
 use crate::progress;
 use crate::stopped::DatabaseKind;
-use crate::terminal::wrapped;
 
 /// The length of a row's key, whose first 8 bytes are its revision. The key of a deletion has one byte more.
 const ROW_KEY_BYTES: usize = 17;

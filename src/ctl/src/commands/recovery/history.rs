@@ -7,11 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
+use quorate_cli::terminal::{COLUMNS, command, counted, shell_word, wrapped};
 use quorate_runtime::Rt;
 use quorate_types::HumanBytes;
-use quorate_undelete::{Change, Live, Past, Span};
-use quorate_utl::terminal::{COLUMNS, command, counted, shell_word, wrapped};
-use quorate_utl::{Origin, PastCopy};
+use quorate_undelete::{Change, Live, Origin, Past, Span};
 use serde_json::json;
 
 use super::{FROM, IDENTITY, PREFIX, Request, SERIES, SOURCE, cell, columns, revisions, whole_seconds};
@@ -93,9 +92,9 @@ impl Found {
         if from.is_empty() {
             return self.add(&Live(GrpcClient::start(rt, options, &options.endpoints).await?), request).await;
         }
-        if PastCopy::is_snapshot(rt, from) {
+        if request.is_from_snapshot(rt) {
             let copy = request.snapshot(rt)?;
-            self.notes.push(format!("The snapshot ends with revision {}.", copy.revision()));
+            self.notes.push(format!("The snapshot ends with revision {}.", copy.revisions().newest));
             self.notes.extend(copy.warning().map(str::to_owned));
             self.is_unchecked = copy.warning().is_some();
             return self.add(&copy, request).await;
@@ -105,7 +104,7 @@ impl Found {
         self.notes = archive.notes();
         self.spans.push(Span { oldest: end, newest: end });
         for (at, window) in windows.iter().enumerate() {
-            if window.first_revision() > self.newest && at + 1 < windows.len() {
+            if window.base.revision > self.newest && at + 1 < windows.len() {
                 continue;
             }
             self.add(&archive.history(*window).await.map_err(Failure::error)?, request).await?;

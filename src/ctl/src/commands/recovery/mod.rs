@@ -8,12 +8,11 @@ pub mod undelete;
 use bytes::Bytes;
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
+use quorate_cli::terminal::{command, shell_word};
 use quorate_client::Connection;
 use quorate_runtime::Rt;
 use quorate_types::Error;
-use quorate_undelete::{KeyRange, Namespace, Server, UndeleteError};
-use quorate_utl::terminal::{command, shell_word};
-use quorate_utl::{ArchivedPast, Decrypted, PastCopy};
+use quorate_undelete::{ArchivedPast, KeyRange, Namespace, Server, StoredPast, UndeleteError};
 use tonic::{Response, Status};
 
 use super::get;
@@ -98,16 +97,21 @@ impl<'a> Request<'a> {
         Ok(Self { invocation, options, argument, is_prefix, keys, namespace, from, is_json, lists_all })
     }
 
+    /// True if `--from` names a snapshot, and not an archive.
+    fn is_from_snapshot(&self, rt: &Rt) -> bool {
+        let from = &self.from;
+        !from.is_empty() && !from.contains("://") && !rt.metadata(from.as_ref()).is_ok_and(|found| found.is_dir)
+    }
+
     /// Reads the snapshot that `--from` names.
-    fn snapshot(&self, rt: &Rt) -> Result<PastCopy, Failure> {
-        let file = Decrypted::open(rt, self.from.as_ref(), &self.invocation.flag(&IDENTITY)).map_err(Failure::error)?;
-        PastCopy::of_snapshot(rt, &file.path).map_err(|text| Failure::error(file.named(&text)))
+    fn snapshot(&self, rt: &Rt) -> Result<Box<dyn StoredPast>, Failure> {
+        self.invocation.files.snapshot(rt, self.from.as_ref(), &self.invocation.flag(&IDENTITY)).map_err(Failure::error)
     }
 
     /// Opens the archive that `--from` names. `cluster` is the id of the cluster whose series are wanted.
-    async fn archive(&self, rt: &Rt, point: Point, cluster: Option<u64>) -> Result<ArchivedPast, Failure> {
+    async fn archive(&self, rt: &Rt, point: Point, cluster: Option<u64>) -> Result<Box<dyn ArchivedPast>, Failure> {
         let (identity, series) = (self.invocation.flag(&IDENTITY), self.invocation.flag(&SERIES));
-        ArchivedPast::open_with(rt, &self.from, &identity, point, &series, cluster).await.map_err(Failure::error)
+        self.invocation.files.archive(rt, &self.from, &identity, point, &series, cluster).await.map_err(Failure::error)
     }
 
     /// How many lines of a list are shown, of which `usual` are without `--list`.

@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_archive::times::Utc;
+use quorate_cli::terminal::{COLUMNS, command, counted, shell_word, wrapped};
 use quorate_undelete::{Deletion, Fate, Plan, Planned, Written};
-use quorate_utl::terminal::{COLUMNS, command, counted, shell_word, wrapped};
 use serde_json::{Value, json};
 
 use super::source::{Other, Source};

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use quorate_archive::Point;
 use quorate_runtime::Rt;
 use quorate_undelete::{
-    Deletion, Deletions, EarlyDeletions, Live, Past, Plan, Rules, Span, Teardown, UndeleteError, Wanted,
+    ArchivedPast, Deletion, Deletions, EarlyDeletions, Live, Origin, Past, Plan, Rules, Span, StoredPast, Teardown,
+    UndeleteError, Wanted,
 };
-use quorate_utl::{ArchivedPast, Origin, PastCopy};
 
 use super::{Request, revisions};
 use crate::client::GrpcClient;
@@ -101,7 +101,7 @@ impl Finder<'_> {
     pub async fn plan(&self, cluster_id: u64) -> Result<(Source, Plan), Failure> {
         let from = &self.request.from;
         let point = if let Choice::Moment(point) = self.choice { point } else { Point::Latest };
-        let is_snapshot = !from.is_empty() && PastCopy::is_snapshot(self.rt, from);
+        let is_snapshot = self.request.is_from_snapshot(self.rt);
         if matches!(point, Point::Time(_)) && (from.is_empty() || is_snapshot) {
             return Err(Failure::arguments(
                 "only an archive knows times: give it with --from, or use --rev with a revision that `history` shows",
@@ -123,10 +123,10 @@ impl Finder<'_> {
         let opened_at = if point == Point::Latest { Point::LastWhole } else { point };
         let archive = self.request.archive(self.rt, opened_at, Some(cluster_id)).await?;
         let (mut source, plan) = if point == Point::Latest {
-            self.plan_from_archive(&archive, cluster_id).await?
+            self.plan_from_archive(&*archive, cluster_id).await?
         } else {
             let copy = archive.at(point).await.map_err(Failure::error)?;
-            self.plan_at(&copy, copy.revision(), ARCHIVE).await?
+            self.plan_at(&copy, copy.revisions().newest, ARCHIVE).await?
         };
         let shown =
             source.others.iter().map(|other| &other.deletion).rev().take(self.request.shown(super::SHOWN_DELETIONS));
@@ -138,8 +138,9 @@ impl Finder<'_> {
     }
 
     /// The last state of a snapshot, with the deletions before it: the snapshot may have been saved after the mishap.
-    async fn plan_last_state(&self, copy: &PastCopy) -> Result<(Source, Plan), Failure> {
-        let ((mut source, plan), span) = (self.plan_at(copy, copy.revision(), SNAPSHOT).await?, self.span(copy).await?);
+    async fn plan_last_state(&self, copy: &impl Past) -> Result<(Source, Plan), Failure> {
+        let span = self.span(copy).await?;
+        let (mut source, plan) = self.plan_at(copy, span.newest, SNAPSHOT).await?;
         if self.request.namespace.is_none() {
             let all = Deletions::read(copy, &self.request.keys, span).await.map_err(|error| self.unread(&error))?;
             source.others = self.others(&all, &plan).await.map_err(|error| self.unread(&error))?;
@@ -149,7 +150,7 @@ impl Finder<'_> {
     }
 
     /// True if the namespace that is wanted is deleted in the snapshot's last state, or being deleted.
-    async fn has_lost_namespace(&self, copy: &PastCopy) -> Result<bool, Failure> {
+    async fn has_lost_namespace(&self, copy: &impl Past) -> Result<bool, Failure> {
         if self.request.namespace.is_none() {
             return Ok(false);
         }
@@ -169,8 +170,8 @@ impl Finder<'_> {
     }
 
     /// Reads further and further back, until it has the whole of a deletion.
-    async fn plan_from_archive(&self, archive: &ArchivedPast, cluster_id: u64) -> Result<(Source, Plan), Failure> {
-        let (mut read, mut best) = (Vec::new(), None::<(PastCopy, Span, Find)>);
+    async fn plan_from_archive(&self, archive: &dyn ArchivedPast, cluster_id: u64) -> Result<(Source, Plan), Failure> {
+        let (mut read, mut best) = (Vec::new(), None::<(Box<dyn StoredPast>, Span, Find)>);
         for window in archive.windows() {
             let copy = match archive.history(window).await {
                 // The plan then says that the deletion may have begun earlier.
@@ -213,7 +214,7 @@ impl Finder<'_> {
     /// Says why a deletion that was found in `span` may not be the last one. `read` has all that was read of the archive.
     async fn later_deletion(
         &self,
-        archive: &ArchivedPast,
+        archive: &dyn ArchivedPast,
         cluster_id: u64,
         span: Span,
         mut read: Vec<Span>,

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use quorate_archive::Point;
+use quorate_cli::terminal::counted;
+use quorate_cli::time::parse_time;
 use quorate_runtime::select;
 use quorate_types::Error;
 use quorate_undelete::{Live, Namespace, Plan, Rules, UndeleteError, Written};
-use quorate_utl::parse_time;
-use quorate_utl::terminal::counted;
 
 use super::report::{Done, Report};
 use super::source::{Choice, Finder};

@@ -1,6 +1,6 @@
 //! Whether the changes reach the archive. Only members with `--archive` have its metrics.
 
-use quorate_utl::usage::escaped_key;
+use quorate_types::escaped_key;
 
 use super::log_of;
 use crate::doctor::facts::{Facts, MemberFacts};

@@ -9,6 +9,7 @@ pub mod flag;
 mod help;
 
 use bytes::Bytes;
+use quorate_cli::files::Files;
 
 use crate::failure::Failure;
 use crate::screen::{print, say};
@@ -67,6 +68,8 @@ impl Command {
 pub struct Call {
     /// The program's name, as it was called.
     pub program: String,
+    /// Reads snapshots, archives and data directories.
+    pub files: &'static dyn Files,
     /// The flags before the command.
     pub globals: Values,
     /// The command's own flags.
@@ -102,7 +105,7 @@ impl Program {
 }
 
 /// Runs a command line.
-pub fn execute(program: &Program, name: &str, words: &[Bytes]) -> Result<(), Failure> {
+pub fn execute(program: &Program, name: &str, files: &'static dyn Files, words: &[Bytes]) -> Result<(), Failure> {
     let flags = [program.flags, program.hidden_flags, &[&HELP, &VERSION]].concat();
     let (globals, words) = parse(&flags, words).map_err(|wrong| {
         let text = match &wrong {
@@ -128,20 +131,20 @@ pub fn execute(program: &Program, name: &str, words: &[Bytes]) -> Result<(), Fai
     }
     let command = find(program.commands, word)?;
     let full_name = format!("{name} {}", command.name);
+    let call = Call { program: name.to_owned(), files, globals, flags: Values::default(), arguments: Vec::new() };
     match command.body {
-        Body::Run(run) => run_command(command, run, name, &full_name, globals, words),
-        Body::Group(commands) => run_group(command, commands, name, globals, words),
+        Body::Run(run) => run_command(command, run, &full_name, call, words),
+        Body::Group(commands) => run_group(command, commands, call, words),
     }
 }
 
 fn run_group(
     group: &Command,
     commands: &'static [&'static Command],
-    name: &str,
-    globals: Values,
+    call: Call,
     words: &[Bytes],
 ) -> Result<(), Failure> {
-    let group_name = format!("{name} {}", group.name);
+    let group_name = format!("{} {}", call.program, group.name);
     let short_help = help::group(&group_name, group, &[&HELP]);
     let (flags, words) = parse(&[&HELP], words).map_err(|wrong| {
         let text = match &wrong {
@@ -160,7 +163,7 @@ fn run_group(
     }
     let command = find(commands, word)?;
     match command.body {
-        Body::Run(run) => run_command(command, run, name, &format!("{group_name} {}", command.name), globals, words),
+        Body::Run(run) => run_command(command, run, &format!("{group_name} {}", command.name), call, words),
         Body::Group(_) => unreachable!("a group has no groups"),
     }
 }
@@ -168,9 +171,8 @@ fn run_group(
 fn run_command(
     command: &Command,
     run: fn(&Call) -> Result<(), Failure>,
-    program: &str,
     full_name: &str,
-    globals: Values,
+    call: Call,
     words: &[Bytes],
 ) -> Result<(), Failure> {
     let flags = [command.flags, &[&HELP]].concat();
@@ -181,7 +183,7 @@ fn run_command(
         print(help.as_bytes());
         return Ok(());
     }
-    run(&Call { program: program.to_owned(), globals, flags, arguments })
+    run(&Call { flags, arguments, ..call })
 }
 
 /// Runs `help`: prints the help text of the command that `words` name, or the text `without` if they name none.

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use jiff::Zoned;
-use quorate_utl::{BackupRequest, back_up};
+use quorate_cli::files::BackupRequest;
 
 use crate::client::with_runtime;
 use crate::failure::Failure;
@@ -44,7 +44,7 @@ fn backup(call: &Call) -> Result<(), Failure> {
         with_v3: call.flags.switch(&WITH_V3),
     };
     with_runtime(async |rt| {
-        back_up(&rt, request, &log).await.map_err(|text| {
+        call.files.back_up(&rt, request, &log).await.map_err(|text| {
             log(&text);
             Failure::Printed(V2Exit::Arguments as u8)
         })

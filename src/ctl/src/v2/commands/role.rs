@@ -166,7 +166,13 @@ mod tests {
     fn flags(line: &str) -> Result<Paths, String> {
         let words: Vec<Bytes> = line.split_whitespace().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let (flags, arguments) = parse(GRANT.flags, &words).unwrap();
-        paths(&Call { program: "etcdctl".into(), globals: Values::default(), flags, arguments })
+        paths(&Call {
+            program: "etcdctl".into(),
+            files: &crate::no_files::NoFiles,
+            globals: Values::default(),
+            flags,
+            arguments,
+        })
     }
 
     #[test]
