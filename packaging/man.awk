@@ -1,5 +1,5 @@
 # Turns the help text of one command into the body of a man page. help.sh calls it. It knows the forms of the server, of
-# quoratectl, and of clap. `is_program` is 0 for a subcommand.
+# the tools, and of clap. `is_program` is 0 for a subcommand.
 
 function escaped(text) {
     gsub(/\\/, "\\\\e", text)

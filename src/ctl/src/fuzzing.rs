@@ -16,8 +16,8 @@ use crate::{cli, doctor, text, v2};
 pub fn command_line(words: Vec<Bytes>) {
     let _ = v2::is_wanted(&words, "");
     let _ = v2::cli::flag::parse(v2::options::GLOBAL, &v2::cli::flag::flags_first(v2::options::GLOBAL, &words));
-    let found = cli::find(&ROOT, words);
-    let _ = cli::words::parse(&found.words, &found.known());
+    let found = quorate_cli::command::find(&ROOT, words);
+    let _ = found.parse("");
 }
 
 /// Reads a line of `txn`. Also quotes it, which must not lose a byte.

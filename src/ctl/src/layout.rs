@@ -2,22 +2,17 @@
 
 use std::env;
 
+use quorate_cli::flag::Definition;
+use quorate_cli::terminal::{COLUMNS, command, shell_word, wrapping};
 use quorate_types::escaped_key;
+use textwrap::core::display_width as width;
 
 use crate::cli::Invocation;
-use crate::cli::flag::Definition;
 use crate::failure::{Exit, Failure};
 use crate::options::{self, GlobalOptions};
 use crate::output::OutputForm;
 use crate::screen;
 use crate::secrets::shown_value;
-
-const COLUMNS: usize = 80;
-
-/// The columns of a text. Most letters from U+1100 on take two.
-fn width(text: &str) -> usize {
-    text.chars().map(|letter| if letter < '\u{1100}' { 1 } else { 2 }).sum()
-}
 
 /// The longest beginning of `text` that fits into `columns`.
 fn beginning(text: &str, columns: usize) -> &str {
@@ -36,16 +31,8 @@ pub fn harmless(text: &str) -> String {
 
 /// Breaks `text` into lines that begin with `indent`.
 pub fn paragraph(indent: &str, text: &str) -> String {
-    let (text, mut lines) = (harmless(text), String::new());
-    let mut rest = text.trim();
-    while !rest.is_empty() {
-        let fitting = beginning(rest, COLUMNS - indent.len());
-        let is_whole = fitting.len() == rest.len() || rest[fitting.len()..].starts_with(' ');
-        let end = if is_whole { fitting.len() } else { fitting.rfind(' ').unwrap_or(fitting.len()) };
-        lines.extend([indent, rest[..end].trim_end(), "\n"]);
-        rest = rest[end..].trim_start();
-    }
-    lines
+    let options = wrapping(COLUMNS).initial_indent(indent).subsequent_indent(indent);
+    if text.trim().is_empty() { String::new() } else { textwrap::fill(harmless(text).trim(), options) + "\n" }
 }
 
 /// Lines with aligned cells. `sides` has `<` or `>` for each column. The column `elastic` loses the middle of its
@@ -89,16 +76,6 @@ pub fn listed(names: &[String]) -> String {
     match names {
         [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
         _ => names.concat(),
-    }
-}
-
-/// Quotes a word for a shell, if it needs that. `escaped` is the word as [`escaped_key`] writes it.
-pub fn shell_word(escaped: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-=:,@+".contains(letter);
-    match escaped {
-        _ if !escaped.is_empty() && escaped.chars().all(is_plain) => escaped.to_owned(),
-        _ if escaped.contains(['\\', '\'']) => format!("$'{}'", escaped.replace('\'', "\\x27")),
-        _ => format!("'{escaped}'"),
     }
 }
 
@@ -226,7 +203,7 @@ impl NextCommand {
                 "user" => value.split(':').next().unwrap_or_default().to_owned(),
                 name => shown_value(name, value),
             };
-            format!("--{name}={}", shell_word(&escaped_key(value.as_bytes())))
+            format!("--{name}={}", shell_word(value))
         };
         let mut words = without_variables(&replaced);
         words.push(invocation.program.clone());
@@ -248,14 +225,8 @@ impl NextCommand {
         if width(&line) <= COLUMNS + 1 {
             return line;
         }
-        let (mut text, mut line) = (paragraph("  # ", &self.remark), String::from(" "));
-        for word in self.words(invocation).iter().map(|word| harmless(word)) {
-            if !line.trim().is_empty() && width(&line) + width(&word) + 3 > COLUMNS {
-                text += &(std::mem::replace(&mut line, "   ".into()) + " \\\n");
-            }
-            line.extend([" ", &word]);
-        }
-        text + &line + "\n"
+        let words = Vec::from_iter(self.words(invocation).iter().map(|word| harmless(word)));
+        paragraph("  # ", &self.remark) + &command(&words) + "\n"
     }
 }
 
@@ -271,8 +242,9 @@ pub fn next_lines(invocation: &Invocation, commands: &[NextCommand]) -> Vec<Stri
 
 #[cfg(test)]
 mod tests {
+    use quorate_cli::flag::Values;
+
     use super::*;
-    use crate::cli::flag::Values;
 
     #[test]
     fn any_text_fits_and_has_no_control_character() {
@@ -300,7 +272,7 @@ mod tests {
             arguments: Vec::new(),
             before_dashes: None,
         };
-        let command = NextCommand::own("du").word(shell_word(&escaped_key(b"it's\n"))).remark("why");
+        let command = NextCommand::own("du").word(shell_word("it's\n")).remark("why");
         let expected = r"
 Next:
   # why

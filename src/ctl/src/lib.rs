@@ -21,11 +21,11 @@ macro_rules! eprintln {
 }
 
 mod child;
-pub mod cli;
+mod cli;
 mod client;
 mod commands;
 mod doctor;
-pub mod failure;
+mod failure;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod holder;
@@ -45,36 +45,33 @@ mod watcher;
 
 use std::env;
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
-use std::path::Path;
 use std::process::ExitCode;
 
-use bytes::Bytes;
+use quorate_cli::command::find;
+use quorate_cli::completion;
 use quorate_cli::files::Files;
 pub use quorate_types::secrets;
 
-use cli::completion::{COMPLETE, COMPLETE_NAMES, complete};
 use commands::ROOT;
 
 /// Runs the program and returns its exit status. The first argument is its name, as it was called. `files` does
 /// the parts of commands that read snapshots, archives and data directories.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, files: &'static dyn Files) -> ExitCode {
-    let mut arguments = arguments.into_iter();
-    let program = arguments.next().unwrap_or_default();
-    let program = Path::new(&program).file_name().map_or("quoratectl".into(), |name| name.to_string_lossy());
-    let words: Vec<Bytes> = arguments.map(|word| word.into_vec().into()).collect();
+    let (program, words) = quorate_cli::program_and_words("quoratectl", arguments);
+    if let Some(proposals) = completion::answer(&ROOT, &program, &words) {
+        screen::print(proposals.as_bytes());
+        return ExitCode::SUCCESS;
+    }
     let api = env::var("ETCDCTL_API").unwrap_or_default();
     let done = match words.first().map(|word| &word[..]) {
-        Some(word) if word == COMPLETE.as_bytes() => complete(&ROOT, &program, &words[1..], true),
-        Some(word) if word == COMPLETE_NAMES.as_bytes() => complete(&ROOT, &program, &words[1..], false),
         Some(word) if word == holder::guard::GUARD.as_bytes() => holder::guard::run(&words[1..]),
         _ if v2::is_wanted(&words, &api) => v2::run(&program, files, &words),
         // Guides for etcd 2 and 3.3 ask for the version like this.
         Some(b"-v" | b"-version" | b"--version") if words.len() == 1 => {
-            cli::execute(&program, files, cli::find(&ROOT, vec!["version".into()]))
+            cli::execute(&program, files, find(&ROOT, vec!["version".into()]))
         }
         _ => {
-            let found = cli::find(&ROOT, words);
+            let found = find(&ROOT, words);
             if let Some(arguments) = offline::arguments(&found) {
                 return files.run(arguments);
             }

@@ -5,13 +5,14 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
+use quorate_cli::command::CommandMatch;
+use quorate_cli::words::plain_positions;
 
-use crate::cli::CommandMatch;
-use crate::cli::words::plain_positions;
+use crate::cli::Run;
 use crate::options::{GLOBAL, WRITE_OUT};
 
 /// The arguments for quorateutl, if `found` is `snapshot status` or `snapshot restore`.
-pub fn arguments(found: &CommandMatch) -> Option<Vec<OsString>> {
+pub fn arguments(found: &CommandMatch<Run>) -> Option<Vec<OsString>> {
     if found.command().name != "snapshot" {
         return None;
     }
@@ -45,8 +46,9 @@ fn without_server_flags(words: Vec<Bytes>) -> Vec<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_cli::command::find;
+
     use super::*;
-    use crate::cli::find;
     use crate::commands::ROOT;
 
     fn passed_on(line: &str) -> Option<String> {

@@ -4,12 +4,12 @@
 use std::env;
 use std::time::Duration;
 
+use quorate_cli::flag::{Definition, Flag, Values};
 use quorate_discovery::srv;
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_types::{GoDuration, Quoted};
 
 use crate::cli::Invocation;
-use crate::cli::flag::{Definition, Flag, Values};
 use crate::failure::{Exit, Failure};
 use crate::log;
 use crate::output::{OutputForm, Printer};
@@ -157,7 +157,7 @@ impl GlobalOptions {
         let flags = with_environment(invocation)?;
         if flags.get(&DEBUG) {
             for flag in GLOBAL {
-                let list = flag.kind == crate::cli::flag::Kind::Texts;
+                let list = flag.kind == quorate_cli::flag::Kind::Texts;
                 let value = shown_value(flag.name, flags.text(flag));
                 let value = if list { format!("[{value}]") } else { value };
                 eprintln!("{}={value}", variable(flag));

@@ -1,4 +1,6 @@
 //! Quotes and parses keys, values and ids by Go's rules, and computes the end of a prefix's range.
+//!
+//! The quoting is written by hand, because the output must be etcdctl's to the byte.
 
 use std::fmt::Write;
 use std::num::{IntErrorKind, ParseIntError};

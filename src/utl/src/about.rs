@@ -1,11 +1,7 @@
-//! The commands `version` and `completion`, which read no files. `execute` in `lib.rs` runs them.
+//! The command `version`, which reads no files. `execute` in `lib.rs` runs it.
 
-use std::path::Path;
-
-use clap_complete::Shell;
 use quorate_member::{CLUSTER_VERSION, SERVER_VERSION};
 
-use crate::cli::{self, Values};
 use crate::failure::Outcome;
 use crate::output;
 
@@ -16,15 +12,4 @@ pub fn version(program: &str) -> Outcome {
         "{program} version: {SERVER_VERSION}\nAPI version: {api}\nQuorate version: {}\n",
         env!("CARGO_PKG_VERSION")
     ))
-}
-
-/// Prints the completion script of a shell.
-pub fn completion(program: &str, values: &Values) -> Outcome {
-    let shell = values.only_word()?;
-    let shell = Shell::from_shell_path(Path::new(&shell)).ok_or_else(|| {
-        values.wrong(format!("invalid argument {:?} for \"{program} completion\"", shell.to_string_lossy()))
-    })?;
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut cli::commands(program), program, &mut script);
-    output::write_out(&String::from_utf8_lossy(&script))
 }

@@ -10,7 +10,7 @@ use crate::output::{Format, write_out};
 use crate::progress;
 
 pub fn run(values: &Values) -> Outcome {
-    let (logs, format, lists) = (values.words(), values.format()?, values.switch("unplaced")?);
+    let (logs, format, lists) = (values.words(), values.format()?, values.switch("unplaced"));
     if logs.is_empty() {
         let failure = Failure::with_status(ExitStatus::BadArguments, "explain requires at least one log");
         return Err(failure.advise("Give files or directories, or - for the standard input."));
@@ -45,7 +45,7 @@ pub fn run(values: &Values) -> Outcome {
         return Ok(());
     }
     let night = reader.explain(cluster).map_err(Failure::new)?;
-    write_out(&if format == Format::Json { night.json() } else { night.text(values.switch("all")?) })?;
+    write_out(&if format == Format::Json { night.json() } else { night.text(values.switch("all")) })?;
     if let Some(file) = values.path("report") {
         std::fs::write(&file, quorate_report::html(&night.page())).map_err(Failure::io("write", &file))?;
         eprintln!("The report is in {}", file.display());

@@ -82,13 +82,11 @@ pub use overlay::read_only;
 
 /// Runs a command line. The first argument is the name under which the program was called; help texts use it.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let program = cli::program_name(arguments.first());
-    let done = cli::parse(&program, arguments).and_then(|parsed| match parsed {
-        CliAction::Help(text) => output::write_out(&text),
+    let (program, words) = quorate_cli::program_and_words("quorateutl", arguments);
+    let done = cli::parse(&program, words).and_then(|parsed| match parsed {
+        CliAction::Print(text) => output::write_out(&text),
         CliAction::Command(names, values) => logged(|| {
             let options = RuntimeOptions { reactors: 1, ..RuntimeOptions::default() };
-            let names: Vec<&str> = names.iter().map(String::as_str).collect();
             TokioRuntime::try_run(options, |rt| async move { execute_for_member(&rt, &program, &names, &values).await })
                 .map_err(|error| Failure::new(format!("cannot start the runtime: {error}")))?
         }),
@@ -146,12 +144,9 @@ pub async fn check_on(rt: &Rt, data_dir: &std::path::Path) -> Result<Vec<String>
 async fn run_saying(rt: &Rt, words: &[&str], say: Say<'_>, out: Out<'_>) -> Result<(), String> {
     let program = "quorateutl";
     let executed = async {
-        match cli::parse(program, [program].iter().chain(words).map(OsString::from).collect())? {
-            CliAction::Help(text) => output::write_out(&text),
-            CliAction::Command(names, values) => {
-                let names: Vec<&str> = names.iter().map(String::as_str).collect();
-                execute(rt, program, &names, &values, say, out).await
-            }
+        match cli::parse(program, words.iter().map(|word| word.as_bytes().to_vec().into()).collect())? {
+            CliAction::Print(text) => output::write_out(&text),
+            CliAction::Command(names, values) => execute(rt, program, &names, &values, say, out).await,
         }
     };
     executed.await.map_err(|failure| failure.text(". "))
@@ -222,28 +217,27 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
         }
         ["snapshot", "restore"] => snapshot::restore::run(rt, &restore_options(values)?).await,
         ["hashkv"] => {
-            let (path, revision) = (values.only_word()?, values.number("rev")?.unwrap_or(0));
+            let (path, revision) = (values.only_word()?, values.number("rev").unwrap_or(0));
             let file = decrypted(&path)?;
             let hashed =
-                hashkv::run(rt, &file.path, wal_dir, revision.cast_signed(), values.patience()?, values.format()?, out);
+                hashkv::run(rt, &file.path, wal_dir, revision.cast_signed(), values.patience(), values.format()?, out);
             hashed.await.map_err(|failure| file.blame(failure))
         }
-        ["defrag"] => defrag::run(rt, &values.required_path("data-dir")?, values.patience()?).await,
+        ["defrag"] => defrag::run(rt, &values.required_path("data-dir")?, values.patience()).await,
         ["migrate"] => {
             values.require(&["data-dir", "target-version"])?;
-            values.switch("force")?;
             let target = Release::parse(&values.text("target-version"))?;
-            migrate::run(rt, &values.required_path("data-dir")?, wal_dir, target, values.patience()?).await
+            migrate::run(rt, &values.required_path("data-dir")?, wal_dir, target, values.patience()).await
         }
         ["convert"] => convert::convert(rt, &convert_options(values)?, say).await.map(drop),
         ["check"] => {
             let data_dir = values.required_path("data-dir")?;
-            check::run(rt, &data_dir, wal_dir, values.patience()?, values.format()?).await
+            check::run(rt, &data_dir, wal_dir, values.patience(), values.format()?).await
         }
         ["dump", "wal"] => {
             let filter = EntryFilter {
-                from_index: values.number("from-index")?,
-                to_index: values.number("to-index")?,
+                from_index: values.number("from-index"),
+                to_index: values.number("to-index"),
                 kind: values.text("type"),
                 prefix: values.bytes("prefix"),
             };
@@ -251,25 +245,24 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
         }
         ["dump", "db"] => {
             let filter = RecordFilter {
-                from_revision: values.number("from-rev")?,
-                to_revision: values.number("to-rev")?,
+                from_revision: values.number("from-rev"),
+                to_revision: values.number("to-rev"),
                 kind: values.text("type"),
                 prefix: values.bytes("prefix"),
             };
             let data_dir = values.required_path("data-dir")?;
-            dump::db::run(rt, &data_dir, wal_dir, &filter, values.patience()?, values.format()?, out).await
+            dump::db::run(rt, &data_dir, wal_dir, &filter, values.patience(), values.format()?, out).await
         }
         ["backup"] => {
             values.require(&["data-dir", "to"])?;
             let (from, to) = (values.required_path("data-dir")?, values.required_path("to")?);
-            backup::run(rt, &from, wal_dir, &to, values.patience()?).await
+            backup::run(rt, &from, wal_dir, &to, values.patience()).await
         }
         #[cfg(feature = "explain")]
         ["explain"] => explain::run(values),
         #[cfg(not(feature = "explain"))]
         ["explain"] => Err(Failure::new(quorate_types::missing_feature("this command", "explain"))),
         ["version"] => about::version(program),
-        ["completion"] => about::completion(program, values),
         _ => unreachable!("{program} has no command {names:?}"),
     }
 }
@@ -280,7 +273,7 @@ fn convert_options(values: &Values) -> Outcome<ConvertOptions> {
         "etcd" => Owner::Etcd,
         other => return Err(values.wrong(format!("invalid argument {other:?} for \"--to\" flag: quorate or etcd"))),
     };
-    let (to_v3, drops_v2, target) = (values.switch("to-v3")?, values.switch("drop-v2")?, values.text("target-version"));
+    let (to_v3, drops_v2, target) = (values.switch("to-v3"), values.switch("drop-v2"), values.text("target-version"));
     if to_v3 && to == Owner::Etcd {
         return Err(values.wrong("--to-v3 is only possible with --to quorate".to_owned()));
     }
@@ -294,21 +287,20 @@ fn convert_options(values: &Values) -> Outcome<ConvertOptions> {
     };
     Ok(ConvertOptions {
         wal_dir: values.path("wal-dir"),
-        patience: values.patience()?,
+        patience: values.patience(),
         to_v3,
         drops_v2,
         target,
-        asks_peers: !values.switch("skip-peer-check")?,
-        dry_run: values.switch("dry-run")?,
+        asks_peers: !values.switch("skip-peer-check"),
+        dry_run: values.switch("dry-run"),
         ..ConvertOptions::new(&values.required_path("data-dir")?, to)
     })
 }
 
 fn restore_options(values: &Values) -> Outcome<RestoreOptions> {
-    let revision_bump = values.number("bump-revision")?;
-    let mark_compacted = values.switch("mark-compacted")?;
-    let skip_hash_check = values.switch("skip-hash-check")?;
-    values.number("initial-memory-map-size")?;
+    let revision_bump = values.number("bump-revision");
+    let mark_compacted = values.switch("mark-compacted");
+    let skip_hash_check = values.switch("skip-hash-check");
     let bad = |what| Err(Failure::with_status(ExitStatus::BadArguments, what));
     let words = values.words();
     let has_archive = values.is_given("archive");

@@ -1,9 +1,9 @@
 //! The command `compaction`: removes old revisions of all keys. `quoratectl` runs it through the command table in
 //! `commands`.
 
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::CompactionRequest;
 
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::Failure;

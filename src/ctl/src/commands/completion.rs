@@ -1,10 +1,12 @@
 //! The command `completion`: prints a completion script for a shell. `quoratectl` runs it through the command table in
 //! `commands`.
 
-use crate::cli::completion::{SCRIPTS, script};
-use crate::cli::{Body, Command, Invocation, wrong_usage};
+use quorate_cli::command::Mistake;
+use quorate_cli::completion::script;
+
+use crate::cli::{Body, Command, Invocation};
 use crate::failure::Failure;
-use quorate_types::Quoted;
+use crate::screen::print;
 
 /// `completion`
 pub static COMPLETION: Command = Command {
@@ -24,12 +26,7 @@ To try it in PowerShell: {program} completion powershell | Out-String | Invoke-E
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    let program = &invocation.program;
-    let shell = invocation.text(0);
-    let wrong = match invocation.arguments.len() {
-        1 if SCRIPTS.iter().any(|(name, _)| *name == shell) => return script(program, &shell),
-        1 => format!("invalid argument {} for {}", Quoted(&shell), Quoted(&format!("{program} completion"))),
-        count => format!("accepts 1 arg(s), received {count}"),
-    };
-    Err(wrong_usage(program, &invocation.path, &wrong))
+    let Invocation { program, path, arguments, .. } = invocation;
+    print(script(program, arguments).map_err(|what| Mistake::of_usage(program, path, what))?.as_bytes());
+    Ok(())
 }

@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_cli::flag::{Flag, Values};
 use quorate_proto::etcdserverpb::DeleteRangeRequest;
 
 use super::{answer, get};
-use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, Invocation};
 use crate::failure::Failure;
 use crate::output::DeleteAnswer;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_cli::flag::Flag;
 use quorate_runtime::Rt;
 use quorate_types::{Error, GoDuration, Quoted};
 
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
 use crate::doctor::ask::Asker;

@@ -8,6 +8,8 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_cli::files::{Files, nameless_file};
+use quorate_cli::flag::Flag;
+use quorate_cli::terminal::{shell_word, shell_word_of_escaped};
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_runtime::Rt;
 use quorate_types::usage::{Amount, Usage, UsageQuery, UsageTally};
@@ -17,11 +19,10 @@ use serde_json::{Value, json};
 use super::endpoint::status_of;
 use super::recovery::IDENTITY;
 use super::snapshot::download;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
-use crate::layout::{self, NextCommand, paragraph, shell_word};
+use crate::layout::{self, NextCommand, paragraph};
 use crate::options::GlobalOptions;
 use crate::screen::{print, say};
 
@@ -190,7 +191,7 @@ fn text(usage: &Usage, query: &UsageQuery, status: Option<&StatusResponse>) -> S
     rows.push(row(&usage.v3, "", "total".into()));
     let table = match all_bytes {
         0 if query.prefix.is_empty() => "There are no keys.\n".to_owned(),
-        0 => paragraph("", &format!("No key begins with {}.", shell_word(&escaped_key(&query.prefix)))),
+        0 => paragraph("", &format!("No key begins with {}.", shell_word(&query.prefix))),
         _ => layout::table(">>>>><", 5, &rows),
     };
     let mut about = match usage.compact_revision {
@@ -237,7 +238,7 @@ fn next(
     let folder = largest.filter(|it| it.prefix.ends_with('/') && it.prefix != escaped_key(&query.prefix)).last();
     let du = match from {
         Some((path, identity)) => {
-            let flag = |name: &str, value: &str| format!("--{name}={}", shell_word(&escaped_key(value.as_bytes())));
+            let flag = |name: &str, value: &str| format!("--{name}={}", shell_word(value));
             let du = NextCommand::own("du").word(flag("from", path));
             if identity.is_empty() { du } else { du.word(flag("identity", identity)) }
         }
@@ -245,7 +246,7 @@ fn next(
     };
     if let Some(folder) = folder {
         let du = if folder.prefix.starts_with('-') { du.clone().word("--".into()) } else { du.clone() };
-        next.push(du.word(shell_word(&folder.prefix)));
+        next.push(du.word(shell_word_of_escaped(&folder.prefix)));
     }
     if let Some(status) = status {
         let freed_bytes = usage.v3.history_bytes.saturating_add(free_bytes(status));

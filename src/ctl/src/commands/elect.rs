@@ -2,12 +2,12 @@
 //! table in `commands`.
 
 use bytes::Bytes;
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest};
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::select;
 
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;

@@ -2,13 +2,13 @@
 //! command table in `commands`.
 
 use futures_util::future::join_all;
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::{HashKvRequest, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
 use quorate_runtime::Rt;
 use quorate_types::{Error, GoDuration};
 
 use super::AVAILABLE;
 use super::alarm::alarms;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};

@@ -1,11 +1,11 @@
 //! The command `get`: prints keys and their values.
 
+use quorate_cli::flag::{Flag, Values};
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_types::Quoted;
 use tonic::{Response, Status, Streaming};
 
-use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};

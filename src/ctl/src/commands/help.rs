@@ -1,8 +1,10 @@
 //! The commands `help`, `options` and `version`: print texts about the program, and need no server. `quoratectl` runs
 //! them through the command table in `commands`.
 
-use crate::cli::help::{flags, help, usage};
-use crate::cli::{Body, Command, Invocation, find};
+use quorate_cli::command::find;
+use quorate_cli::help::{flags, help, usage};
+
+use crate::cli::{Body, Command, Invocation};
 use crate::failure::Failure;
 use crate::options::GLOBAL;
 use crate::screen::{print, say};

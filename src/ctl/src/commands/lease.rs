@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_cli::flag::Flag;
 use quorate_client::KeepAliveStream;
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
@@ -10,7 +11,6 @@ use quorate_proto::etcdserverpb::{
 use quorate_types::Error;
 
 use super::{AVAILABLE, answer};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::failure::{Exit, Failure};

@@ -2,8 +2,8 @@
 //! command table in `commands`.
 
 use bytes::Bytes;
+use quorate_cli::flag::Flag;
 
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::Failure;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
@@ -12,7 +13,6 @@ use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::select;
 
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::Failure;

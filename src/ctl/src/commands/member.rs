@@ -1,5 +1,6 @@
 //! The command `member`: lists, adds, removes, updates and promotes members.
 
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest,
@@ -8,7 +9,6 @@ use quorate_types::Url;
 
 use super::member_keep::KEEP;
 use super::{AVAILABLE, answer, get};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;

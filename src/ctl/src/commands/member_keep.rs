@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::{Member, MemberListRequest, MemberRemoveRequest};
 use quorate_runtime::Rt;
 use quorate_types::GoDuration;
 
 use super::endpoint::status_of;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::Failure;

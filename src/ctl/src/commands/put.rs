@@ -4,10 +4,10 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use quorate_cli::flag::{Flag, Values};
 use quorate_proto::etcdserverpb::PutRequest;
 
 use super::answer;
-use crate::cli::flag::{Flag, Values};
 use crate::cli::{Body, Command, Invocation};
 use crate::client::GrpcLink;
 use crate::failure::Failure;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_cli::flag::Flag;
 use quorate_cli::terminal::counted;
 use quorate_client::reclaim::{self, AlarmOutcome, ClusterCalls, MemberRoom, ReclaimPlan, Refusal};
 use quorate_proto::etcdserverpb::{
@@ -14,7 +15,6 @@ use quorate_undelete::{KeyRange, Live, Past as _};
 use serde_json::{Value, json};
 
 use super::endpoint::status_of;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::doctor::metrics::Metrics;

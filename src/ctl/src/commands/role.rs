@@ -2,6 +2,7 @@
 //! `commands`.
 
 use bytes::Bytes;
+use quorate_cli::flag::Flag;
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::etcdserverpb::{
@@ -10,7 +11,6 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::{AVAILABLE, answer};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::failure::Failure;
 use crate::output::{Confirmation, RoleAnswer, RoleListAnswer};

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_archive::Recipients;
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::{RangeRequest, SnapshotRequest, SnapshotResponse};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::select;
@@ -21,7 +22,6 @@ use tonic::metadata::MetadataValue;
 use self::part_file::PartFile;
 use super::AVAILABLE;
 use super::endpoint::status_of;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{GrpcClient, GrpcLink, status_text, with_client};
 use crate::failure::{Exit, Failure};

@@ -7,13 +7,15 @@
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
+use quorate_cli::command::find;
+use quorate_cli::flag::Flag;
+use quorate_cli::words;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
 use super::{del, get, put};
-use crate::cli::flag::Flag;
-use crate::cli::{Body, Command, Invocation, Section, find, words};
+use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -171,6 +173,9 @@ pub fn request(line: &str) -> Result<RequestOp, Failure> {
 
 /// Splits a line into words. A word may be in double quotes with escapes, or in single quotes. A quote within a word
 /// has no meaning.
+///
+/// These are etcdctl's rules, and not a shell's as in `shell-words`: `"\n"` and `"\xff"` are Go's escapes, and `it's` is a
+/// word.
 pub fn split(line: &str) -> Result<Vec<Bytes>, Failure> {
     let mut found = Vec::new();
     let mut rest = line.trim_start();

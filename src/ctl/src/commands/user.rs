@@ -1,6 +1,7 @@
 //! The command `user`: changes and shows users, their passwords and their roles. `quoratectl` runs it through the
 //! command table in `commands`.
 
+use quorate_cli::flag::Flag;
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
@@ -8,7 +9,6 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::{AVAILABLE, answer};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;

@@ -11,14 +11,16 @@ use std::thread;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_cli::command::HELP;
+use quorate_cli::flag::{Flag, Values};
+use quorate_cli::words;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use quorate_runtime::sync::{mpsc, watch};
 use quorate_runtime::{Rt, select};
 use quorate_types::{Error, Quoted};
 
 use super::txn;
-use crate::cli::flag::{Flag, Values};
-use crate::cli::{Body, Command, HELP, Invocation, words};
+use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;

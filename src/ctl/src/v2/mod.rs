@@ -17,8 +17,8 @@ mod output;
 
 use bytes::Bytes;
 use quorate_cli::files::Files;
+use quorate_cli::flag::Definition;
 
-use crate::cli::flag::Definition;
 use crate::failure::Failure;
 use crate::options::GLOBAL as GLOBAL_V3;
 use cli::flag::Kind;

@@ -3,6 +3,8 @@
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use encoding_rs::UTF_8;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
 use super::export;
@@ -42,7 +44,7 @@ pub fn list(path: &Path, depth: usize, files: &mut Vec<(PathBuf, u64)>) -> io::R
     Ok(())
 }
 
-/// A file without its compression.
+/// A file without its compression. Text that had a byte order mark is UTF-8.
 pub enum Content<'a> {
     Text(Box<dyn Read + 'a>),
     Archive(Box<tar::Archive<Box<dyn Read + 'a>>>),
@@ -75,21 +77,21 @@ pub fn open(source: &mut dyn Read) -> io::Result<Content<'_>> {
     }
     // A bundle may have a program or a database, and those have etcd's words too.
     let is_binary = head.starts_with(b"\x7fELF") || head.get(16..20) == Some(b"\xed\xda\x0c\xed");
-    Ok(Content::Text(if is_binary { Box::new(io::empty()) } else { Box::new(WithoutZeros(whole)) }))
+    let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(whole);
+    Ok(Content::Text(if is_binary { Box::new(io::empty()) } else { Box::new(WithoutZeros(text)) }))
 }
 
-/// A crash or `copytruncate` leaves zeros in a log. Without its zeros and its mark, UTF-16 is readable too.
-struct WithoutZeros<'a>(Box<dyn Read + 'a>);
+/// A crash or `copytruncate` leaves zeros in a log.
+struct WithoutZeros<R>(R);
 
-impl Read for WithoutZeros<'_> {
+impl<R: Read> Read for WithoutZeros<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let length = self.0.read(buffer)?;
             if memchr::memchr(0, &buffer[..length]).is_none() {
                 return Ok(length);
             }
-            let kept: Vec<u8> =
-                buffer[..length].iter().copied().filter(|byte| !matches!(byte, 0 | 0xfe | 0xff)).collect();
+            let kept: Vec<u8> = buffer[..length].iter().copied().filter(|byte| *byte != 0).collect();
             if !kept.is_empty() {
                 buffer[..kept.len()].copy_from_slice(&kept);
                 return Ok(kept.len());
@@ -103,9 +105,7 @@ impl Read for WithoutZeros<'_> {
 pub fn each_line(source: &mut dyn Read, take: &mut dyn FnMut(u64, &str)) -> io::Result<()> {
     let (head, whole) = peek(source);
     let mut whole = BufReader::new(whole);
-    let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&head);
-    whole.read_exact(&mut [0; 3][..head.len() - text.len()])?;
-    let text = String::from_utf8_lossy(text);
+    let text = String::from_utf8_lossy(&head);
     // A document may have been pasted with a comment or a fence.
     let remarks =
         text.split_inclusive('\n').take_while(|line| ["```", "#", "//"].iter().any(|mark| line.starts_with(mark)));
@@ -126,11 +126,10 @@ pub fn each_line(source: &mut dyn Read, take: &mut dyn FnMut(u64, &str)) -> io::
 
 fn split(source: &mut dyn Read, take: &mut dyn FnMut(u64, &str)) -> io::Result<()> {
     let mut give = |number: u64, line: &[u8]| {
-        let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii();
-        match std::str::from_utf8(line) {
-            Ok("") => {}
-            Ok(text) => take(number, text),
-            Err(_) => take(number, &String::from_utf8_lossy(line)),
+        // Files may have been joined, so any line can begin with a mark.
+        match UTF_8.decode_with_bom_removal(line).0.trim_ascii() {
+            "" => {}
+            text => take(number, text),
         }
     };
     let (mut buffer, mut line) = (vec![0; 256 << 10], Vec::new());
@@ -156,5 +155,34 @@ fn split(source: &mut dyn Read, take: &mut dyn FnMut(u64, &str)) -> io::Result<(
             line.clear();
             rest = &rest[end + 1..];
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(mut file: &[u8]) -> Vec<String> {
+        let Ok(Content::Text(mut text)) = open(&mut file) else { panic!("it is not text") };
+        let mut lines = Vec::new();
+        each_line(&mut text, &mut |_, line| lines.push(line.to_owned())).unwrap();
+        lines
+    }
+
+    #[test]
+    fn text_outside_ascii_is_the_same_in_each_encoding() {
+        // The code of `上` contains the byte of a line feed.
+        let expected = ["name = größe-上海", "😀 ÿ"].repeat(1000);
+        let marked = format!("\u{feff}{}\r\n", expected.join("\r\n"));
+        let wide = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(marked.encode_utf16().flat_map(bytes));
+        for file in [marked.clone().into_bytes(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
+            assert_eq!(lines(&file), expected);
+            assert_eq!(lines(&file.repeat(2)), expected.repeat(2));
+        }
+    }
+
+    #[test]
+    fn the_zeros_of_a_crash_are_skipped() {
+        assert_eq!(lines(b"\0\0\0first\n\0\0second \xff\n"), ["first", "second \u{fffd}"]);
     }
 }

@@ -249,6 +249,7 @@ impl<'a> Line<'a> {
         if is_member_program(program) {
             self.writer = Writer::Member;
         }
+        // In the grammar of RFC 5424, this mark in the middle of the line begins a message in UTF-8.
         Some(rest.trim_start_matches([' ', '\u{feff}']))
     }
 

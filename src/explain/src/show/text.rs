@@ -1,5 +1,8 @@
 //! The night as text for a terminal of 80 columns.
 
+use textwrap::core::Word;
+use textwrap::{Options, WordSplitter};
+
 use crate::causes::{Finding, Incident};
 use crate::member::Standing;
 use crate::night::Night;
@@ -20,36 +23,21 @@ const ENDS: usize = 2;
 #[derive(Default)]
 struct Screen(String);
 
-/// Most letters beyond these take two columns.
-fn width(letter: char) -> usize {
-    if letter < '\u{1100}' { 1 } else { 2 }
-}
-
 impl Screen {
     /// Adds a paragraph of at most `lines_max` lines. Its first line is indented by `first`, and the others by `rest`.
     fn add_at_most(&mut self, lines_max: usize, (first, rest): (usize, usize), text: &str) {
-        let mut text = text.trim_end();
-        for line in 1..=lines_max {
-            let indent = if line == 1 { first } else { rest };
-            let end_within = |columns: usize| {
-                let mut used = indent;
-                text.char_indices().find(|(_, letter)| {
-                    used += width(*letter);
-                    used > columns
-                })
-            };
-            self.0 += &" ".repeat(indent);
-            let Some((end, letter)) = end_within(COLUMNS) else {
-                self.0.extend([text, "\n"]);
-                return;
-            };
-            if line == lines_max {
-                self.0.extend([&text[..end_within(COLUMNS - 3).map_or(end, |(end, _)| end)], "...\n"]);
-                return;
+        let (first, rest) = (" ".repeat(first), " ".repeat(rest));
+        let options = Options::new(COLUMNS).word_splitter(WordSplitter::NoHyphenation);
+        let lines = textwrap::wrap(text.trim_end(), options.initial_indent(&first).subsequent_indent(&rest));
+        for (at, line) in lines.iter().enumerate().take(lines_max) {
+            match lines.get(at + 1).filter(|_| at + 1 == lines_max) {
+                Some(next) => {
+                    let long = format!("{line} {}", next.trim_start());
+                    let fitting = Word::from(&long).break_apart(COLUMNS - "...".len()).next();
+                    self.0.extend([fitting.map_or("", |start| start.word), "...\n"]);
+                }
+                None => self.0.extend([line, "\n"]),
             }
-            let space = text[..end + letter.len_utf8()].rfind(' ').filter(|space| *space > end / 3);
-            self.0.extend([text[..space.unwrap_or(end)].trim_end(), "\n"]);
-            text = text[space.unwrap_or(end)..].trim_start();
         }
     }
 

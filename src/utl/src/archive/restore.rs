@@ -88,11 +88,11 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
 
 fn point(rt: &Rt, values: &Values) -> Outcome<Point> {
     let time = values.is_given("to-time").then(|| parse_time(rt, &values.text("to-time"))).transpose();
-    let revision = values.number("to-revision")?.map(|revision| i64::try_from(revision).unwrap_or(i64::MAX));
+    let revision = values.number("to-revision").map(|revision| i64::try_from(revision).unwrap_or(i64::MAX));
     let points = [
         time.map_err(bad_arguments)?.map(Point::Time),
         revision.map(Point::Revision),
-        values.number("to-index")?.map(Point::Index),
+        values.number("to-index").map(Point::Index),
     ];
     match points.into_iter().flatten().collect::<Vec<_>>()[..] {
         [] => Ok(Point::Latest),

@@ -1,102 +1,98 @@
-//! The command line: which commands and flags there are, and etcdutl's errors for invalid input.
-//!
-//! clap only splits the command line. This module parses the values, because their errors must have Go's texts. Both
-//! forms of a value are accepted (`--name=x` and `--name x`), flags may stand anywhere, and the beginning of a
-//! command's name is enough.
+//! The command line: finds the command in the table `commands`, and gives its flags to `execute` in `lib.rs`.
 
 mod commands;
-mod errors;
 mod values;
 
-use std::ffi::OsString;
-use std::path::Path;
+use bytes::Bytes;
+use quorate_cli::command::{Body, CommandMatch, HELP, Mistake, find};
+use quorate_cli::completion;
+use quorate_cli::help::{full_name, help};
 
-use clap::{ArgMatches, Command};
-
-pub use commands::all as commands;
+use commands::{ROOT, Takes};
 pub use values::Values;
 
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 
-/// A command line that clap has accepted.
+/// A valid command line.
 pub enum CliAction {
-    /// The names of the command and its subcommands, and the flags and arguments of the last subcommand.
-    Command(Vec<String>, Box<Values>),
-    /// Help was asked for, or no command was given. The text belongs on stdout.
-    Help(String),
+    /// The names of the command and its subcommands, and the flags and arguments.
+    Command(Vec<&'static str>, Values),
+    /// A help text, or something for a shell's completion. It belongs on stdout.
+    Print(String),
 }
 
-/// The name under which the program was called.
-pub fn program_name(called: Option<&OsString>) -> String {
-    let name = called.and_then(|path| Path::new(path).file_name());
-    name.map_or_else(|| "quorateutl".to_owned(), |name| name.to_string_lossy().into_owned())
-}
-
-/// Splits a command line. `arguments` begins with the name of the program.
-pub fn parse(program: &str, arguments: Vec<OsString>) -> Outcome<CliAction> {
-    let mut root = commands(program);
-    let matches = match root.try_get_matches_from_mut(commands_first(&commands(program), arguments)) {
-        Ok(matches) => matches,
-        Err(error) => return errors::translate(program, &error),
-    };
-    let mut names = Vec::new();
-    let mut innermost: &ArgMatches = &matches;
-    let mut command = &mut root;
-    while let Some((name, inner)) = innermost.subcommand() {
-        names.push(name.to_owned());
-        innermost = inner;
-        command = command.find_subcommand_mut(name).expect("clap found it");
+impl From<Mistake> for Failure {
+    fn from(Mistake { what, advice }: Mistake) -> Self {
+        Self::new(what).advise(advice)
     }
-    if command.has_subcommands() {
-        return Ok(CliAction::Help(command.render_long_help().to_string()));
-    }
-    let full_name = format!("{program} {}", names.join(" "));
-    Ok(CliAction::Command(names, Box::new(Values::new(full_name, innermost.clone()))))
 }
 
-/// Moves the names of the command before all flags. etcdutl takes a command's flags also before its name, and clap only
-/// after it.
-fn commands_first(root: &Command, mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let (mut command, mut names, mut at) = (root, 0, 1);
-    while command.has_subcommands()
-        && let Some(word) = arguments.get(at).map(|word| word.to_string_lossy().into_owned())
-        && word != "--"
-    {
-        if word.starts_with('-') {
-            let takes_next = word == "-w" || word.strip_prefix("--").is_some_and(|name| takes_value(root, name));
-            at += 1 + usize::from(takes_next);
-            continue;
+/// Parses the words after the name of the program.
+pub fn parse(program: &str, words: Vec<Bytes>) -> Outcome<CliAction> {
+    if let Some(proposals) = completion::answer(&ROOT, program, &words) {
+        return Ok(CliAction::Print(proposals));
+    }
+    let found = find(&ROOT, words);
+    let (parsed, CommandMatch { path, .. }) = (found.parse(program)?, &found);
+    let names = Vec::from_iter(path[1..].iter().map(|command| command.name));
+    let printed = match (&found.command().body, parsed.arguments.first()) {
+        _ if parsed.flags.is_on(&HELP) => help(program, path),
+        // etcdutl prints a group's help text and succeeds, which would hide a typo in a script.
+        (Body::Group(_) | Body::Run(Takes::OnlyFlags), Some(word)) => {
+            return Err(Mistake::of_command(program, path, word).into());
         }
-        let Some(inner) = command.get_subcommands().find(|inner| inner.get_name().starts_with(&word)) else { break };
-        names += 1;
-        arguments[names..=at].rotate_right(1);
-        (command, at) = (inner, at + 1);
-    }
-    arguments
-}
-
-/// True if `command`, or a command below it, has a flag `name` whose value is the next word.
-fn takes_value(command: &Command, name: &str) -> bool {
-    command.get_arguments().any(|flag| flag.get_long() == Some(name) && !flag.is_require_equals_set())
-        || command.get_subcommands().any(|inner| takes_value(inner, name))
+        (Body::Group(_), None) => help(program, path),
+        _ if names == ["help"] => return parse(program, [parsed.arguments, vec!["--help".into()]].concat()),
+        _ if names == ["completion"] => {
+            completion::script(program, &parsed.arguments).map_err(|what| Mistake::of_usage(program, path, what))?
+        }
+        _ => return Ok(CliAction::Command(names, Values::new(full_name(program, path), found.known(), parsed))),
+    };
+    Ok(CliAction::Print(printed))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+
+    fn parsed(line: &'static str) -> Outcome<CliAction> {
+        parse("u", line.split(' ').map(Bytes::from).collect())
+    }
 
     #[test]
     fn flags_may_stand_before_and_between_the_names_of_the_command() {
         for line in [
-            "u --data-dir snapshot snapshot restore s.db --skip-hash-check",
-            "u --skip-hash-check snapshot --data-dir=snapshot restore s.db",
-            "u -w json --data-dir snapshot --skip-hash-check=true snap rest s.db",
+            "--data-dir snapshot snapshot restore s.db --skip-hash-check",
+            "snapshot --data-dir=snapshot restore --skip-hash-check s.db",
+            "-w json --data-dir snapshot --skip-hash-check=true snap rest s.db",
         ] {
-            let parsed = parse("u", line.split(' ').map(OsString::from).collect());
-            let Ok(CliAction::Command(names, values)) = parsed else { panic!("{line}: {:?}", parsed.err()) };
+            let Ok(CliAction::Command(names, values)) = parsed(line) else {
+                panic!("{line}: {:?}", parsed(line).err())
+            };
             assert_eq!(names, ["snapshot", "restore"], "{line}");
-            assert_eq!((values.text("data-dir").as_str(), values.switch("skip-hash-check")), ("snapshot", Ok(true)));
+            assert_eq!((values.text("data-dir").as_str(), values.switch("skip-hash-check")), ("snapshot", true));
             assert_eq!(values.words(), [Path::new("s.db")]);
+        }
+    }
+
+    #[test]
+    fn a_mistyped_subcommand_and_a_stray_argument_fail() {
+        for (line, expected) in [
+            ("archive verfy", "unknown command \"verfy\" for \"u archive\"\n\nDid you mean this?\n\tverify\n"),
+            ("convert --data-dir d --dry-run true", "unknown command \"true\" for \"u convert\""),
+            ("help frob", "unknown command \"frob\" for \"u\""),
+        ] {
+            assert_eq!(parsed(line).err().unwrap().what, expected);
+        }
+    }
+
+    #[test]
+    fn a_help_text_has_the_flags_of_all_commands() {
+        for line in ["--help", "snapshot", "help snapshot restore", "dump wal -h"] {
+            let Ok(CliAction::Print(text)) = parsed(line) else { panic!("{line}") };
+            assert!(text.contains("-w, --write-out string") && !text.contains("u options"), "{text}");
         }
     }
 }

@@ -1,43 +1,44 @@
-//! Reads the values of a command's flags. Errors have the texts of Go's flag package and of cobra. `execute` in
-//! `lib.rs` builds the options of each command from these values.
+//! The flags of a command by their names. `execute` in `lib.rs` builds the options of each command from these values.
 
-use std::ffi::OsString;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::ArgMatches;
-use clap::parser::ValueSource;
+use quorate_cli::flag::Value;
+use quorate_cli::help::hint;
+use quorate_cli::words::{Known, ParsedWords};
 use quorate_types::{GoDuration, Quoted};
 
-use super::errors::run_help;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
 use crate::stopped::Patience;
 
-/// The flags and arguments of one command.
+/// The flags and arguments of one command. A flag that the command does not have is empty.
 pub struct Values {
     /// The program and its command, for error messages.
     command: String,
-    matches: ArgMatches,
+    known: Known,
+    parsed: ParsedWords,
 }
 
 impl Values {
-    pub(super) fn new(command: String, matches: ArgMatches) -> Self {
-        Self { command, matches }
+    pub(super) fn new(command: String, known: Known, parsed: ParsedWords) -> Self {
+        Self { command, known, parsed }
     }
 
-    fn raw(&self, name: &str) -> Option<&OsString> {
-        // Not every command has every flag.
-        self.matches.try_get_one(name).ok().flatten()
+    fn get<T: Value>(&self, name: &str) -> T {
+        T::read(&self.text(name)).expect("the command has this flag, and the parser has checked its value")
     }
 
     /// True if the flag is on the command line.
     pub fn is_given(&self, name: &str) -> bool {
-        self.raw(name).is_some() && self.matches.value_source(name) == Some(ValueSource::CommandLine)
+        self.known.named(name).is_some_and(|flag| self.parsed.flags.has(flag))
     }
 
     /// The positional arguments.
     pub fn words(&self) -> Vec<PathBuf> {
-        self.matches.get_many::<OsString>("words").into_iter().flatten().map(PathBuf::from).collect()
+        self.parsed.arguments.iter().map(|word| OsStr::from_bytes(word).into()).collect()
     }
 
     /// The only positional argument. Fails unless there is exactly one.
@@ -51,28 +52,28 @@ impl Values {
 
     /// An error about the command line.
     pub fn wrong(&self, what: String) -> Failure {
-        Failure::new(what).advise(run_help(&self.command))
+        Failure::new(what).advise(hint(&self.command))
     }
 
     /// The value of a flag as text; empty if the flag is not set.
     pub fn text(&self, name: &str) -> String {
-        self.raw(name).map(|value| value.to_string_lossy().into_owned()).unwrap_or_default()
+        self.known.named(name).map_or("", |flag| self.parsed.flags.text(flag)).to_owned()
     }
 
     /// The value of a flag as bytes; empty if the flag is not set.
     pub fn bytes(&self, name: &str) -> Vec<u8> {
-        self.raw(name).map(|value| value.as_encoded_bytes().to_vec()).unwrap_or_default()
+        self.known.named(name).map(|flag| self.parsed.flags.bytes(flag).to_vec()).unwrap_or_default()
     }
 
     /// The value of a flag as a path. `None` if the flag is missing or empty.
     pub fn path(&self, name: &str) -> Option<PathBuf> {
-        self.raw(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+        Some(self.bytes(name)).filter(|value| !value.is_empty()).map(|value| OsStr::from_bytes(&value).into())
     }
 
     /// Checks that all these flags are given.
     pub fn require(&self, names: &[&str]) -> Outcome {
         let missing: Vec<String> =
-            names.iter().filter(|name| self.raw(name).is_none()).map(|name| format!("{name:?}")).collect();
+            names.iter().filter(|name| !self.is_given(name)).map(|name| format!("{name:?}")).collect();
         if missing.is_empty() {
             return Ok(());
         }
@@ -82,47 +83,30 @@ impl Values {
     /// The path of a flag that must be given.
     pub fn required_path(&self, name: &str) -> Outcome<PathBuf> {
         self.require(&[name])?;
-        Ok(PathBuf::from(self.text(name)))
+        Ok(self.path(name).unwrap_or_default())
     }
 
-    /// The value of a flag that is on or off, in the spellings that Go accepts.
-    pub fn switch(&self, name: &str) -> Outcome<bool> {
-        match self.text(name).as_str() {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-            other => Err(self.invalid(name, other, "ParseBool", "invalid syntax")),
-        }
+    /// The value of a flag that is on or off.
+    pub fn switch(&self, name: &str) -> bool {
+        self.get(name)
     }
 
-    /// The value of a flag as an unsigned number. `None` if the flag is not set.
-    pub fn number(&self, name: &str) -> Outcome<Option<u64>> {
-        let Some(text) = self.raw(name).map(|value| value.to_string_lossy()) else { return Ok(None) };
-        text.parse().map(Some).map_err(|_| {
-            let is_large = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-            self.invalid(name, &text, "ParseUint", if is_large { "value out of range" } else { "invalid syntax" })
-        })
-    }
-
-    fn invalid(&self, name: &str, value: &str, parser: &str, why: &str) -> Failure {
-        let value = Quoted(value);
-        self.wrong(format!("invalid argument {value} for \"--{name}\" flag: strconv.{parser}: parsing {value}: {why}"))
+    /// The value of a flag with a number, if it is given.
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.is_given(name).then(|| self.get(name))
     }
 
     /// The value of `--timeout`.
-    pub fn patience(&self) -> Outcome<Patience> {
-        let text = self.text("timeout");
-        let limit = GoDuration::parse(&text)
-            .map_err(|why| self.wrong(format!("invalid argument {} for \"--timeout\" flag: {why}", Quoted(&text))))?;
-        Ok(limit.positive())
+    pub fn patience(&self) -> Patience {
+        self.get::<GoDuration>("timeout").positive()
     }
 
     /// The value of a flag with a positive duration, if it is given.
-    pub fn duration(&self, name: &str) -> Outcome<Option<std::time::Duration>> {
+    pub fn duration(&self, name: &str) -> Outcome<Option<Duration>> {
         let text = self.text(name);
         let wrong =
             || self.wrong(format!("invalid argument {} for \"--{name}\" flag: write it like 5m", Quoted(&text)));
-        let read = || GoDuration::parse(&text).ok().and_then(|time| time.positive()).ok_or_else(wrong);
-        self.is_given(name).then(read).transpose()
+        self.is_given(name).then(|| self.get::<GoDuration>(name).positive().ok_or_else(wrong)).transpose()
     }
 
     /// The value of `--write-out`.

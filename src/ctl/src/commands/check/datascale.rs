@@ -3,9 +3,10 @@
 
 use std::cell::Cell;
 
+use quorate_cli::flag::Flag;
+
 use super::perf::{AUTO_COMPACT, AUTO_DEFRAG};
 use super::{compact, defragment, delete_keys, load, require_empty, workload};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::{Exit, Failure};

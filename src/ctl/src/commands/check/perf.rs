@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use quorate_cli::flag::Flag;
 use quorate_runtime::select;
 
 use super::{compact, defragment, delete_keys, load, require_empty, workload};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_client;
 use crate::failure::{Exit, Failure};

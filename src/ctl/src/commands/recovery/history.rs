@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
+use quorate_cli::flag::Flag;
 use quorate_cli::terminal::{COLUMNS, command, counted, shell_word, wrapped};
 use quorate_runtime::Rt;
 use quorate_types::HumanBytes;
@@ -14,7 +15,6 @@ use quorate_undelete::{Change, Live, Origin, Past, Span};
 use serde_json::json;
 
 use super::{FROM, IDENTITY, PREFIX, Request, SERIES, SOURCE, cell, columns, revisions, whole_seconds};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};

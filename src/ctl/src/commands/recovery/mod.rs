@@ -8,6 +8,7 @@ pub mod undelete;
 use bytes::Bytes;
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
+use quorate_cli::flag::{Definition, Flag, Kind};
 use quorate_cli::terminal::{command, shell_word};
 use quorate_client::Connection;
 use quorate_runtime::Rt;
@@ -17,7 +18,6 @@ use tonic::{Response, Status};
 
 use super::get;
 use crate::cli::Invocation;
-use crate::cli::flag::{Definition, Flag, Kind};
 use crate::client::{CallError, GrpcClient};
 use crate::failure::{Exit, Failure};
 use crate::layout;

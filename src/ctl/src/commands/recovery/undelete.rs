@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_archive::Point;
+use quorate_cli::flag::Flag;
 use quorate_cli::terminal::counted;
 use quorate_cli::time::parse_time;
 use quorate_runtime::select;
@@ -12,7 +13,6 @@ use quorate_undelete::{Live, Namespace, Plan, Rules, UndeleteError, Written};
 use super::report::{Done, Report};
 use super::source::{Choice, Finder};
 use super::{FROM, IDENTITY, LIST, NAMESPACE, PREFIX, Request, SERIES};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;

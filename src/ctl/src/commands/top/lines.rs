@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use quorate_cli::terminal::{shell_word, wrapping};
 use quorate_types::{GoDuration, HumanBytes};
 use ratatui_core::text::Span;
 
@@ -143,13 +144,7 @@ pub fn next(summary: &Summary, program: &str, entry: Option<&Entry>) -> Vec<(Str
 
 /// `word` as bash and zsh read it. `None` if it cannot be an argument.
 fn for_shell(word: &[u8]) -> Option<String> {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:@+,".contains(byte);
-    let text: String = word
-        .iter()
-        .map(|byte| if is_plain(byte) { char::from(*byte).to_string() } else { format!("\\x{byte:02x}") })
-        .collect();
-    let text = if word.iter().all(is_plain) { text } else { format!("$'{text}'") };
-    (!word.contains(&0) && !word.starts_with(b"-")).then_some(text)
+    (!word.contains(&0) && !word.starts_with(b"-")).then(|| shell_word(word))
 }
 
 /// The number of columns that `text` takes in a terminal.
@@ -175,16 +170,8 @@ pub fn fitted(text: &str, width: usize) -> String {
 }
 
 /// Breaks `text` into lines of at most `width` columns, at spaces if it can.
-pub fn wrapped(mut text: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    while columns(text) > width.max(2) {
-        let most = start(text, width.max(2));
-        let end = most.rfind(' ').filter(|at| *at > 0).unwrap_or(most.len()).max(text.ceil_char_boundary(1));
-        lines.push(text[..end].to_owned());
-        text = text[end..].trim_start();
-    }
-    lines.push(text.to_owned());
-    lines
+pub fn wrapped(text: &str, width: usize) -> Vec<String> {
+    textwrap::wrap(text, wrapping(width)).into_iter().map(String::from).collect()
 }
 
 #[cfg(test)]
@@ -246,7 +233,7 @@ and 1 more (--limit 0 shows all)
         let down = MemberCounts { name: "\x07".into(), page: Err(Trouble::Other("\x1b".repeat(90))) };
         let text = printed(vec![counts("m1", 2, &rows), down]);
         assert!(text.lines().all(|line| columns(line) <= 80 && !line.contains(char::is_control)), "{text}");
-        for part in [r"/\x1b[2J\xff'$(x)/ ", r"\u009b\u202e\n ", r"ctl top $'/\x1b\x5b2J\xff\x27\x24\x28x\x29/'"] {
+        for part in [r"/\x1b[2J\xff'$(x)/ ", r"\u009b\u202e\n ", r"ctl top $'/\x1b[2J\xff\x27$(x)/'"] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
     }

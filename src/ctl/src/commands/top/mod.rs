@@ -13,11 +13,11 @@ pub mod terminal;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use quorate_cli::flag::Flag;
 use quorate_types::{GoDuration, Quoted};
 
 use self::members::{Members, Question};
 use self::summary::{Order, Summary};
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::with_runtime;
 use crate::failure::{Exit, Failure};

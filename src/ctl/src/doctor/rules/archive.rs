@@ -1,12 +1,12 @@
 //! Whether the changes reach the archive. Only members with `--archive` have its metrics.
 
-use quorate_types::escaped_key;
+use quorate_cli::terminal::shell_word;
 
 use super::log_of;
 use crate::doctor::facts::{Facts, MemberFacts};
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Level::{Critical, Warning};
-use crate::layout::{NextCommand, listed, shell_word, span};
+use crate::layout::{NextCommand, listed, span};
 
 /// The archive is behind if no member knows it to be closer than this.
 const LAG_SECS_MAX: f64 = 30.0;
@@ -46,7 +46,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         // The place may be a directory of that machine.
         let place =
             facts.answering().find(|(member, _)| has_losses(member)).and_then(|(_, look)| look.setting("archive"));
-        let place = shell_word(&escaped_key(place.unwrap_or("PLACE").as_bytes()));
+        let place = shell_word(place.unwrap_or("PLACE"));
         let verify = NextCommand::other("quorateutl archive verify --archive").word(place);
         let verify = verify.remark(format!("on {}; names the gaps", names[0]));
         found.push(Finding::new(Warning, "archive-gap", names, text).then(verify));

@@ -1,31 +1,48 @@
-//! Formats help texts as etcdctl does. `cli` prints them for `--help` and after a wrong flag. The command `help` and
-//! the server's proxy commands print them too.
+//! Formats help texts as etcd's tools do.
 
 use std::fmt::Write;
 
 use quorate_types::Quoted;
 
-use super::flag::{Definition, Kind};
-use super::{Body, Command, HELP};
+use crate::command::{Body, Command, HELP};
+use crate::flag::{Definition, Kind};
 
 /// In lists of commands, names are padded to at least this width.
 const NAME_WIDTH_MIN: usize = 11;
 
 /// The whole help text of a command.
-pub fn help(program: &str, path: &[&'static Command]) -> String {
+pub fn help<A>(program: &str, path: &[&'static Command<A>]) -> String {
     let command = path[path.len() - 1];
     let about = if command.long.is_empty() { command.short } else { command.long };
     let about = named(about, program);
-    let options =
-        format!("Use \"{program} options\" for a list of global command-line options (applies to all commands).");
-    format!("{}\n\n{}{options}\n", about.trim_end(), usage(program, path))
+    let options = match has_options(path[0]) {
+        true => {
+            format!("Use \"{program} options\" for a list of global command-line options (applies to all commands).\n")
+        }
+        false => String::new(),
+    };
+    format!("{}\n\n{}{options}", about.trim_end(), usage(program, path))
+}
+
+/// True if the command `options` lists the flags of `root`. Help texts then leave them out.
+fn has_options<A>(root: &Command<A>) -> bool {
+    root.children().any(|command| command.name == "options")
+}
+
+/// The words that call the last command of `path`.
+pub fn full_name<A>(program: &str, path: &[&'static Command<A>]) -> String {
+    path[1..].iter().fold(program.to_owned(), |name, command| format!("{name} {}", command.name))
+}
+
+/// The sentence after an error that says where to read about `command`.
+pub fn hint(command: &str) -> String {
+    format!("Run '{command} --help' for usage.")
 }
 
 /// How a command is used: its arguments, commands and flags.
-pub fn usage(program: &str, path: &[&'static Command]) -> String {
+pub fn usage<A>(program: &str, path: &[&'static Command<A>]) -> String {
     let command = path[path.len() - 1];
-    let mut full_name = program.to_owned();
-    path[1..].iter().for_each(|command| full_name = format!("{full_name} {}", command.name));
+    let full_name = full_name(program, path);
     let mut text = "Usage:\n  ".to_owned() + &full_name;
     match command.body {
         Body::Run(_) => text += &format!(" {}", command.usage),
@@ -44,13 +61,13 @@ pub fn usage(program: &str, path: &[&'static Command]) -> String {
             }
         }
     }
-    if path.len() > 1 {
-        let help = format!("help for {}", command.name);
+    let first = usize::from(has_options(path[0]));
+    if path.len() > first {
+        let help = format!("help for {}", if path.len() > 1 { command.name } else { program });
         let own = [command.flags, command.shared_flags, &[&HELP]].concat();
         text += &format!("\n\nFlags:\n{}", flags(own, &help).trim_end());
-        // The flags of the root are left out: they apply to all commands, and the command `options` lists them.
         let shared =
-            path[1..path.len() - 1].iter().flat_map(|command| command.shared_flags).copied().collect::<Vec<_>>();
+            path[first..path.len() - 1].iter().flat_map(|command| command.shared_flags).copied().collect::<Vec<_>>();
         if !shared.is_empty() {
             text += &format!("\n\nGlobal Flags:\n{}", flags(shared, "").trim_end());
         }
@@ -62,7 +79,7 @@ pub fn usage(program: &str, path: &[&'static Command]) -> String {
 }
 
 /// Replaces the placeholder for the program's name.
-pub fn named(text: &str, program: &str) -> String {
+pub(crate) fn named(text: &str, program: &str) -> String {
     text.replace("{program}", program)
 }
 
@@ -107,18 +124,27 @@ fn default_of(flag: &Definition) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::flag::Flag;
+    use crate::command::Section;
+    use crate::flag::Flag;
 
     static LISTEN: Flag<bool> = Flag::switch("listen", "observation mode").letter('l');
     static TTL: Flag<i64> = Flag::int("ttl", "10", "timeout for session");
     static LEASE: Flag<String> = Flag::text("lease", "0", "the lease");
 
-    static COMMAND: Command = Command {
+    static COMMAND: Command<()> = Command {
         name: "elect",
         usage: "<name> [flags]",
         short: "Calls {program}",
         flags: &[&TTL.definition, &LISTEN.definition, &LEASE.definition],
-        body: Body::Run(|_| Ok(())),
+        body: Body::Run(()),
+        ..Command::EMPTY
+    };
+
+    static ROOT: Command<()> = Command {
+        body: Body::Group(&[Section {
+            title: "",
+            commands: &[&COMMAND, &Command { name: "options", ..Command::EMPTY }],
+        }]),
         ..Command::EMPTY
     };
 
@@ -137,6 +163,6 @@ Flags:
       --ttl int        timeout for session (default 10)
 Use \"quoratectl options\" for a list of global command-line options (applies to all commands).
 ";
-        assert_eq!(help("quoratectl", &[&Command::EMPTY, &COMMAND]), expected);
+        assert_eq!(help("quoratectl", &[&ROOT, &COMMAND]), expected);
     }
 }

@@ -195,19 +195,25 @@ impl Definition {
 
 /// The values of flags that were given. All of them are valid.
 #[derive(Clone, Debug, Default)]
-pub struct Values(BTreeMap<&'static str, String>);
+pub struct Values(BTreeMap<&'static str, Given>);
+
+/// A value as text, and as its bytes, because a path or a key need not be UTF-8.
+#[derive(Clone, Debug)]
+struct Given {
+    text: String,
+    bytes: Vec<u8>,
+}
 
 impl Values {
     /// Sets a flag, or adds to a list. The error has Go's text.
-    pub fn set(&mut self, flag: &Definition, text: &str) -> Result<(), String> {
-        flag.check(text)?;
-        match self.0.get_mut(flag.name) {
-            Some(list) if flag.kind == Kind::Texts => {
-                list.push(',');
-                list.push_str(text);
-            }
-            _ => drop(self.0.insert(flag.name, text.to_owned())),
-        }
+    pub fn set(&mut self, flag: &Definition, value: impl AsRef<[u8]>) -> Result<(), String> {
+        let value = value.as_ref();
+        flag.check(&String::from_utf8_lossy(value))?;
+        let bytes = match self.0.get(flag.name) {
+            Some(list) if flag.kind == Kind::Texts => [&list.bytes[..], value].join(&b','),
+            _ => value.to_vec(),
+        };
+        self.0.insert(flag.name, Given { text: String::from_utf8_lossy(&bytes).into_owned(), bytes });
         Ok(())
     }
 
@@ -223,7 +229,12 @@ impl Values {
 
     /// The value of a flag as text.
     pub fn text(&self, flag: &Definition) -> &str {
-        self.0.get(flag.name).map_or(flag.default, String::as_str)
+        self.0.get(flag.name).map_or(flag.default, |given| &given.text)
+    }
+
+    /// The value of a flag as it was given.
+    pub fn bytes(&self, flag: &Definition) -> &[u8] {
+        self.0.get(flag.name).map_or(flag.default.as_bytes(), |given| &given.bytes)
     }
 
     /// True if the flag was given.

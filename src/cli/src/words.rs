@@ -2,20 +2,19 @@
 //!
 //! Flags may stand anywhere. `--` ends them. A flag that is not a switch takes the next word as its value, even if that
 //! begins with a dash.
-//!
-//! `cli` calls it for the command line, and `txn` and `watch -i` call it for lines of standard input.
 
 use bytes::Bytes;
 use quorate_types::Quoted;
 
-use super::flag::{Definition, Kind, Values};
+use crate::flag::{Definition, Kind, Values};
 
 /// The flags that a command knows.
 #[derive(Clone, Default)]
 pub struct Known(pub Vec<&'static Definition>);
 
 impl Known {
-    fn named(&self, name: &str) -> Option<&'static Definition> {
+    /// The flag with this long name.
+    pub fn named(&self, name: &str) -> Option<&'static Definition> {
         self.0.iter().copied().find(|flag| flag.name == name)
     }
 
@@ -35,10 +34,6 @@ pub struct ParsedWords {
     pub before_dashes: Option<usize>,
 }
 
-/// The former name of `ParsedWords`.
-#[deprecated(note = "renamed to `ParsedWords`")]
-pub type Parsed = ParsedWords;
-
 /// Separates `words` into flags and arguments.
 ///
 /// # Errors
@@ -57,9 +52,9 @@ pub fn parse(words: &[Bytes], known: &Known) -> Result<ParsedWords, String> {
             break;
         }
         let text = String::from_utf8_lossy(word);
-        let mut next = || rest.next().map(|word| String::from_utf8_lossy(word).into_owned());
+        let mut next = || rest.next().cloned();
         match text.strip_prefix("--") {
-            Some(long) => long_flag(long, &text, known, &mut parsed.flags, &mut next)?,
+            Some(long) => long_flag(long, word, known, &mut parsed.flags, &mut next)?,
             None => short_flags(&text[1..], known, &mut parsed.flags, &mut next)?,
         }
     }
@@ -68,18 +63,18 @@ pub fn parse(words: &[Bytes], known: &Known) -> Result<ParsedWords, String> {
 
 fn long_flag(
     long: &str,
-    word: &str,
+    word: &Bytes,
     known: &Known,
     values: &mut Values,
-    next: &mut dyn FnMut() -> Option<String>,
+    next: &mut dyn FnMut() -> Option<Bytes>,
 ) -> Result<(), String> {
     if long.starts_with(['-', '=']) {
-        return Err(format!("bad flag syntax: {word}"));
+        return Err(format!("bad flag syntax: --{long}"));
     }
-    let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value.to_owned())));
+    let name = long.split_once('=').map_or(long, |(name, _)| name);
     let flag = known.named(name).ok_or_else(|| format!("unknown flag: --{name}"))?;
-    let value = match value {
-        Some(value) => value,
+    let value = match word.iter().position(|byte| *byte == b'=') {
+        Some(at) => word.slice(at + 1..),
         None if flag.kind == Kind::Switch => "true".into(),
         None => next().ok_or_else(|| format!("flag needs an argument: --{name}"))?,
     };
@@ -91,7 +86,7 @@ fn short_flags(
     letters: &str,
     known: &Known,
     values: &mut Values,
-    next: &mut dyn FnMut() -> Option<String>,
+    next: &mut dyn FnMut() -> Option<Bytes>,
 ) -> Result<(), String> {
     let mut rest = letters;
     while let Some(letter) = rest.chars().next() {
@@ -100,13 +95,13 @@ fn short_flags(
             .ok_or_else(|| format!("unknown shorthand flag: {} in -{rest}", quoted_letter(letter)))?;
         let after = &rest[letter.len_utf8()..];
         let value = match after.strip_prefix('=').filter(|value| !value.is_empty()) {
-            Some(value) => value.to_owned(),
+            Some(value) => value.to_owned().into(),
             None if flag.kind == Kind::Switch => {
-                set(flag, "true", values)?;
+                set(flag, b"true", values)?;
                 rest = after;
                 continue;
             }
-            None if !after.is_empty() => after.to_owned(),
+            None if !after.is_empty() => after.to_owned().into(),
             None => next().ok_or_else(|| format!("flag needs an argument: {} in -{rest}", quoted_letter(letter)))?,
         };
         return set(flag, &value, values);
@@ -118,9 +113,13 @@ fn quoted_letter(letter: char) -> String {
     format!("'{letter}'")
 }
 
-fn set(flag: &'static Definition, value: &str, values: &mut Values) -> Result<(), String> {
+fn set(flag: &'static Definition, value: &[u8], values: &mut Values) -> Result<(), String> {
     values.set(flag, value).map_err(|reason| {
-        format!("invalid argument {} for {} flag: {reason}", Quoted(value), Quoted(&flag.full_name()))
+        format!(
+            "invalid argument {} for {} flag: {reason}",
+            Quoted(&String::from_utf8_lossy(value)),
+            Quoted(&flag.full_name())
+        )
     })
 }
 
@@ -155,8 +154,8 @@ pub fn plain_positions(words: &[Bytes], known: &Known) -> Vec<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::flag::Flag;
     use super::*;
+    use crate::flag::Flag;
 
     static PREFIX: Flag<bool> = Flag::switch("prefix", "");
     static LIMIT: Flag<i64> = Flag::int("limit", "0", "");
@@ -189,6 +188,15 @@ mod tests {
         assert_eq!(parsed("-iw json").unwrap().flags.get(&FORM), "json");
         assert_eq!(parsed("--endpoints b:1,c:1 --endpoints d:1").unwrap().flags.get(&ENDPOINTS), ["b:1", "c:1", "d:1"]);
         assert_eq!(parsed("a").unwrap().flags.get(&ENDPOINTS), ["a:1"]);
+    }
+
+    #[test]
+    fn a_value_keeps_bytes_that_are_not_utf_8() {
+        for words in [&[&b"--write-out=a=\xff"[..]][..], &[b"--write-out", b"a=\xff"]] {
+            let words = Vec::from_iter(words.iter().copied().map(Bytes::copy_from_slice));
+            let found = parse(&words, &Known(vec![&FORM.definition])).unwrap();
+            assert_eq!(found.flags.bytes(&FORM.definition), b"a=\xff");
+        }
     }
 
     #[test]

@@ -4,20 +4,18 @@
 //! incomplete. That command prints a line for each proposal, with a description after a tab, and then a line with a
 //! colon and the number of a `ShellDirective`. Scripts that cobra has generated for etcdctl use the same command, so
 //! they work too.
-//!
-//! `crate::run` passes the hidden command to this module, and the command `completion` prints the scripts.
 
 use bytes::Bytes;
+use quorate_types::Quoted;
 
-use super::flag::{Definition, Kind};
-use super::{Body, Command, CommandMatch, HELP, find, help, words};
-use crate::failure::Failure;
-use crate::screen::{print, say};
+use crate::command::{Body, Command, CommandMatch, HELP, find};
+use crate::flag::{Definition, Kind};
+use crate::{help, words};
 
 /// The hidden command that the scripts call.
-pub const COMPLETE: &str = "__complete";
+const COMPLETE: &str = "__complete";
 /// A hidden command that prints proposals without descriptions.
-pub const COMPLETE_NAMES: &str = "__completeNoDesc";
+const COMPLETE_NAMES: &str = "__completeNoDesc";
 
 /// What a shell should do in addition to the proposals. The numbers are cobra's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,16 +33,13 @@ struct CompletionProposal {
     about: String,
 }
 
-/// Prints the proposals for a command line whose last word may be incomplete.
-pub fn complete(
-    root: &'static Command,
-    program: &str,
-    words: &[Bytes],
-    with_descriptions: bool,
-) -> Result<(), Failure> {
-    let Some((last, before)) = words.split_last() else {
-        return Err(Failure::error(format!("{COMPLETE} needs the words of a command line")));
-    };
+/// The proposals, if `words` begins with a hidden command. The last word may be incomplete.
+pub fn answer<A>(root: &'static Command<A>, program: &str, words: &[Bytes]) -> Option<String> {
+    let [command, before @ .., last] = words else { return None };
+    let with_descriptions = command == COMPLETE;
+    if !with_descriptions && command != COMPLETE_NAMES {
+        return None;
+    }
     let (proposals, also) = proposals(root, before.to_vec(), &String::from_utf8_lossy(last));
     let mut text = String::new();
     for CompletionProposal { word, about } in proposals {
@@ -54,11 +49,14 @@ pub fn complete(
         }
         text.push('\n');
     }
-    print(format!("{text}:{}\n", also as u8).as_bytes());
-    Ok(())
+    Some(format!("{text}:{}\n", also as u8))
 }
 
-fn proposals(root: &'static Command, before: Vec<Bytes>, last: &str) -> (Vec<CompletionProposal>, ShellDirective) {
+fn proposals<A>(
+    root: &'static Command<A>,
+    before: Vec<Bytes>,
+    last: &str,
+) -> (Vec<CompletionProposal>, ShellDirective) {
     let found = find(root, before);
     let flags = all_flags(&found);
     // The value of a flag: `--flag=VALUE`, or the word after `--flag`.
@@ -100,7 +98,7 @@ fn proposals(root: &'static Command, before: Vec<Bytes>, last: &str) -> (Vec<Com
     }
 }
 
-fn all_flags(found: &CommandMatch) -> Vec<&'static Definition> {
+fn all_flags<A>(found: &CommandMatch<A>) -> Vec<&'static Definition> {
     let shared = found.path.iter().flat_map(|command| command.shared_flags);
     let mut flags: Vec<_> = found.command().flags.iter().chain(shared).copied().chain([&HELP]).collect();
     flags.sort_by_key(|flag| flag.name);
@@ -113,18 +111,25 @@ fn flag_names(flags: &[&'static Definition], last: &str) -> Vec<CompletionPropos
     matching.map(|(word, about)| CompletionProposal { word, about: about.into() }).collect()
 }
 
-/// Prints the script of a shell.
-pub fn script(program: &str, shell: &str) -> Result<(), Failure> {
-    let (_, script) = SCRIPTS.iter().find(|(name, _)| *name == shell).expect("the caller has checked the shell");
+/// The script for the shell that `arguments` names.
+///
+/// # Errors
+/// The arguments are not the name of one known shell.
+pub fn script(program: &str, arguments: &[Bytes]) -> Result<String, String> {
+    let [shell] = arguments else { return Err(format!("accepts 1 arg(s), received {}", arguments.len())) };
+    let shell = String::from_utf8_lossy(shell);
+    let Some((_, script)) = SCRIPTS.iter().find(|(name, _)| *name == shell) else {
+        return Err(format!("invalid argument {} for {}", Quoted(&shell), Quoted(&format!("{program} completion"))));
+    };
     // A function's name may not contain every character that a program's name may.
     let function: String =
         program.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '_' }).collect();
-    say!("{}", script.replace("{program}", program).replace("{function}", &function).trim());
-    Ok(())
+    Ok(script.replace("{program}", program).replace("{function}", &function).trim_start().to_owned())
 }
 
 /// The shells with their scripts.
-pub const SCRIPTS: [(&str, &str); 4] = [("bash", BASH), ("zsh", ZSH), ("fish", FISH), ("powershell", POWERSHELL)];
+const SCRIPTS: [(&str, &str); 5] =
+    [("bash", BASH), ("zsh", ZSH), ("fish", FISH), ("elvish", ELVISH), ("powershell", POWERSHELL)];
 
 /// bash splits words at `=` and `:`. The script joins them again, and removes the part up to the last of these
 /// characters from each proposal.
@@ -198,6 +203,18 @@ end
 complete -c {program} -f -a '(__{function}_complete)'
 "#;
 
+const ELVISH: &str = r#"
+# Completion of {program} for Elvish.
+set edit:completion:arg-completer[{program}] = {|program @words|
+    var @proposals also = ((external $program) __completeNoDesc $@words 2> /dev/null)
+    if (and (eq $proposals []) (eq $also :0)) {
+        edit:complete-filename $program $@words
+    } else {
+        put $@proposals
+    }
+}
+"#;
+
 /// Up to version 7.2, PowerShell drops an empty argument of a program, unless it is written as two quotes. If a
 /// completer returns nothing, PowerShell proposes file names; an empty text prevents that.
 const POWERSHELL: &str = r#"
@@ -223,35 +240,3 @@ Register-ArgumentCompleter -Native -CommandName '{program}' -ScriptBlock {
     }
 }
 "#;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::commands::ROOT;
-
-    fn proposed(line: &str) -> (Vec<String>, ShellDirective) {
-        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let (last, before) = words.split_last().unwrap();
-        let (proposals, also) = proposals(&ROOT, before.to_vec(), std::str::from_utf8(last).unwrap());
-        (proposals.into_iter().map(|proposal| proposal.word).collect(), also)
-    }
-
-    #[test]
-    fn commands_flags_and_their_values_are_proposed() {
-        for (line, words, also) in [
-            ("me", vec!["member"], ShellDirective::Nothing),
-            ("-w json member ", vec!["add", "keep", "list", "promote", "remove", "update"], ShellDirective::Nothing),
-            ("get --from", vec!["--from-key"], ShellDirective::Nothing),
-            ("get --consistency ", vec!["l", "s"], ShellDirective::Files),
-            ("get a -w ", vec!["fields", "json", "protobuf", "simple", "table"], ShellDirective::Files),
-            ("get --write-out=t", vec!["--write-out=table"], ShellDirective::Files),
-            ("completion f", vec!["fish"], ShellDirective::Nothing),
-            ("completion ", vec!["bash", "zsh", "fish", "powershell"], ShellDirective::Nothing),
-            ("help le", vec!["lease"], ShellDirective::Nothing),
-            ("snapshot save ", vec![], ShellDirective::Files),
-        ] {
-            let (found, then) = proposed(line);
-            assert_eq!((found, then), (words.into_iter().map(str::to_owned).collect(), also), "{line:?}");
-        }
-    }
-}
