@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Request, Response, StatusCode, Uri, Version};
 use http_body::Body;
 use quorate_member::Member;
 use quorate_runtime::net::{Address, ClientCertificate};
@@ -25,7 +25,7 @@ use crate::grpc::respond;
 use crate::pages::{response, router};
 use crate::services::concurrency::queued_key;
 use crate::state::{Api, ApiOptions, ClientAddress};
-use crate::{errors, grpc, top, v2};
+use crate::{errors, grpc, top};
 
 /// Which requests a listener answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -150,6 +150,15 @@ impl ApiService {
         }
     }
 
+    /// A refusal if the request comes from a web page that is not allowed.
+    pub(crate) fn refuse_page<B>(&self, request: &Request<B>) -> Option<Response<ApiBody>> {
+        // A browser speaks HTTP/2 only over TLS, and asks by OPTIONS before it sends gRPC's content type.
+        if request.version() == Version::HTTP_2 && grpc::is_grpc(request.headers()) {
+            return None;
+        }
+        self.api.access.refuse_page(request, self.certificate.is_secure())
+    }
+
     /// The page at `uri`, without the checks of host and origin. For the peer port.
     pub(crate) async fn answer_page(&self, method: &http::Method, uri: &Uri) -> Response<ApiBody> {
         router::answer_page(&self.api, method, uri, &HeaderMap::new()).await
@@ -168,11 +177,6 @@ impl ApiService {
     /// True if this member is the only one of its cluster.
     pub(crate) fn has_no_peers(&self) -> bool {
         self.api.member.view().members().len() == 1
-    }
-
-    /// Logs a warning if clients must log in, but can use v2 keys without a login. Call it once the member is ready.
-    pub fn warn_if_v2_is_open(&self) {
-        v2::guard::warn_if_open(&self.api);
     }
 
     /// Ends streams that would otherwise go on until their clients end them. Their clients then use another member.
@@ -201,6 +205,9 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> ResponseFuture {
+        if let Some(refusal) = self.refuse_page(&request) {
+            return now(refusal);
+        }
         let request = RequestBody::of(&self.api, request);
         if self.must_hold(request.uri().path()) { self.hold(request) } else { self.answer(request) }
     }

@@ -45,7 +45,7 @@ pub async fn answer(
     gateway::rename_old_path(&mut parts);
     // Over TLS the host needs no check: the browser has verified the server's certificate for that host.
     let refused = if !certificate.is_secure() {
-        api.access.refuse_host(&parts)
+        api.access.refuse_host(&parts.uri, &parts.headers)
     } else if gateway::is_its_path(parts.uri.path()) {
         api.refuse_certificate(&certificate)
     } else {
@@ -75,6 +75,8 @@ pub async fn answer(
         Box::pin(top::page::answer(&api, &certificate, &parts)).await
     } else if matches!(parts.uri.path(), contents::USAGE | contents::HASH) {
         Box::pin(contents::answer(&api, &certificate, &parts)).await
+    } else if let Some(refused) = debug::refuse_all_but_root(&api, &certificate, &parts).await {
+        refused
     } else if api.process.profiler.is_some() && parts.uri.path().starts_with(pprof::PREFIX) {
         Box::pin(pprof::answer(&api.rt, &api.process, api.draining(), &parts, body)).await
     } else if let Some(calls) = &api.recent_calls

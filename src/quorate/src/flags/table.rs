@@ -1,7 +1,7 @@
 //! All flags of etcd 3.7, and how this version supports them. Some flags are not etcd's, such as `fast-failover`
 //! and `convert`. `discovery`, `discovery-proxy`, the `proxy` flags and the old names come from older versions of etcd.
 //!
-//! Names, types and defaults are etcd's. The help texts are our own.
+//! Names, types and defaults are etcd's, except the default of `cors`. The help texts are our own.
 
 use super::value::FlagType;
 use FlagType::{Bool, Duration, FeatureGates, Int, OneOf, OneOfRepeating, Origins, Text, Uint, Uint32, Urls, Words};
@@ -265,11 +265,12 @@ const MEMBER: &[Flag] = &[
     flag("raft-read-timeout", Duration, "5s", "Read timeout of peer connections, at least 5s."),
     flag("raft-write-timeout", Duration, "5s", "Write timeout of peer connections, at least 5s."),
     flag("enable-grpc-gateway", Bool, "true", "Enable the gRPC gateway, which serves the v3 API as JSON over HTTP."),
+    flag("enable-v2", Bool, "true", "Serve the v2 API, whose keys are separate from the v3 keys."),
     flag(
-        "enable-v2",
+        "v2-allow-anonymous",
         Bool,
-        "true",
-        "Serve the v2 API, whose keys are separate from the v3 keys. If you set this flag explicitly, v3 authentication does not protect the v2 keys.",
+        "false",
+        "Serve v2 keys and statistics to clients without credentials, even while v3 authentication is enabled. With v2 authentication, these clients have the role guest.",
     ),
     flag(
         "feature-gates",
@@ -281,7 +282,7 @@ const MEMBER: &[Flag] = &[
         "config-file",
         Text,
         "",
-        "Path to a YAML configuration file. If it is set, all other flags and environment variables are ignored.",
+        "Path to a YAML configuration file. It replaces all other flags and environment variables. If those ask for a protection that the file lacks, the member does not start.",
     ),
 ];
 
@@ -340,6 +341,7 @@ const MENDING: &[Flag] = &[
     flag("auto-join-instance", Text, "", "Identifier of this instance, such as the UID of its pod. With --auto-join, a removed member joins again when the identifier changes."),
     flag("desired-state-file", Text, "", "Path to a JSON file that declares the members, the users and the disaster recovery steps. The member reloads the file while it runs."),
     flag("auto-promote", Bool, "false", "Promote this learner to a voter once it has caught up. The default is the value of --auto-join."),
+    flag("peer-secret-file", Text, "", "Path to a file with a secret of at least 16 bytes that all members share. While authentication is enabled, peers without verified certificates need it for --auto-repair, --auto-join and --auto-promote. The default is root's password in the desired state."),
 ];
 
 #[rustfmt::skip]
@@ -390,9 +392,15 @@ const SECURITY: &[Flag] = &[
         "client-cert-auth",
         Bool,
         "false",
-        "Enable client certificate authentication (mTLS): every client must present a certificate from a trusted CA.",
+        "Enable client certificate authentication (mTLS): every client of an https URL must present a certificate from a CA in --trusted-ca-file.",
     ),
     flag("client-crl-file", Text, "", "Path to the certificate revocation list (CRL) for client certificates."),
+    flag(
+        "client-cert-allowed-cn",
+        Words,
+        "",
+        "Comma-separated common names (CN), one of which a client certificate must have.",
+    ),
     flag(
         "client-cert-allowed-hostname",
         Words,
@@ -414,7 +422,7 @@ const SECURITY: &[Flag] = &[
         "peer-client-cert-auth",
         Bool,
         "false",
-        "Enable peer certificate authentication (mTLS): every peer must present a certificate from a trusted CA.",
+        "Enable peer certificate authentication (mTLS): every peer at an https URL must present a certificate from a CA in --peer-trusted-ca-file.",
     ),
     flag("peer-trusted-ca-file", Text, "", "Path to the CA bundle that verifies peer certificates."),
     flag(
@@ -454,8 +462,8 @@ const SECURITY: &[Flag] = &[
     flag(
         "cors",
         Origins,
-        "*",
-        "Comma-separated origins that are allowed for cross-origin resource sharing (CORS); * allows all.",
+        "",
+        "Comma-separated origins of the web pages that may use this server (CORS), such as https://ui.example:443; * allows all. Other pages are refused.",
     ),
     flag(
         "host-whitelist",
@@ -482,7 +490,12 @@ const AUTH: &[Flag] = &[
 ];
 
 const MONITORING: &[Flag] = &[
-    flag("enable-pprof", Bool, "false", "Serve CPU and heap profiles under /debug/pprof/ on the client port."),
+    flag(
+        "enable-pprof",
+        Bool,
+        "false",
+        "Serve CPU and heap profiles under /debug/pprof/ on the client port. While authentication is enabled, only root gets them.",
+    ),
     flag(
         "metrics",
         Text,
