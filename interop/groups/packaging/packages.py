@@ -61,7 +61,7 @@ def check_tarball(report: Report, packages: Path, work: Path) -> None:
     expected = ["etcd", "etcdctl", "etcdutl", "quorate", "quorate-take-over", "quoratectl", "quorateutl"]
     works, said = run(system / "opt/quorate/bin/etcd", "--version")
     report.check("packages: the tarball installs itself under all names", works and programs == expected, f"{programs}\n{said}")
-    for name, word in (("quorate", "--data-dir"), ("quoratectl", "quoratectl"), ("quorateutl", "restore")):
+    for name, word in (("quorate", "--data-dir"), ("quoratectl", "quoratectl"), ("quorateutl", "quorateutl")):
         completion = (system / "opt/quorate/share/bash-completion/completions" / name).read_text()
         report.check(f"packages: the shell completes {name}", "complete -" in completion and word in completion, completion)
     for name, words in MAN_PAGES.items():

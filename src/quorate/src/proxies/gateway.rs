@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_ctl::cli::flag::{Flag, Values};
-use quorate_ctl::cli::{Body, Command, Section};
+use quorate_cli::command::{Body, Command, Section};
+use quorate_cli::flag::{Flag, Values};
 use quorate_proxy::gateway::Gateway;
 use quorate_runtime::net::{Address, ListenOptions, SrvRecord};
 use quorate_runtime::{Rt, clock, select};
@@ -29,14 +29,14 @@ static TRUSTED_CA_FILE: Flag<String> = Flag::text(
 );
 
 /// The group `gateway`.
-pub static GROUP: Command = Command {
+pub static GROUP: Command<()> = Command {
     name: "gateway",
     short: "Runs a TCP proxy that forwards client connections to a cluster",
     body: Body::Group(&[Section { title: "Available Commands:", commands: &[&START] }]),
     ..Command::EMPTY
 };
 
-static START: Command = Command {
+static START: Command<()> = Command {
     name: "start",
     usage: "[flags]",
     short: "Starts the gateway",
@@ -50,7 +50,7 @@ static START: Command = Command {
         DISCOVERY[2],
     ],
     // Never called: `super::run` calls `start` itself, because a proxy ends with an `ExitReason`, like a server.
-    body: Body::Run(|_| Ok(())),
+    body: Body::Run(()),
     ..Command::EMPTY
 };
 

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::{Process, ServerOptions, serve_each};
-use quorate_client::Pings;
-use quorate_client::{Endpoint, Secure};
-use quorate_ctl::cli::flag::{Flag, Values};
-use quorate_ctl::cli::{Body, Command, Section};
+use quorate_cli::command::{Body, Command, Section};
+use quorate_cli::flag::{Flag, Values};
+use quorate_client::{Endpoint, Pings, Secure};
 use quorate_proxy::grpc::{self, Proxy, ProxyOptions, ProxyService, Traffic};
 use quorate_proxy::members::{Dialer, Members};
 use quorate_runtime::net::{Address, ListenOptions, Listener};
@@ -27,7 +26,7 @@ use crate::{server_metrics, signals};
 macro_rules! flags {
     ($($id:ident: $type:ty = $make:ident($($word:literal),*);)*) => {
         $(static $id: Flag<$type> = Flag::$make($($word),*);)*
-        static FLAGS: &[&quorate_ctl::cli::flag::Definition] =
+        static FLAGS: &[&quorate_cli::flag::Definition] =
             &[$(&$id.definition,)* DISCOVERY[0], DISCOVERY[1], DISCOVERY[2]];
     };
 }
@@ -83,20 +82,20 @@ flags! {
 const STOP_GRACE: Duration = Duration::from_millis(500);
 
 /// The group `grpc-proxy`.
-pub static GROUP: Command = Command {
+pub static GROUP: Command<()> = Command {
     name: "grpc-proxy",
     short: "Runs a gRPC proxy that coalesces watches and lease renewals, and caches serializable reads",
     body: Body::Group(&[Section { title: "Available Commands:", commands: &[&START] }]),
     ..Command::EMPTY
 };
 
-static START: Command = Command {
+static START: Command<()> = Command {
     name: "start",
     usage: "[flags]",
     short: "Starts the proxy",
     flags: FLAGS,
     // Never called: `super::run` calls `start` itself, because a proxy ends with an `ExitReason`, like a server.
-    body: Body::Run(|_| Ok(())),
+    body: Body::Run(()),
     ..Command::EMPTY
 };
 

@@ -12,9 +12,10 @@ pub mod v2;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use quorate_ctl::cli::flag::{Definition, Flag, Values};
-use quorate_ctl::cli::words::{self, ParsedWords};
-use quorate_ctl::cli::{self, Body, Command, HELP, Section, help};
+use quorate_cli::command::{Body, Command, HELP, Mistake, Section, find};
+use quorate_cli::flag::{Definition, Flag, Values};
+use quorate_cli::help;
+use quorate_cli::words::ParsedWords;
 use quorate_discovery::srv;
 use quorate_runtime::Rt;
 use quorate_types::io_error_text;
@@ -24,7 +25,7 @@ use crate::log::{LogConfig, RunningLog};
 
 const PROGRAM: &str = "quorate";
 
-static ROOT: Command = Command {
+static ROOT: Command<()> = Command {
     body: Body::Group(&[Section { title: "Available Commands:", commands: &[&gateway::GROUP, &grpc_proxy::GROUP] }]),
     ..Command::EMPTY
 };
@@ -49,18 +50,17 @@ pub fn run(words: &[String]) -> Option<ExitReason> {
     if !ROOT.children().any(|group| Some(group.name) == words_after.first().map(String::as_str)) {
         return None;
     }
-    let found = cli::find(&ROOT, words_after.iter().map(|word| Bytes::from(word.clone())).collect());
-    let usage = || help::usage(PROGRAM, &found.path);
-    let ParsedWords { flags, .. } = match words::parse(&found.words, &found.known()) {
+    let found = find(&ROOT, words_after.iter().map(|word| Bytes::from(word.clone())).collect());
+    let ParsedWords { flags, .. } = match found.parse(PROGRAM) {
         Ok(parsed) => parsed,
-        Err(mistake) => {
-            eprintln!("Error: {mistake}\n{}", usage());
+        Err(Mistake { what, advice }) => {
+            eprintln!("Error: {what}\n{advice}");
             return Some(ExitReason::Status(1));
         }
     };
     let is_group = matches!(found.command().body, Body::Group(_));
     if is_group || flags.is_on(&HELP) {
-        print!("{}\n\n{}\n", found.command().short, usage());
+        print!("{}", help::help(PROGRAM, &found.path));
         return Some(ExitReason::Status(0));
     }
     let is_gateway = std::ptr::eq(found.path[1], &gateway::GROUP);
