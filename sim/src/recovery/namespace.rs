@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_undelete::{KeyRange, Namespace, Past as _, Plan, Rules, Teardown, UndeleteError, Wanted, Written};
+use quorate_undelete::{
+    EarlyDeletions, KeyRange, Namespace, Past as _, Plan, Rules, Teardown, UndeleteError, Wanted, Written,
+};
 
 use super::scene::Scene;
 use crate::exams::verdict::{Verdict, demand, same};
@@ -48,7 +50,8 @@ pub async fn play(scene: &Scene) -> Verdict {
     let attempt = async || {
         let teardown = namespace.teardown(live, live.span(&keys).await?).await?;
         let Teardown::At { revision, .. } = teardown else { return Err(UndeleteError::Other(format!("{teardown:?}"))) };
-        let plan = Plan::make(live, live, &keys, Wanted::Namespace(&namespace, revision - 1), Rules::default()).await?;
+        let wanted = Wanted::Namespace(&namespace, revision - 1, &EarlyDeletions::default());
+        let plan = Plan::make(live, live, &keys, wanted, Rules::default()).await?;
         plan.write(live, &mut Written::default()).await
     };
     Box::pin(scene.repeat(attempt)).await?;

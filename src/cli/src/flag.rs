@@ -159,7 +159,7 @@ impl Value for Vec<String> {
 }
 
 /// The error text of Go's `strconv`.
-pub fn go_error(function: &str, text: &str, error: number::Error) -> String {
+fn go_error(function: &str, text: &str, error: number::Error) -> String {
     let reason = match error {
         number::Error::Syntax => "invalid syntax",
         number::Error::Range => "value out of range",
@@ -169,7 +169,7 @@ pub fn go_error(function: &str, text: &str, error: number::Error) -> String {
 
 impl Definition {
     /// Checks a value. The error has Go's text.
-    pub fn check(&self, text: &str) -> Result<(), String> {
+    fn check(&self, text: &str) -> Result<(), String> {
         match self.kind {
             Kind::Switch => bool::read(text).map(drop),
             Kind::Int => i64::read(text).map(drop),
@@ -185,7 +185,7 @@ impl Definition {
     }
 
     /// The flag as errors name it: `-w, --write-out`.
-    pub fn full_name(&self) -> String {
+    pub(crate) fn full_name(&self) -> String {
         match self.letter {
             Some(letter) => format!("-{letter}, --{}", self.name),
             None => format!("--{}", self.name),

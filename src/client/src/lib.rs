@@ -29,9 +29,4 @@ mod watch;
 pub use connection::{ConnectError, Connection, Pings, ResponseBody};
 pub use endpoint::{Endpoint, Place, Secure};
 pub use keep_alive::KeepAliveStream;
-pub use quorate_runtime::dial::DialError;
 pub use watch::WatchStream;
-
-/// The former name of [`ResponseBody`].
-#[deprecated(note = "it is called `ResponseBody` now")]
-pub type Answer = ResponseBody;

@@ -59,7 +59,7 @@ pub fn erase_request() -> tonic::Request<DefragmentRequest> {
     request
 }
 
-/// True if the member has understood [`erase_request`]. etcd and Quorate up to 0.2.0 only defragment.
+/// True if the member has understood [`erase_request`]. etcd only defragments.
 pub fn has_erased(response: &tonic::Response<DefragmentResponse>) -> bool {
     response.metadata().contains_key(ERASE)
 }

@@ -5,6 +5,7 @@ use std::env;
 use quorate_cli::flag::Definition;
 use quorate_cli::terminal::{COLUMNS, command, shell_word, wrapping};
 use quorate_types::escaped_key;
+use quorate_types::secrets::shown_value;
 use textwrap::core::display_width as width;
 
 use crate::cli::Invocation;
@@ -12,7 +13,6 @@ use crate::failure::{Exit, Failure};
 use crate::options::{self, GlobalOptions};
 use crate::output::OutputForm;
 use crate::screen;
-use crate::secrets::shown_value;
 
 /// The longest beginning of `text` that fits into `columns`.
 fn beginning(text: &str, columns: usize) -> &str {

@@ -50,7 +50,6 @@ use std::process::ExitCode;
 use quorate_cli::command::find;
 use quorate_cli::completion;
 use quorate_cli::files::Files;
-pub use quorate_types::secrets;
 
 use commands::ROOT;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_cli::flag::{Definition, Flag, Values};
 use quorate_discovery::srv;
 use quorate_runtime_tokio::TokioRuntime;
+use quorate_types::secrets::shown_value;
 use quorate_types::{GoDuration, Quoted};
 
 use crate::cli::Invocation;
@@ -14,7 +15,6 @@ use crate::failure::{Exit, Failure};
 use crate::log;
 use crate::output::{OutputForm, Printer};
 use crate::password;
-use crate::secrets::shown_value;
 
 macro_rules! global {
     ($($name:ident: $type:ty = $value:expr;)*) => {
@@ -275,7 +275,7 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
                 let known =
                     |(other, only): &(&str, Option<&str>)| *other == name && only.is_none_or(|only| only == value);
                 if !OTHER_VARIABLES.iter().any(known) {
-                    let variable = crate::secrets::shown_unknown(&name, &value);
+                    let variable = quorate_types::secrets::shown_unknown(&name, &value);
                     log::line("warn", "unrecognized environment variable", &[("environment-variable", &variable)]);
                 }
             }

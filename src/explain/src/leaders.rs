@@ -16,7 +16,7 @@ pub struct Election {
     /// The index of the leader.
     pub leader: usize,
     /// The leader before, if it is known.
-    pub previous: Option<usize>,
+    pub(crate) previous: Option<usize>,
     /// True for the first leader, and after a hand-over, a stop or a start.
     pub is_planned: bool,
     /// From when on the leader before was missed.

@@ -12,7 +12,7 @@ pub struct Member {
     /// Whether it belongs to the cluster.
     pub standing: Standing,
     /// How far the times in its log were ahead of the others', before they were corrected.
-    pub clock_offset: Micros,
+    pub(crate) clock_offset: Micros,
     /// When it was added, if that happened during the logs.
     pub joined: Option<Micros>,
     /// Until when it was a learner.
@@ -110,7 +110,7 @@ impl Member {
     }
 
     /// True if it counts for the majority at this time.
-    pub fn votes_at(&self, at: Micros) -> bool {
+    pub(crate) fn votes_at(&self, at: Micros) -> bool {
         let is_past = |time: Option<Micros>| time.is_none_or(|time| time <= at);
         let has_left = self.left.is_some_and(|left| left <= at);
         self.standing == Standing::Member && is_past(self.joined) && is_past(self.learner_until) && !has_left

@@ -52,11 +52,6 @@ struct Step {
     is_near_start: bool,
 }
 
-/// The last deletion of any of `keys`, if `past` has one.
-pub async fn last_deletion(past: &impl Past, keys: &KeyRange, span: Span) -> Result<Option<Deletion>, UndeleteError> {
-    Ok(Deletions::read(past, keys, span).await?.list().pop())
-}
-
 impl Deletions {
     /// Reads the changes of `keys` in `span`.
     pub async fn read(past: &impl Past, keys: &KeyRange, span: Span) -> Result<Self, UndeleteError> {

@@ -17,7 +17,7 @@ mod plan;
 mod stored;
 mod write;
 
-pub use deletion::{Deletion, Deletions, last_deletion};
+pub use deletion::{Deletion, Deletions};
 pub use live::{Live, Server};
 pub use namespace::{EarlyDeletions, Namespace, Teardown};
 pub use past::{Change, KeyRange, Past, Span, UndeleteError};

@@ -29,10 +29,8 @@ pub enum Wanted<'a> {
     Before(&'a Deletion),
     /// All keys at a revision.
     At(i64),
-    /// A namespace with its objects, at a revision.
-    Namespace(&'a Namespace, i64),
     /// A namespace with its objects at a revision, and with objects that were marked or deleted before.
-    NamespaceWith(&'a Namespace, i64, &'a EarlyDeletions),
+    Namespace(&'a Namespace, i64, &'a EarlyDeletions),
 }
 
 /// What the operator allows.
@@ -127,7 +125,7 @@ impl Plan {
         let (mut planned, names) =
             (Vec::with_capacity(pairs.len()), Vec::from_iter(pairs.iter().map(|pair| &pair.key)));
         let root = match wanted {
-            Wanted::Namespace(namespace, _) | Wanted::NamespaceWith(namespace, ..) => Some(namespace.root.clone()),
+            Wanted::Namespace(namespace, ..) => Some(namespace.root.clone()),
             Wanted::Before(_) | Wanted::At(_) => None,
         };
         let judge = |at: usize, present: Option<KeyValue>| {
@@ -203,8 +201,7 @@ async fn earlier_pairs(past: &impl Past, keys: &KeyRange, wanted: Wanted<'_>) ->
     };
     match wanted {
         Wanted::At(revision) => visit_keys(past, keys, revision, &mut keep).await?,
-        Wanted::Namespace(namespace, revision) => namespace.visit(past, revision, &mut keep).await?,
-        Wanted::NamespaceWith(namespace, revision, early) => {
+        Wanted::Namespace(namespace, revision, early) => {
             early.objects.iter().try_for_each(|(_, pair)| keep(pair.clone()))?;
             namespace.visit(past, revision, &mut keep).await?;
         }

@@ -76,7 +76,7 @@ use snapshot::restore::RestoreOptions;
 use stopped::Owner;
 
 pub use archive::past::{ArchiveHistory, PastCopy};
-pub use convert::{Conversion, Original, check_platform, convert_for_start, needs_conversion, prepare_start};
+pub use convert::{check_platform, prepare_start};
 pub use for_ctl::FileReader;
 pub use overlay::read_only;
 

@@ -13,11 +13,11 @@ use quorate_runtime::net::{Address, BoxStream, TlsClient};
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_tls::{TlsDialer, TlsSettings, Validity};
 use quorate_types::io_error_text;
+use quorate_types::secrets::shown_value;
 
 use super::page::{self, Page, PageRequest};
 use crate::failure::{Exit, Failure};
 use crate::options::{ClientLimits, TlsOptions};
-use crate::secrets::shown_value;
 
 /// Servers end connections that ping more often than this.
 const PING_AFTER_MIN: Duration = Duration::from_secs(10);

@@ -31,7 +31,7 @@ static YES: Flag<bool> = Flag::switch("yes", "do not ask for confirmation");
 /// A member may still give space back by itself within this time.
 const STUCK_SECS: u32 = 7;
 
-const CANNOT_ERASE: &str = "it is an etcd or an older Quorate, and keeps its log. Replace it by a new member";
+const CANNOT_ERASE: &str = "it is an etcd, and keeps its log. Replace it by a new member";
 
 /// `reclaim`
 pub static RECLAIM: Command = Command {

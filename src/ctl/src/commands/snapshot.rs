@@ -159,7 +159,7 @@ async fn fetch(
     let wanted = if is_rescue { "rescue" } else { "current" };
     let received = download(client, options, (&part.file, &part.path), recipients, wanted).await?;
     match received.history {
-        None if is_learner => Err(unconfirmed("it is a learner of etcd or of an older Quorate")),
+        None if is_learner => Err(unconfirmed("it is a learner of etcd or of Quorate 0.4.0")),
         _ => Ok(received),
     }
 }

@@ -6,11 +6,11 @@ use futures_util::future::{OptionFuture, join_all};
 use quorate_proto::etcdserverpb::Member;
 use quorate_runtime::join;
 use quorate_tls::Validity;
+use quorate_types::secrets::shown_value;
 
 use super::ask::{Asker, Glance, members_in};
 use super::facts::{Absence, Door, Facts, MemberFacts};
 use super::look::Look;
-use crate::secrets::shown_value;
 
 /// Examines the cluster. `sample` is the time between the two looks.
 pub async fn examine(asker: &Asker<'_>, endpoints: &[String], sample: Duration) -> Facts {

@@ -206,7 +206,7 @@ impl Look {
     /// The program with its version.
     pub fn program(&self) -> String {
         match self.is_quorate() {
-            Some(true) => format!("Quorate {}", self.variables["quorate"]["version"].as_str().unwrap_or("0.1.0")),
+            Some(true) => format!("Quorate {}", self.variables["quorate"]["version"].as_str().unwrap_or("?")),
             Some(false) => format!("etcd {}", self.etcd_version()),
             None => format!("API {}", self.etcd_version()),
         }

@@ -101,7 +101,7 @@ impl Cause {
     }
 
     /// True if it is only what the logs show, and its own reason is not in them.
-    pub fn is_symptom(self) -> bool {
+    pub(crate) fn is_symptom(self) -> bool {
         use Cause::*;
         matches!(self, LostMajority | MemberCrashed | MemberDown | MemberUnreachable | Overload | Unknown)
     }

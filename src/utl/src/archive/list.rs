@@ -13,7 +13,7 @@ use crate::output::Format;
 
 /// Prints each series, and what the archive lacks.
 pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outcome {
-    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, location).await?;
+    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, location, "").await?;
     let flaws = catalog.all_flaws(&archive, None).await?;
     if format == Format::Json {
         let series: Vec<_> = catalog.series.iter().map(series_json).collect();

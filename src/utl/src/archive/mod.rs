@@ -24,13 +24,8 @@ pub struct OpenArchive {
 }
 
 impl OpenArchive {
-    /// Lists the archive at `location`, without private keys.
-    pub async fn open(rt: &Rt, location: &str) -> Outcome<Self> {
-        Self::open_with(rt, location, "").await
-    }
-
     /// Lists the archive at `location`. Fails if there is none. `identity` is the value of `--identity`.
-    pub async fn open_with(rt: &Rt, location: &str, identity: &str) -> Outcome<Self> {
+    pub async fn open(rt: &Rt, location: &str, identity: &str) -> Outcome<Self> {
         let parsed = Location::parse(location, &|name| std::env::var(name).ok());
         let archive = Archive::open(rt, &parsed.map_err(bad_arguments)?).map_err(Failure::new)?;
         let archive = archive.with_identities(Identities::read(rt, identity).map_err(Failure::new)?);

@@ -57,7 +57,7 @@ impl PastCopy {
     ///
     /// # Errors
     /// The text says what is wrong with the file.
-    pub fn of_snapshot(rt: &Rt, path: &Path) -> Result<Self, String> {
+    pub(crate) fn of_snapshot(rt: &Rt, path: &Path) -> Result<Self, String> {
         let read = || -> Outcome<Self> {
             snapshot::refuse_live(rt, path)?;
             checksum::verify(rt, path)?;
@@ -138,7 +138,7 @@ impl ArchiveHistory {
         cluster: Option<u64>,
     ) -> Result<Self, String> {
         let opened = async {
-            let open = OpenArchive::open_with(rt, location, identity).await?;
+            let open = OpenArchive::open(rt, location, identity).await?;
             let chosen = open.catalog.choose(&open.archive, point, named, cluster.map(ClusterId)).await?;
             let mut series = vec![chosen.clone()];
             for earlier in open.catalog.series.iter().rev().filter(|other| named.is_empty() && other.id < chosen.id) {

@@ -30,7 +30,7 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     restore::plan(rt, &config).await?;
     NewDir::check(rt, &config)?;
     let identity = values.text("identity");
-    let OpenArchive { archive, catalog, word } = OpenArchive::open_with(rt, &values.text("archive"), &identity).await?;
+    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, &values.text("archive"), &identity).await?;
     let series = catalog.choose(&archive, point, &values.text("series"), None).await?;
 
     let in_new_dir = config.clone();

@@ -32,7 +32,7 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
     let (format, age_max) = (values.format()?, values.duration("max-age")?);
     let now_ms = rt.wall_now().unix_millis();
     let age = |moment: Moment| Duration::from_millis(now_ms.abs_diff(moment.time_ms));
-    let OpenArchive { archive, catalog, word } = OpenArchive::open_with(rt, location, &values.text("identity")).await?;
+    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, location, &values.text("identity")).await?;
     let catalog = catalog.only(&values.text("series"))?;
     let flaws = catalog.all_flaws(&archive, None).await?;
     let chosen = catalog.choose(&archive, Point::LastWhole, "", None).await;

@@ -12,7 +12,7 @@ use quorate_types::Revision;
 
 use super::from_etcd::is_just_restored;
 use super::swap::Swap;
-use super::{Conversion, Original, SMALL_FILES_BYTES, check_room, convert_for_start, differs, needs_conversion};
+use super::{Original, SMALL_FILES_BYTES, check_room, convert_for_start, differs, needs_conversion};
 use crate::failure::{Failure, Outcome};
 use crate::snapshot::checksum::{self, Checksum};
 use crate::snapshot::{self, restore};
@@ -51,7 +51,7 @@ pub async fn prepare_start(
     } else if needs_conversion(rt, data_dir, wal_dir, has_asked) {
         prepare_tls()?;
         let is_restored = is_just_restored(rt, data_dir, wal_dir);
-        let Conversion::Done { original } = convert_for_start(rt, data_dir, wal_dir).await? else { return Ok(()) };
+        let Some(original) = convert_for_start(rt, data_dir, wal_dir).await? else { return Ok(()) };
         // They are only a copy of a snapshot, and etcdutl would refuse the next restore beside them.
         if is_restored && original.log.iter().chain([&original.member]).all(|dir| files::remove(rt, dir).is_ok()) {
             tracing::info!(%original, "converted the restored data directory, and removed the original files");

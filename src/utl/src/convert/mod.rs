@@ -38,12 +38,11 @@ use crate::migrate::Release;
 use crate::ownership;
 use crate::stopped::{Owner, Patience};
 use peers::Incompatible;
-use swap::{NewFiles, Swap};
+use swap::{NewFiles, Original, Swap};
 
 pub use at_start::prepare_start;
 pub(crate) use from_etcd::EtcdMember;
 pub use platform::check_platform;
-pub use swap::Original;
 pub(crate) use to_v3::apply as apply_entry;
 
 /// Space for small files.
@@ -86,21 +85,9 @@ struct DatabaseHashes {
     after: HashKv,
 }
 
-/// The result of [`convert_for_start`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Conversion {
-    /// The directory has no files of etcd, and was not changed.
-    NotNeeded,
-    /// The directory belongs to Quorate now.
-    Done {
-        /// Where etcd's files are.
-        original: Original,
-    },
-}
-
 /// True if a member that is about to start should call [`convert_for_start`]. Unless the operator `has_asked` for a
 /// conversion, only a directory that etcd's tools have just restored is converted: no etcd has run on it.
-pub fn needs_conversion(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>, has_asked: bool) -> bool {
+pub(crate) fn needs_conversion(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>, has_asked: bool) -> bool {
     let is_interrupted = || matches!(Swap::interrupted(rt, data_dir, Owner::Quorate), Ok(Some(_)));
     let is_etcds = Owner::of(rt, data_dir, wal_dir) == Ok(Owner::Etcd);
     match has_asked {
@@ -109,11 +96,11 @@ pub fn needs_conversion(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>, has_as
     }
 }
 
-/// Converts the data directory of a member that is about to start, if the directory belongs to etcd. The text of an
-/// error says what to do. Nothing is printed; the log has the steps.
-pub async fn convert_for_start(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> Result<Conversion, String> {
+/// Converts the data directory of a member that is about to start, if the directory belongs to etcd. Returns where
+/// etcd's files are then. The text of an error says what to do. Nothing is printed; the log has the steps.
+async fn convert_for_start(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> Result<Option<Original>, String> {
     if !needs_conversion(rt, data_dir, wal_dir, true) {
-        return Ok(Conversion::NotNeeded);
+        return Ok(None);
     }
     let options = ConvertOptions {
         wal_dir: wal_dir.map(Path::to_path_buf),
@@ -122,8 +109,7 @@ pub async fn convert_for_start(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>)
         ..ConvertOptions::new(data_dir, Owner::Quorate)
     };
     let converted = convert(&ownership::for_member_in(rt, data_dir), &options, &say_in_log).await;
-    let original = converted.map_err(|failure| failure.text(". "))?;
-    Ok(original.map_or(Conversion::NotNeeded, |original| Conversion::Done { original }))
+    converted.map_err(|failure| failure.text(". "))
 }
 
 /// The flags of `convert`.

@@ -20,7 +20,7 @@ use quorate_types::{ClusterId, LogIndex, MemberId, Revision, Term};
 
 use super::peers::Incompatible;
 use super::swap::{NewFiles, Swap};
-use super::{Conversion, ConvertOptions, DatabaseHashes, Identity, Original, Source, convert, convert_for_start, plan};
+use super::{ConvertOptions, DatabaseHashes, Identity, Original, Source, convert, convert_for_start, plan};
 use crate::failure::Outcome;
 use crate::stopped::Owner;
 use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
@@ -104,9 +104,9 @@ fn identity_data_and_the_end_of_the_log_survive_both_ways() {
 
         let converted = convert_for_start(&rt, &dir, None).await.unwrap();
         let original = Original { member: dir.join("member.etcd"), log: None };
-        assert_eq!(converted, Conversion::Done { original });
+        assert_eq!(converted, Some(original));
         assert_eq!(kept(&rt, &dir), before);
-        assert_eq!(convert_for_start(&rt, &dir, None).await, Ok(Conversion::NotNeeded));
+        assert_eq!(convert_for_start(&rt, &dir, None).await, Ok(None));
 
         let blocked = convert_to(&rt, &dir, Owner::Etcd).await.unwrap_err();
         assert!(blocked.what.contains("an earlier conversion has left it"), "{blocked:?}");

@@ -296,9 +296,8 @@ impl Finder<'_> {
         place: &'static str,
     ) -> Result<(Source, Plan), Failure> {
         let Request { keys, namespace, .. } = self.request;
-        let wanted = namespace
-            .as_ref()
-            .map_or(Wanted::At(revision), |namespace| Wanted::NamespaceWith(namespace, revision, early));
+        let wanted =
+            namespace.as_ref().map_or(Wanted::At(revision), |namespace| Wanted::Namespace(namespace, revision, early));
         let plan =
             Plan::make(past, self.cluster, keys, wanted, self.rules).await.map_err(|error| self.unread(&error))?;
         let subject = self.request.subject();

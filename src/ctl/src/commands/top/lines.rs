@@ -213,7 +213,7 @@ mod tests {
         let wanted = "\
 2 of 3 members over 2s, by load
 78 calls/s, 0 B/s in, 155 kB/s out, 0 watchers, 0 events/s
-Without m3: an etcd, a proxy or an older Quorate cannot count
+Without m3: an etcd or a proxy cannot count
 
 PREFIX                               MOSTLY CALLS/S   IN/S  OUT/S  WATCH  TIME/S
 /a/                                    list      75    0 B 150 kB      0   75 ms

@@ -13,6 +13,7 @@ use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::Error;
+use quorate_types::secrets::shown_value;
 use serde::Deserialize;
 use tonic::{Response, Status};
 use tower_service::Service as _;
@@ -20,7 +21,6 @@ use tower_service::Service as _;
 use crate::client::{CallError, GrpcClient, GrpcLink, status_text};
 use crate::failure::Failure;
 use crate::options::{GlobalOptions, LoginMethod};
-use crate::secrets::shown_value;
 
 /// After this time the list of members is read again.
 const LIST_AGE_MAX: Duration = Duration::from_secs(30);
@@ -226,7 +226,7 @@ impl Trouble {
     /// Some words for the line of a member.
     pub fn text(&self) -> &str {
         match self {
-            Trouble::CannotCount => "an etcd, a proxy or an older Quorate cannot count",
+            Trouble::CannotCount => "an etcd or a proxy cannot count",
             Trouble::NotRoot => "top needs the role root",
             Trouble::Other(text) => text,
         }
@@ -236,7 +236,7 @@ impl Trouble {
     pub fn failure(&self) -> Failure {
         Failure::error(match self {
             Trouble::CannotCount => {
-                "top needs a Quorate member, and this is an etcd, a proxy or an older Quorate: the nearest is \
+                "top needs a Quorate member, and this is an etcd or a proxy: the nearest is \
                  grpc_server_started_total on its page /metrics, which has the calls by method"
             }
             Trouble::NotRoot => "top needs the role root, because it shows the keys of all users: add --user root",

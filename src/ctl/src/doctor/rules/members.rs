@@ -1,12 +1,13 @@
 //! Who is down, whether there is a quorum, and who cannot reach whom.
 
+use quorate_types::secrets::shown_value;
+
 use super::log_of;
 use crate::doctor::facts::{Absence, Facts, MemberFacts};
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Level::{Critical, Warning};
 use crate::doctor::look::Look;
 use crate::layout::{NextCommand, listed};
-use crate::secrets::shown_value;
 
 pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     if !facts.is_listed && facts.answering().next().is_none() {

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use hyper::Error as HttpError;
-use quorate_client::DialError;
+use quorate_runtime::dial::DialError;
 use quorate_runtime::net::Address;
 use quorate_tls::handshake_error_text;
 use quorate_types::io_error_text;

@@ -10,7 +10,7 @@ use quorate_member::{DataDirError, MemberConfig};
 use quorate_runtime::Rt;
 
 use super::{Owner, convert, convert_for_start, kept_with_log, options};
-use crate::convert::{Conversion, Original};
+use crate::convert::Original;
 use crate::failure::Outcome;
 use crate::hooks::{DiskHooks, with_hooks};
 use crate::testing::{MemberHistory, copy_dir, run, write_member};
@@ -50,7 +50,7 @@ fn a_log_with_a_directory_of_its_own_stays_there() {
 
         let converted = convert_for_start(&rt, &dir, Some(&log)).await.unwrap();
         let original = Original { member: dir.join("member.etcd"), log: Some(log.join("log.etcd")) };
-        assert_eq!(converted, Conversion::Done { original });
+        assert_eq!(converted, Some(original));
         assert_eq!(kept_with_log(&rt, &dir, Some(&log)), before);
 
         let blocked = convert_both(&rt, &dir, &log, Owner::Etcd).await.unwrap_err();
