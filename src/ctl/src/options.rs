@@ -269,7 +269,7 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
                 return Err(Failure::Printed(Exit::Error as u8));
             }
             Some(flag) if !value.is_empty() => flags
-                .set(flag, &value)
+                .set(flag, &*value)
                 .map_err(|reason| Failure::error(format!("invalid value {} for {name}: {reason}", Quoted(&value))))?,
             _ => {
                 let known =
