@@ -3,9 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_member::{Member, MemberConfig, offline};
+use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_runtime::{Rt, select};
-use quorate_types::{ClusterId, MemberId, Revision};
+use quorate_types::{ClusterId, MemberId};
 
 use super::{BackupRequest, back_up};
 use crate::testing::{MemberHistory, files_in, run, write_member};
@@ -17,11 +19,14 @@ async fn start(rt: &Rt, data_dir: &Path) -> Member {
     member
 }
 
-/// Stops `member`. Returns its ids, and its revision, hash and number of leases.
-async fn stop(member: Member) -> ((MemberId, ClusterId), (Revision, u32, usize)) {
+/// Stops `member`. Returns its ids, its keys with their revisions, and its number of leases. The first start of a new
+/// cluster raises the cluster's revision and compacts, so the hash of the history cannot be compared.
+async fn stop(member: Member) -> ((MemberId, ClusterId), (Vec<Bytes>, usize)) {
     let view = member.view();
     assert_eq!(view.members().len(), 1);
-    let content = (view.revision(), view.hash_kv(Revision(0)).unwrap().hash, member.leases().len());
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    let content = (view.range(&all).unwrap().kvs, member.leases().len());
+    assert!(!content.0.is_empty());
     drop(view);
     member.stop();
     member.stopped().await;
