@@ -8,6 +8,7 @@ use crate::doctor::facts::{Facts, MemberFacts};
 use crate::doctor::look::Look;
 use crate::doctor::metrics::Metrics;
 use crate::doctor::report::Report;
+use crate::no_files::NoFiles;
 use crate::v2::client::url::ServerUrl;
 use crate::{cli, doctor, text, v2};
 
@@ -15,8 +16,8 @@ use crate::{cli, doctor, text, v2};
 pub fn command_line(words: Vec<Bytes>) {
     let _ = v2::is_wanted(&words, "");
     let _ = v2::cli::flag::parse(v2::options::GLOBAL, &v2::cli::flag::flags_first(v2::options::GLOBAL, &words));
-    let found = cli::find(&ROOT, words);
-    let _ = cli::words::parse(&found.words, &found.known());
+    let found = quorate_cli::command::find(&ROOT, words);
+    let _ = found.parse("");
 }
 
 /// Reads a line of `txn`. Also quotes it, which must not lose a byte.
@@ -51,7 +52,8 @@ pub fn page_of_a_member(answer: &[u8]) {
         own_certificates: Vec::new(),
     };
     let (path, flags, arguments) = Default::default();
-    let invocation = cli::Invocation { program: String::new(), path, flags, arguments, before_dashes: None };
+    let invocation =
+        cli::Invocation { program: String::new(), files: &NoFiles, path, flags, arguments, before_dashes: None };
     let report = Report { invocation: &invocation, facts: &facts, findings: &doctor::rules::judge(&facts) };
     assert!(!report.text().contains(|letter: char| letter.is_control() && letter != '\n'));
 }

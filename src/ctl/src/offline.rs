@@ -3,16 +3,16 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::process::ExitCode;
 
 use bytes::Bytes;
+use quorate_cli::command::CommandMatch;
+use quorate_cli::words::plain_positions;
 
-use crate::cli::CommandMatch;
-use crate::cli::words::plain_positions;
+use crate::cli::Run;
 use crate::options::{GLOBAL, WRITE_OUT};
 
 /// The arguments for quorateutl, if `found` is `snapshot status` or `snapshot restore`.
-pub fn arguments(found: &CommandMatch) -> Option<Vec<OsString>> {
+pub fn arguments(found: &CommandMatch<Run>) -> Option<Vec<OsString>> {
     if found.command().name != "snapshot" {
         return None;
     }
@@ -44,15 +44,11 @@ fn without_server_flags(words: Vec<Bytes>) -> Vec<Bytes> {
     kept
 }
 
-/// Runs quorateutl with these arguments, in this process.
-pub fn run(arguments: Vec<OsString>) -> ExitCode {
-    quorate_utl::run([OsString::from("quorateutl")].into_iter().chain(arguments))
-}
-
 #[cfg(test)]
 mod tests {
+    use quorate_cli::command::find;
+
     use super::*;
-    use crate::cli::find;
     use crate::commands::ROOT;
 
     fn passed_on(line: &str) -> Option<String> {

@@ -4,17 +4,17 @@
 use std::env;
 use std::time::Duration;
 
+use quorate_cli::flag::{Definition, Flag, Values};
 use quorate_discovery::srv;
 use quorate_runtime_tokio::TokioRuntime;
+use quorate_types::secrets::shown_value;
 use quorate_types::{GoDuration, Quoted};
 
 use crate::cli::Invocation;
-use crate::cli::flag::{Definition, Flag, Values};
 use crate::failure::{Exit, Failure};
 use crate::log;
 use crate::output::{OutputForm, Printer};
 use crate::password;
-use crate::secrets::shown_value;
 
 macro_rules! global {
     ($($name:ident: $type:ty = $value:expr;)*) => {
@@ -157,7 +157,7 @@ impl GlobalOptions {
         let flags = with_environment(invocation)?;
         if flags.get(&DEBUG) {
             for flag in GLOBAL {
-                let list = flag.kind == crate::cli::flag::Kind::Texts;
+                let list = flag.kind == quorate_cli::flag::Kind::Texts;
                 let value = shown_value(flag.name, flags.text(flag));
                 let value = if list { format!("[{value}]") } else { value };
                 eprintln!("{}={value}", variable(flag));
@@ -269,13 +269,13 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
                 return Err(Failure::Printed(Exit::Error as u8));
             }
             Some(flag) if !value.is_empty() => flags
-                .set(flag, &value)
+                .set(flag, &*value)
                 .map_err(|reason| Failure::error(format!("invalid value {} for {name}: {reason}", Quoted(&value))))?,
             _ => {
                 let known =
                     |(other, only): &(&str, Option<&str>)| *other == name && only.is_none_or(|only| only == value);
                 if !OTHER_VARIABLES.iter().any(known) {
-                    let variable = crate::secrets::shown_unknown(&name, &value);
+                    let variable = quorate_types::secrets::shown_unknown(&name, &value);
                     log::line("warn", "unrecognized environment variable", &[("environment-variable", &variable)]);
                 }
             }

@@ -14,11 +14,13 @@ mod live;
 mod namespace;
 mod past;
 mod plan;
+mod stored;
 mod write;
 
-pub use deletion::{Deletion, Deletions, last_deletion};
+pub use deletion::{Deletion, Deletions};
 pub use live::{Live, Server};
 pub use namespace::{EarlyDeletions, Namespace, Teardown};
 pub use past::{Change, KeyRange, Past, Span, UndeleteError};
 pub use plan::{Fate, Plan, Planned, Rules, Wanted};
+pub use stored::{ArchivedPast, Origin, Reading, StoredPast, Window};
 pub use write::Written;

@@ -7,21 +7,22 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_cli::files::{Files, nameless_file};
+use quorate_cli::flag::Flag;
+use quorate_cli::terminal::{shell_word, shell_word_of_escaped};
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_runtime::Rt;
-use quorate_types::{Error, HumanBytes};
-use quorate_utl::usage::{self, Amount, Usage, UsageQuery, UsageTally, escaped_key};
-use quorate_utl::{Decrypted, nameless_file};
+use quorate_types::usage::{Amount, Usage, UsageQuery, UsageTally};
+use quorate_types::{Error, HumanBytes, escaped_key};
 use serde_json::{Value, json};
 
 use super::endpoint::status_of;
 use super::recovery::IDENTITY;
 use super::snapshot::download;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
-use crate::layout::{self, NextCommand, paragraph, shell_word};
+use crate::layout::{self, NextCommand, paragraph};
 use crate::options::GlobalOptions;
 use crate::screen::{print, say};
 
@@ -65,15 +66,14 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let options = GlobalOptions::read(invocation)?;
     let is_json = layout::wants_json(&options)?;
     let from = invocation.flags.has(&FROM.definition).then(|| invocation.flag(&FROM));
+    let (files, identity) = (invocation.files, invocation.flag(&IDENTITY));
     let (usage, status) = with_runtime(async |rt| match &from {
         Some(path) => {
-            let file = Decrypted::open(&rt, Path::new(path), &invocation.flag(&IDENTITY)).map_err(Failure::error)?;
-            let tally = usage::of_files(&rt, &file.path, query.clone()).await;
-            Ok((tally.map_err(|text| Failure::error(file.named(&text)))?.finish(), None))
+            let tally = files.usage(&rt, Path::new(path), &identity, query.clone()).await;
+            Ok((tally.map_err(Failure::error)?.finish(), None))
         }
-        None => Box::pin(of_cluster(&rt, &options, &query)).await.map(|(usage, status)| (usage, Some(status))),
+        None => Box::pin(of_cluster(&rt, files, &options, &query)).await.map(|(usage, status)| (usage, Some(status))),
     })?;
-    let identity = invocation.flag(&IDENTITY);
     let next = next(&usage, &query, status.as_ref(), from.as_deref().map(|path| (path, &*identity)));
     if is_json {
         let mut json = json!(usage);
@@ -87,7 +87,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn of_cluster(rt: &Rt, options: &GlobalOptions, query: &UsageQuery) -> Result<(Usage, StatusResponse), Failure> {
+async fn of_cluster(
+    rt: &Rt,
+    files: &dyn Files,
+    options: &GlobalOptions,
+    query: &UsageQuery,
+) -> Result<(Usage, StatusResponse), Failure> {
     let explained = |failure: Failure| {
         let is_refused =
             [Error::PermissionDenied, Error::UserEmpty].iter().any(|it| failure.text().contains(it.message()));
@@ -115,7 +120,7 @@ async fn of_cluster(rt: &Rt, options: &GlobalOptions, query: &UsageQuery) -> Res
         // An etcd, or a port that serves only gRPC.
         _ => {}
     }
-    let mut tally = of_snapshot(&client, options, query).await.map_err(explained)?;
+    let mut tally = of_snapshot(&client, files, options, query).await.map_err(explained)?;
     // The snapshot of an etcd lacks the keys of the v2 API. From 3.6 on it has none.
     if ["3.3.", "3.4.", "3.5."].iter().any(|release| status.version.starts_with(release))
         && let Ok(page) = client.visit("/v2/keys/?recursive=true").await.page
@@ -129,7 +134,12 @@ async fn of_cluster(rt: &Rt, options: &GlobalOptions, query: &UsageQuery) -> Res
     Ok((tally.finish(), status))
 }
 
-async fn of_snapshot(client: &GrpcClient, options: &GlobalOptions, query: &UsageQuery) -> Result<UsageTally, Failure> {
+async fn of_snapshot(
+    client: &GrpcClient,
+    files: &dyn Files,
+    options: &GlobalOptions,
+    query: &UsageQuery,
+) -> Result<UsageTally, Failure> {
     // The snapshot has all secrets of the cluster. Its file has no name, so that even `kill -9` leaves nothing.
     let (_file, path) = nameless_file(client.rt()).map_err(Failure::error)?;
     let advice = format!(
@@ -140,7 +150,7 @@ async fn of_snapshot(client: &GrpcClient, options: &GlobalOptions, query: &Usage
     let file = std::fs::OpenOptions::new().write(true).open(&path);
     let file = file.map_err(|error| Failure::error(format!("could not open {}: {error}. {advice}", path.display())))?;
     download(client, options, (&file, &path), None, "rescue").await.map_err(|failure| failure.map_text(with_advice))?;
-    usage::of_files(client.rt(), &path, query.clone()).await.map_err(Failure::error)
+    files.usage(client.rt(), &path, "", query.clone()).await.map_err(Failure::error)
 }
 
 /// Counts the files below a node of the v2 API. The parser of JSON limits the depth.
@@ -181,7 +191,7 @@ fn text(usage: &Usage, query: &UsageQuery, status: Option<&StatusResponse>) -> S
     rows.push(row(&usage.v3, "", "total".into()));
     let table = match all_bytes {
         0 if query.prefix.is_empty() => "There are no keys.\n".to_owned(),
-        0 => paragraph("", &format!("No key begins with {}.", shell_word(&escaped_key(&query.prefix)))),
+        0 => paragraph("", &format!("No key begins with {}.", shell_word(&query.prefix))),
         _ => layout::table(">>>>><", 5, &rows),
     };
     let mut about = match usage.compact_revision {
@@ -228,7 +238,7 @@ fn next(
     let folder = largest.filter(|it| it.prefix.ends_with('/') && it.prefix != escaped_key(&query.prefix)).last();
     let du = match from {
         Some((path, identity)) => {
-            let flag = |name: &str, value: &str| format!("--{name}={}", shell_word(&escaped_key(value.as_bytes())));
+            let flag = |name: &str, value: &str| format!("--{name}={}", shell_word(value));
             let du = NextCommand::own("du").word(flag("from", path));
             if identity.is_empty() { du } else { du.word(flag("identity", identity)) }
         }
@@ -236,7 +246,7 @@ fn next(
     };
     if let Some(folder) = folder {
         let du = if folder.prefix.starts_with('-') { du.clone().word("--".into()) } else { du.clone() };
-        next.push(du.word(shell_word(&folder.prefix)));
+        next.push(du.word(shell_word_of_escaped(&folder.prefix)));
     }
     if let Some(status) = status {
         let freed_bytes = usage.v3.history_bytes.saturating_add(free_bytes(status));

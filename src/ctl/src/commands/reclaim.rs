@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use quorate_cli::flag::Flag;
+use quorate_cli::terminal::counted;
 use quorate_client::reclaim::{self, AlarmOutcome, ClusterCalls, MemberRoom, ReclaimPlan, Refusal};
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AuthUserListRequest, CompactionRequest, DefragmentRequest, Member, MemberListRequest,
@@ -10,11 +12,9 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_types::{Error, HumanBytes};
 use quorate_undelete::{KeyRange, Live, Past as _};
-use quorate_utl::terminal::counted;
 use serde_json::{Value, json};
 
 use super::endpoint::status_of;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::doctor::metrics::Metrics;
@@ -31,7 +31,7 @@ static YES: Flag<bool> = Flag::switch("yes", "do not ask for confirmation");
 /// A member may still give space back by itself within this time.
 const STUCK_SECS: u32 = 7;
 
-const CANNOT_ERASE: &str = "it is an etcd or an older Quorate, and keeps its log. Replace it by a new member";
+const CANNOT_ERASE: &str = "it is an etcd, and keeps its log. Replace it by a new member";
 
 /// `reclaim`
 pub static RECLAIM: Command = Command {

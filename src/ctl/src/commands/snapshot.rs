@@ -11,6 +11,7 @@ use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_archive::Recipients;
+use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::{RangeRequest, SnapshotRequest, SnapshotResponse};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::select;
@@ -21,7 +22,6 @@ use tonic::metadata::MetadataValue;
 use self::part_file::PartFile;
 use super::AVAILABLE;
 use super::endpoint::status_of;
-use crate::cli::flag::Flag;
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{GrpcClient, GrpcLink, status_text, with_client};
 use crate::failure::{Exit, Failure};
@@ -166,7 +166,7 @@ async fn fetch(
     let wanted = if is_rescue { "rescue" } else { "current" };
     let received = download(client, options, (&part.file, &part.path), recipients, wanted).await?;
     match received.history {
-        None if is_learner => Err(unconfirmed("it is a learner of etcd or of an older Quorate")),
+        None if is_learner => Err(unconfirmed("it is a learner of etcd or of Quorate 0.4.0")),
         _ => Ok(received),
     }
 }

@@ -2,6 +2,7 @@
 
 use quorate_archive::times::Utc;
 use quorate_archive::{Flaw, Moment, Series};
+use quorate_cli::terminal::{command, counted, wrapped};
 use quorate_runtime::Rt;
 use serde_json::{Value, json};
 
@@ -9,11 +10,10 @@ use super::OpenArchive;
 use crate::convert::Say;
 use crate::failure::Outcome;
 use crate::output::Format;
-use crate::terminal::{command, counted, wrapped};
 
 /// Prints each series, and what the archive lacks.
 pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outcome {
-    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, location).await?;
+    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, location, "").await?;
     let flaws = catalog.all_flaws(&archive, None).await?;
     if format == Format::Json {
         let series: Vec<_> = catalog.series.iter().map(series_json).collect();

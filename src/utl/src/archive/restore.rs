@@ -5,19 +5,20 @@
 
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
+use quorate_cli::terminal::{command, shell_word, wrapped};
+use quorate_cli::time::parse_time;
 use quorate_member::offline::begin_restored_history;
 use quorate_runtime::Rt;
 use serde_json::json;
 
 use super::replay::Replay;
-use super::{OpenArchive, bad_arguments, parse_time};
+use super::{OpenArchive, bad_arguments};
 use crate::cli::Values;
 use crate::convert::Say;
 use crate::failure::Outcome;
 use crate::new_dir::NewDir;
 use crate::output::Format;
 use crate::snapshot::restore::{self, RestoreOptions};
-use crate::terminal::{command, shell_word, wrapped};
 
 /// The flags that mean something only with `--archive`.
 pub const FLAGS: [&str; 4] = ["to-time", "to-revision", "to-index", "series"];
@@ -29,7 +30,7 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     restore::plan(rt, &config).await?;
     NewDir::check(rt, &config)?;
     let identity = values.text("identity");
-    let OpenArchive { archive, catalog, word } = OpenArchive::open_with(rt, &values.text("archive"), &identity).await?;
+    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, &values.text("archive"), &identity).await?;
     let series = catalog.choose(&archive, point, &values.text("series"), None).await?;
 
     let in_new_dir = config.clone();
@@ -87,11 +88,11 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
 
 fn point(rt: &Rt, values: &Values) -> Outcome<Point> {
     let time = values.is_given("to-time").then(|| parse_time(rt, &values.text("to-time"))).transpose();
-    let revision = values.number("to-revision")?.map(|revision| i64::try_from(revision).unwrap_or(i64::MAX));
+    let revision = values.number("to-revision").map(|revision| i64::try_from(revision).unwrap_or(i64::MAX));
     let points = [
         time.map_err(bad_arguments)?.map(Point::Time),
         revision.map(Point::Revision),
-        values.number("to-index")?.map(Point::Index),
+        values.number("to-index").map(Point::Index),
     ];
     match points.into_iter().flatten().collect::<Vec<_>>()[..] {
         [] => Ok(Point::Latest),

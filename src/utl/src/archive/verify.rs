@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_archive::{Archive, ArchiveError, Catalog, Flaw, Moment, Point, Series};
+use quorate_cli::terminal::{command, counted, shell_word, wrapped};
 use quorate_runtime::Rt;
 use serde_json::json;
 
@@ -14,7 +15,6 @@ use crate::cli::Values;
 use crate::convert::Say;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
-use crate::terminal::{command, counted, shell_word, wrapped};
 
 /// How often a series is verified anew because the retention has shortened it meanwhile.
 const REPEATS: usize = 3;
@@ -32,7 +32,7 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
     let (format, age_max) = (values.format()?, values.duration("max-age")?);
     let now_ms = rt.wall_now().unix_millis();
     let age = |moment: Moment| Duration::from_millis(now_ms.abs_diff(moment.time_ms));
-    let OpenArchive { archive, catalog, word } = OpenArchive::open_with(rt, location, &values.text("identity")).await?;
+    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, location, &values.text("identity")).await?;
     let catalog = catalog.only(&values.text("series"))?;
     let flaws = catalog.all_flaws(&archive, None).await?;
     let chosen = catalog.choose(&archive, Point::LastWhole, "", None).await;

@@ -6,14 +6,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_archive::times::Utc;
+use quorate_cli::flag::Definition;
+use quorate_cli::terminal::{COLUMNS, command, counted, shell_word, wrapped};
 use quorate_undelete::{Deletion, Fate, Plan, Planned, Written};
-use quorate_utl::terminal::{COLUMNS, command, counted, shell_word, wrapped};
 use serde_json::{Value, json};
 
 use super::source::{Other, Source};
 use super::undelete::{DROP_LEASES, OVERWRITE};
 use super::{Request, SHOWN_DELETIONS, SOURCE, cell, revisions, whole_seconds};
-use crate::cli::flag::Definition;
 use crate::failure::{Exit, Failure};
 use crate::layout;
 use crate::screen::say;
