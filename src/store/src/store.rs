@@ -147,7 +147,7 @@ impl Store {
         let flushed_membership = Arc::clone(&state.membership);
         let mut upkeep = Upkeep::new(carried, file_bytes);
         // The last process may have stopped between a compaction and its trim.
-        if record.compact_finished.0 > 0 {
+        if record.compact_finished > 0 {
             upkeep.compacted();
         }
         Ok(Self {

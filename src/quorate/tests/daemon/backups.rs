@@ -34,9 +34,9 @@ fn start_of_three(dir: &Path, name: &str, flags: &[&str]) -> Daemon {
     let peer_urls = |flag: &str| format!("--{flag}-peer-urls=unix://localhost:{name}");
     let cluster = "--initial-cluster=1=unix://localhost:1,2=unix://localhost:2,3=unix://localhost:3";
     let mut command = quorate(dir);
-    command.args([&format!("--name={name}"), &format!("--data-dir=data-{name}"), cluster]).args(flags);
+    command.args([&format!("--name={name}"), &format!("--data-dir=data-{name}"), cluster]);
     command.args(["--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:2379"]);
-    Daemon::start(command.args([peer_urls("listen"), peer_urls("initial-advertise")]))
+    Daemon::start(command.args([peer_urls("listen"), peer_urls("initial-advertise")]).args(flags))
 }
 
 #[test]
@@ -110,8 +110,9 @@ fn a_survivor_gives_only_a_rescue_copy_and_continues_above_the_lost_revisions() 
 
     kill(survivor);
     // Without a quorum it never becomes ready.
-    let mut restarted = start_of_three(dir, "3", &[]);
-    printed(ask(dir, &serving(&mut restarted), "snapshot save --rescue again.db"));
+    let mut restarted = start_of_three(dir, "3", &[&format!("--listen-client-urls=http://{at_survivor}")]);
+    restarted.wait_for("now serving peer/client/metrics");
+    printed(ask(dir, &at_survivor, "snapshot save --rescue again.db"));
     kill(restarted);
     let mut forced = start_of_three(dir, "3", &["--force-new-cluster"]);
     let address = serving(&mut forced);
