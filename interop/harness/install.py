@@ -24,7 +24,7 @@ CLIENTS, GROUPS = INTEROP / "clients", INTEROP / "groups"
 MIXED = GROUPS / "clusters" / "mixed"
 POLICY = Path("/usr/sbin/policy-rc.d")
 # The commit from which packages are upgraded and with which `make bench` compares, and its version.
-PREVIOUS_RELEASE, PREVIOUS_VERSION = "88630715480152bce37eb4f60c33cc2edfe8a503", "0.3.0"
+PREVIOUS_RELEASE, PREVIOUS_VERSION = "7fb939acede3e5da780496ae7ec3f86e732e85c8", "0.4.0"
 
 
 def cache_dir():
@@ -282,8 +282,7 @@ def measured_release(profile: str) -> Path:
     program = target / profile / "quorate"
     if not program.exists():
         print(f"-- building quorate {PREVIOUS_RELEASE[:7]} with the profile {profile}", file=sys.stderr, flush=True)
-        # 0.3.0 has no profile `dist`. Its `release` has the same settings.
-        command = [cargo(), "build", '--config=profile.dist.inherits="release"', "--profile", profile, "--locked", "--bin", "quorate"]
+        command = [cargo(), "build", "--profile", profile, "--locked", "--bin", "quorate"]
         run(command, "building the previous release", cwd=sources, env={**os.environ, "CARGO_TARGET_DIR": str(target)})
     return program
 
