@@ -48,7 +48,8 @@ help: ## print this list
 
 # Optimising the simulator's own crate takes minutes, and would save the demo seconds.
 demo: ## let the simulator find a seeded bug, cut it down to a few lines, and write its report
-	$(CARGO) build $(WORKSPACE) --bin quorate-sim --examples --config profile.dev.package.quorate-sim.opt-level=0
+	$(CARGO) build $(WORKSPACE) --bin quorate-sim --examples --config profile.dev.package.quorate-sim-core.opt-level=0 \
+	    --config profile.dev.package.quorate-sim.opt-level=0
 	@$(SIMULATOR:$(CURDIR)/%=%) demo --report $(TARGET:$(CURDIR)/%=%)/demo.html
 
 # A build for trying things out: not optimised, and without profiles of the process.
@@ -163,7 +164,7 @@ lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a 
 	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run scripts/*.sh packaging/*.sh packaging/quorate.init packaging/service/*.sh packaging/service/prepare packaging/service/quorate-take-over packaging/deb/*inst packaging/deb/*rm interop/harness/machine/*.sh
 	$(STEP) "gofmt and go vet" scripts/vet.sh
 	$(STEP) "tsc and oxlint" env PYTHONPATH=interop python3 -m groups.simulator.browser
-	$(STEP) "import cycles" python3 scripts/circles.py src/*/src sim/src
+	$(STEP) "import cycles" python3 scripts/circles.py src/*/src sim/src sim/program/src
 
 deny: $(TOOLS)/installed ## dependencies: licences, sources, banned crates, unused entries
 	$(CARGO) fetch --locked --quiet

@@ -18,6 +18,8 @@
 //!
 //! [`bugs`] lists the seeded bugs, with which the simulator itself is tested. [`thresholds`] lists the limits of the
 //! product that a run may set to random values.
+//!
+//! The program `quorate-sim`, with all that needs real processes or their logs, is the package in `sim/program`.
 #![cfg(feature = "sim")]
 
 #[cfg(not(madsim))]
@@ -32,7 +34,6 @@ pub mod checkers;
 pub mod exams;
 pub mod faults;
 pub mod history;
-pub mod import;
 mod lists;
 mod log;
 pub mod model;

@@ -91,7 +91,7 @@ fn copy_all(path: &Path, copy: &Path, planted: &BTreeMap<PathBuf, Planted>) -> R
         content = planted.text.clone().into();
     } else if path == Path::new("src/runtime/src/lib.rs") {
         content.extend(b"pub mod probe;\n");
-    } else if path == Path::new("sim/src/main.rs") {
+    } else if path == Path::new("sim/program/src/main.rs") {
         const MAIN: &str = "fn main() -> ExitCode {";
         let text = String::from_utf8(content)?;
         ensure!(text.contains(MAIN), "{} has no `{MAIN}`, where the probes would start", path.display());

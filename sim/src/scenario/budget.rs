@@ -3,10 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_explain::count;
-
 use super::Scenario;
 use super::read::{LineWords, ScenarioError};
+use super::values::count;
 use super::values::{read_time as time, written_time as span};
 use crate::checkers::Violation;
 use crate::world::clock::SimTime;

@@ -4,8 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use quorate_explain::count;
-
+use super::values::count;
 use super::values::{TIMES, quoted_if_needed, written_time as span};
 use super::{Deed, Load, NOBODY, Scenario, TimelineLine, When};
 use crate::world::cluster::Depth;

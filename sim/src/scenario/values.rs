@@ -97,6 +97,11 @@ pub fn written_time(time: Duration) -> String {
     Span(time.as_nanos() as u64).to_string()
 }
 
+/// `1 lease` or `2 leases`.
+pub(super) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 /// Uses the kind of quotes that the text does not contain.
 fn quoted(text: &str) -> String {
     let quote = if text.contains('"') { '\'' } else { '"' };

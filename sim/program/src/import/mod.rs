@@ -14,14 +14,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_explain::{Micros, Night, SECOND, count};
+use quorate_sim::run::{EXPECT, Report};
+use quorate_sim::scenario::budget::Harm;
+use quorate_sim::scenario::{Scenario, parse};
 
 use self::acts::Step;
 use self::cast::Cast;
 use self::cure::{Search, Trial, Trials};
 use self::logged::Logged;
-use crate::run::{EXPECT, Report};
-use crate::scenario::budget::Harm;
-use crate::scenario::{Scenario, parse};
 
 /// The budget of an import, unless the incident keeps it.
 const USUAL_BUDGET: [Harm; 4] = [

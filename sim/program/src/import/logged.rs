@@ -3,9 +3,9 @@
 use std::fmt;
 
 use quorate_explain::{Cause, Micros, Night, SECOND, count, span};
+use quorate_sim::scenario::budget::Impact;
 
 use super::acts;
-use crate::scenario::budget::Impact;
 
 pub struct Logged {
     elections: usize,
@@ -55,7 +55,7 @@ impl fmt::Display for Logged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::clock::SimTime;
+    use quorate_sim::world::clock::SimTime;
 
     #[test]
     fn a_replay_needs_both_the_elections_and_the_outage_of_the_logs() {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_explain::{Id, Reader};
-use quorate_sim::import::Draft;
-use quorate_sim::import::cure::Trials;
 use quorate_sim::run::{Options, page};
 
 use super::arguments::{amount, jobs, number_of};
 use super::output::{path, path_of, write, write_page};
 use super::what_if;
 use super::{Ending, exit_code};
+use crate::import::Draft;
+use crate::import::cure::Trials;
 use crate::real::{self, Worlds};
 
 /// The arguments.

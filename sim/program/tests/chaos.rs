@@ -3,7 +3,6 @@
 //!
 //! `SIM_SEEDS=N` plays N seeds instead of 200, and a fifth as many in which members come and go. `SIM_SEED=S` plays
 //! only that seed.
-#![cfg(feature = "sim")]
 
 use std::ops::ControlFlow;
 use std::process::Command;

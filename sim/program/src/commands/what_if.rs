@@ -8,7 +8,6 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches};
 use indicatif::ProgressBar;
 use quorate_report::{Body, Lane, Page, Section, Span, Timeline, Verdict};
-use quorate_sim::import::cure::{self, Trials};
 use quorate_sim::run::soak::each;
 use quorate_sim::run::what_if::{Impact, OUTAGE_MIN, events_of};
 use quorate_sim::run::{EXPECT, Options, OtherWorld, page};
@@ -19,6 +18,7 @@ use quorate_sim::world::clock::SimTime;
 use super::arguments::{chosen_bug, number_of, switch};
 use super::output::{self, path_of};
 use crate::files::check_timers;
+use crate::import::cure::{self, Trials};
 use crate::real::Worlds;
 
 /// The number of seeds, unless it is given. One run says little about elections, because their timers are random.

@@ -288,7 +288,7 @@ mod tests {
             let wanted = "election-timeout 2500, pre-vote false, flush-interval 90s";
             assert_eq!(read(text).as_deref(), Ok(wanted), "{text}");
         }
-        let shipped = read(include_str!("../../packaging/kubernetes/static-pod.yaml"));
+        let shipped = read(include_str!("../../../packaging/kubernetes/static-pod.yaml"));
         assert_eq!(shipped.as_deref(), Ok("snapshot-count 10000, experimental-initial-corrupt-check true"));
     }
 

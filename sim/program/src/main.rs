@@ -17,6 +17,7 @@ macro_rules! eprintln {
 mod commands;
 mod configuration;
 mod files;
+mod import;
 mod interrupt;
 mod real;
 
