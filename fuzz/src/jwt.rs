@@ -10,8 +10,7 @@ use std::sync::{Arc, OnceLock};
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use quorate_jwt::token_kind;
-use quorate_member::{TokenClaims, TokenKind, TokenSigner};
+use quorate_jwt::{TokenClaims, TokenKind, TokenSigner, token_kind};
 use quorate_runtime::clock::WallTime;
 
 use crate::allocation::largest_during;

@@ -222,14 +222,6 @@ pub fn value(name: &'static str) -> Option<u64> {
     })
 }
 
-/// The old name of `ThresholdOverride`.
-#[deprecated(note = "renamed to `ThresholdOverride`")]
-pub type Tuned = ThresholdOverride;
-
-/// The old name of `ThresholdScope`.
-#[deprecated(note = "renamed to `ThresholdScope`")]
-pub type Of = ThresholdScope;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,7 @@
 //! The exams repeat to the bit, and find the seeded bugs that only they can find. `chaos.rs` plays them with its seeds.
 
-use quorate_sim::run::{EXAM, Options, examine, outages, recovery, run, service, volumes};
+use quorate_sim::checkers::EXAM;
+use quorate_sim::run::{Options, examine, outages, recovery, run, service, volumes};
 use quorate_sim::{bugs, exams};
 
 const OF_CROWDS: &[&str] = &[

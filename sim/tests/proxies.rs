@@ -20,8 +20,6 @@ use quorate_proxy::members::{Dialer, Members};
 use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{BoxFuture, Rt};
-use quorate_sim::run::in_world;
-use quorate_sim::world::World;
 use quorate_sim::world::clock::{self, SimTime};
 use quorate_sim::world::cluster::{Cluster, Depth, Limits, client_runtime, member_ip};
 use quorate_sim::world::dice::Dice;
@@ -29,6 +27,7 @@ use quorate_sim::world::disk::Death;
 use quorate_sim::world::net::MachineId;
 use quorate_sim::world::service::ServiceMachine;
 use quorate_sim::world::settings::defaults;
+use quorate_sim::world::{World, in_world};
 
 const SEEDS: u64 = 10;
 const KEYS: u64 = 3;

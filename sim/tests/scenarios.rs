@@ -4,9 +4,9 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_sim::run::audit::AUDIT;
+use quorate_sim::checkers::{AUDIT, EXPECT, NO_PANIC};
 use quorate_sim::run::soak::soak;
-use quorate_sim::run::{EXPECT, NO_PANIC, Options, run};
+use quorate_sim::run::{Options, run};
 use quorate_sim::scenario::catalogue::Coverage;
 use quorate_sim::scenario::{Scenario, parse};
 

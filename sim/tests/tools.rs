@@ -8,12 +8,11 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmType, AuthRoleAddRequest, AuthUserAddRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest,
 };
-use quorate_sim::run::in_world;
-use quorate_sim::world::clock;
 use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine};
 use quorate_sim::world::disk::Death;
 use quorate_sim::world::settings::defaults;
 use quorate_sim::world::tools::{Chore, Layout, Vintage};
+use quorate_sim::world::{clock, in_world};
 
 /// Waits until the member serves, or a fuse has cut the power.
 async fn settle(cluster: &Cluster, machine: &MemberMachine) {
@@ -38,7 +37,7 @@ async fn with_data(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>) {
         InternalRaftRequest { auth_user_add: Some(user), ..none() },
         InternalRaftRequest { alarm: Some(AlarmRequest { member_id: member.id().0, ..alarm }), ..none() },
     ] {
-        member.propose(request).await.unwrap();
+        member.propose(Box::new(request)).await.unwrap();
     }
     cluster.stop(machine).await;
 }

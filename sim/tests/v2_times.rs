@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::Request;
-use quorate_sim::run::in_world;
 use quorate_sim::world::clock::sleep;
 use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine};
+use quorate_sim::world::in_world;
 use quorate_sim::world::settings::defaults;
 
 async fn put(machine: &MemberMachine, path: &str, ttl_secs: i64) {

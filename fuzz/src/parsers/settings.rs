@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_jwt::token_kind;
-use quorate_member::TokenKind;
+use quorate_jwt::{TokenKind, token_kind};
 use quorate_runtime_tokio::dns::settings::DnsSettings;
 use quorate_settings::flags::{Settings, environment, file, go_rules, secrets, table};
 

@@ -10,7 +10,7 @@ use quorate_settings::flags::environment::{self, VariableError};
 use quorate_settings::flags::value::FlagType;
 use quorate_settings::flags::yaml::{self, YamlNode};
 use quorate_settings::flags::{self, CommandLineError, ServerAction, Settings, file, table};
-use quorate_sim::scenario::Setting;
+use quorate_sim::world::settings::Setting;
 use quorate_sim::world::units::Span;
 
 /// The flags that the simulator plays.

@@ -6,7 +6,9 @@ use std::path::Path;
 
 use quorate_sim::scenario::budget::Harm;
 use quorate_sim::scenario::catalogue::{self, Coverage};
-use quorate_sim::scenario::{Scenario, Setting, options, parse};
+use quorate_sim::scenario::{Scenario, parse};
+use quorate_sim::world::settings;
+use quorate_sim::world::settings::Setting;
 
 use crate::configuration;
 
@@ -90,7 +92,7 @@ fn configure(scenario: &mut Scenario, config: &Path) -> Result<(), String> {
 
 /// Fails if a real member would refuse the timers of `settings`. A simulated one starts with any.
 pub fn check_timers<'a>(settings: impl IntoIterator<Item = &'a Setting>) -> Result<(), String> {
-    let mut config = options::defaults();
+    let mut config = settings::defaults();
     settings.into_iter().for_each(|setting| setting.apply(&mut config));
     let (heartbeat, election) = (config.heartbeat_ms, config.election_ms);
     if heartbeat > 0 && (heartbeat.saturating_mul(5)..=50_000).contains(&election) {

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Bug;
-use crate::checkers::Violation;
+use crate::checkers::{EXAM, EXPECT, NO_PANIC, PROGRESS, Violation};
 use crate::exams::volumes::LAST_COPY;
-use crate::run::{EXAM, EXPECT, NO_PANIC, Options, OtherWorld, PROGRESS, Report, examine, outages, service, soak};
+use crate::run::{Options, OtherWorld, Report, examine, outages, service, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::world::lock;
 

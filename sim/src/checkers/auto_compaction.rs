@@ -62,9 +62,9 @@ mod tests {
     use super::super::doctored::*;
     use super::*;
     use crate::checkers;
-    use crate::history::DeclaredLoss;
     use crate::world::clock::ClockGain;
     use crate::world::clock::SimTime;
+    use crate::world::loss::DeclaredLoss;
 
     /// Revision `2 + n` is made from `2n` to `2n + 1` ms. Then nothing happens for a second.
     fn evidence(kept: Option<Kept>, compacted: &[(u64, i64)]) -> Evidence {

@@ -27,8 +27,9 @@ use super::replay::{FIRST_WRITE, bare, wrong_answer};
 use super::{Case, Checker};
 use crate::history::access::is_about_rights;
 use crate::history::lease::{attached_to, granted};
-use crate::history::{DeclaredLoss, KvAnswer, KvOp, KvRequest, Operation, Outcome, is_filled};
+use crate::history::{KvAnswer, KvOp, KvRequest, Operation, Outcome, is_filled};
 use crate::world::clock::SimTime;
+use crate::world::loss::DeclaredLoss;
 
 /// Checks that the answers of the KV service are linearizable.
 pub struct LinearizableChecker;

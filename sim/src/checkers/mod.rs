@@ -61,8 +61,9 @@ use crate::history::lock::LockCall;
 use crate::history::operator::OperatorCall;
 use crate::history::v2::V2Call;
 use crate::history::watch::{WatchHistory, event_revision};
-use crate::history::{CallSpan, DeclaredLoss, Operation, Outcome, RevisionDiff, revision_of};
+use crate::history::{CallSpan, Operation, Outcome, RevisionDiff, revision_of};
 use crate::world::clock::{ClockErrors, ClockGain, SimTime};
+use crate::world::loss::DeclaredLoss;
 use crate::world::mishap::LogLoss;
 use crate::world::net::MachineId;
 use crate::world::net::conduct::Conduct;
@@ -111,7 +112,6 @@ pub struct Evidence {
     /// The times in which clocks of members have gained.
     pub clock_gains: Vec<ClockGain>,
     /// The times in which they ran too slow.
-    #[doc(hidden)]
     pub clock_losses: Vec<ClockGain>,
     /// The peer URL and id of each member that stopped as removed, with the time. Empty unless all removals are recorded.
     pub stops_as_removed: Vec<(String, u64, SimTime)>,
@@ -120,13 +120,9 @@ pub struct Evidence {
     /// True if each revision that no answer claims is taken from [`Self::committed`].
     pub is_untapped: bool,
     /// True if the revisions cannot be replayed, because some were skipped.
-    #[doc(hidden)]
     pub lacks_revisions: bool,
     /// The newest revision that the tap had no time to read. Unread revisions up to it come from the committed entries.
     pub untapped_until: i64,
-    #[doc(hidden)]
-    #[deprecated(note = "no checker reads it: see `log_losses`")]
-    pub lost_logs: Vec<(String, SimTime)>,
     /// The machines whose volume has gone back, each with the time.
     pub rollbacks: Vec<(MachineId, SimTime)>,
     /// All watches, in the order in which they were asked for.
@@ -172,17 +168,14 @@ pub struct Evidence {
     /// For each machine, the times at which the removal of a member on it was first applied.
     pub removals: BTreeMap<MachineId, Vec<SimTime>>,
     /// For each machine, the times at which the addition of a member on it was first applied.
-    #[doc(hidden)]
     pub additions: BTreeMap<MachineId, Vec<SimTime>>,
     /// Describes the problem if the healed cluster did not reach the version of its oldest member.
     pub version_unsettled: Option<String>,
     /// True if no member takes an alarm back by itself in this run.
     pub leaves_alarms_to_clients: bool,
     /// When each member may have had an alarm for its disk. For a member that is missing, that is any time.
-    #[doc(hidden)]
     pub disk_limits: BTreeMap<u64, std::ops::Range<SimTime>>,
     /// True if clients can use up the quota.
-    #[doc(hidden)]
     pub has_small_quota: bool,
     /// The election timeout of the members, in milliseconds.
     pub election_timeout_ms: u64,
@@ -203,7 +196,6 @@ pub struct Evidence {
     /// For each loss that Quorate has survived: the highest revision in an answer before it.
     pub told_before_losses: Vec<i64>,
     /// Calls that ended before this time rest only on entries that no loss has taken back. `None` if it is not known.
-    #[doc(hidden)]
     pub kept_until: Option<SimTime>,
     /// How members treated their clients' connections.
     pub conduct: Conduct,
@@ -212,7 +204,6 @@ pub struct Evidence {
     /// True if a link between two machines was ever cut.
     pub links_were_cut: bool,
     /// The times in which a cut link has held messages back.
-    #[doc(hidden)]
     pub cuts: Vec<std::ops::Range<SimTime>>,
     /// When all faults had ended.
     pub healed_at: SimTime,

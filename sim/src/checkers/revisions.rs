@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_lost_revision_that_is_used_again_is_reported() {
         use crate::checkers::Evidence;
-        use crate::history::DeclaredLoss;
+        use crate::world::loss::DeclaredLoss;
         let verdict = |raised_to| {
             let losses = vec![DeclaredLoss { at: Default::default(), revision: 1, raised_to }];
             RevisionsChecker.check(&Case::of(&Evidence { losses, told_before_losses: vec![9], ..Evidence::default() }))

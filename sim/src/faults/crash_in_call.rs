@@ -121,7 +121,3 @@ impl Fault for CrashInCall {
         })
     }
 }
-
-/// The old name of `FuseOutcome`.
-#[deprecated(note = "renamed to `FuseOutcome`")]
-pub type Burnt = FuseOutcome;

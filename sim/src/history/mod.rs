@@ -34,12 +34,11 @@ use quorate_types::Error;
 
 use crate::world::clock::{self, SimTime};
 use crate::world::lock;
+use crate::world::loss::DeclaredLoss;
 use crate::world::net::MachineId;
 use crate::world::trace::{Trace, TraceEvent};
 
 pub use self::ops::{KvOp, contains};
-pub use crate::world::loss::DeclaredLoss;
-pub use crate::world::release;
 
 /// A request to the KV service.
 #[derive(Clone, Debug, PartialEq)]
@@ -632,18 +631,6 @@ fn txn_wrote(answer: &pb::TxnResponse) -> bool {
         Some(Response::ResponseRange(_)) | None => false,
     })
 }
-
-/// The old name of [`KvAnswer`].
-#[deprecated(note = "renamed to `KvAnswer`")]
-pub type Answer = KvAnswer;
-
-/// The old name of [`KvRequest`].
-#[deprecated(note = "renamed to `KvRequest`")]
-pub type Request = KvRequest;
-
-/// The old name of `RecordedHistory`.
-#[deprecated(note = "renamed to `RecordedHistory`")]
-pub type Recorded = RecordedHistory;
 
 #[cfg(test)]
 mod tests {

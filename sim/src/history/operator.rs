@@ -98,7 +98,3 @@ const REFUSALS: &[Error] = &[
     Error::Compacted,
     Error::FutureRev,
 ];
-
-/// The old name of [`AddressedRequest`].
-#[deprecated(note = "renamed to `AddressedRequest`")]
-pub type Asked = AddressedRequest;

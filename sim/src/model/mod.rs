@@ -23,9 +23,8 @@ use quorate_proto::etcdserverpb::{request_op, response_op};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_types::Error;
 
-use crate::history::{KvAnswer, KvRequest, RevisionDiff};
+use crate::history::{KvAnswer, KvRequest, RevisionDiff, contains};
 
-pub use crate::history::contains;
 pub(crate) use range::shows_all;
 pub use shape::{MAX_TXN_OPS, check_shape};
 

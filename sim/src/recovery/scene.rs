@@ -83,7 +83,7 @@ impl Scene {
         request.compaction.map(|asked| recorder.begin(preset::CLIENT, KvRequest::Compact(asked)));
         request.lease_grant.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Grant(asked)));
         request.lease_revoke.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Revoke(asked)));
-        Box::pin(member.propose(request)).await.map(drop).map_err(text)
+        member.propose(Box::new(request)).await.map(drop).map_err(text)
     }
 
     /// Puts a value, or deletes the key.

@@ -16,12 +16,11 @@ use quorate_store::View;
 use quorate_utl::ArchivedPast;
 use serde_json::Value;
 
-use super::by;
 use super::retention::Retention;
 use crate::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Pruning, Restore, judges};
 use crate::recovery::tools::{self, ARCHIVE, TOOL_MACHINE};
 use crate::world::bucket::{ProcessId, SimBucket, StoreCopy};
-use crate::world::clock::{self, SimTime};
+use crate::world::clock::{self, SimTime, by};
 use crate::world::cluster::{Cluster, client_machine};
 use crate::world::{World, lock};
 

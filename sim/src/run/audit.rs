@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use quorate_api::Credentials;
-use quorate_member::TokenKind;
+use quorate_jwt::TokenKind;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
 use quorate_types::{Error, LogIndex};
 
-use super::{Plan, RECOVERY_LIMIT, by, inspection, tellings};
-pub use crate::checkers::AUDIT;
-use crate::checkers::Violation;
+use super::{Plan, RECOVERY_LIMIT, inspection, tellings};
+use crate::checkers::{AUDIT, Violation};
 use crate::history::access::ROOT;
+use crate::world::clock::by;
 use crate::world::cluster::{Cluster, MemberMachine};
 use crate::world::disk::Death;
 use crate::world::runtime::SimRuntime;

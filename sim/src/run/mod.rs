@@ -38,10 +38,11 @@ use quorate_types::LogIndex;
 use self::archive::ArchiveAuditor;
 use self::ending::{hashes, heal, watch_with_leader};
 use self::observer::Observer;
-use crate::checkers::{self, ArchiveEvidence, Evidence, Violation};
+use crate::checkers::{self, ArchiveEvidence, EXPECT, Evidence, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{Stage, membership, versions};
 use crate::history::{Outcome, Recorder};
+use crate::log::LogCollector;
 use crate::preset::{Script, Setup};
 use crate::scenario::TimelineCaller;
 use crate::scenario::play::Player;
@@ -49,15 +50,11 @@ use crate::thresholds;
 use crate::timeline::DeedLog;
 use crate::workloads::users::{self, UserLogin};
 use crate::workloads::{Knowledge, SimClient, auth, quota};
-use crate::world::clock::{self, ClockErrors, SimTime};
+use crate::world::clock::{self, ClockErrors, SimTime, by};
 use crate::world::cluster::{Cluster, client_machine, client_runtime};
 use crate::world::disk::DiskCounters;
 use crate::world::{World, restored};
 
-pub use crate::checkers::{EXAM, EXPECT, NO_PANIC, PROGRESS};
-pub use crate::log::LogCollector;
-pub use crate::world::clock::by;
-pub use crate::world::in_world;
 pub use ending::{audit, farewell};
 pub use exam::examine;
 pub use observer::Observed;
@@ -324,7 +321,7 @@ async fn play(
             .map(|machine| machine.machine)
             .collect(),
         archived_objects: cluster.bucket.iter().flat_map(|bucket| bucket.objects().into_values()).collect(),
-        are_tokens_signed: matches!(plan.limits.settings.tokens, quorate_member::TokenKind::Signed(_)),
+        are_tokens_signed: matches!(plan.limits.settings.tokens, quorate_jwt::TokenKind::Signed(_)),
         watchers: recorder.watchers(),
         leaders: witness::leaders_since(0),
         installed: cluster.installed(),

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::{AutoCompaction, AutoRepair, MemberConfig, TokenKind};
+use quorate_jwt::TokenKind;
+use quorate_member::{AutoCompaction, AutoRepair, MemberConfig};
 use quorate_store::watch::WatchLimits;
 
 use super::report::Report;
@@ -149,12 +150,6 @@ impl Options {
             command += &format!(" --bug {bug}");
         }
         command
-    }
-
-    /// The faults that never strike in runs with these options.
-    #[deprecated(note = "any fault may meet any other, so there are none")]
-    pub fn ruled_out(&self) -> &'static [&'static str] {
-        &[]
     }
 }
 
@@ -375,14 +370,6 @@ impl Plan {
             thresholds: thresholds::draw(&mut Dice::new(options.seed, "thresholds")),
             has_client_certificates: has_users && users.percent(40),
         }
-    }
-
-    /// True if only clients take alarms back in this run. Some faults rule that out: members take back their own alarms
-    /// after a disk was full, and leaders and operators take back the alarms of removed members.
-    #[deprecated(note = "a run goes by the faults that have struck")]
-    pub fn leaves_alarms_to_clients(&self) -> bool {
-        let takes_back = [full_disk::NAME, membership::NAME, quorum_lost::NAME, lost_data::NAME];
-        !self.faults.iter().any(|fault| takes_back.contains(&fault.name()))
     }
 
     /// Makes the plan of a scenario. The seed decides only the random parameters of its workloads.

@@ -65,7 +65,6 @@ pub mod outages {
 }
 
 /// Volumes runs, in which an operator's mishaps strike any number of members.
-#[doc(hidden)]
 pub mod volumes {
     use crate::run::{Options, OtherWorld, Report};
 

@@ -14,9 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Options, Plan, Report, page, run};
-use crate::scenario::{Deed, Load, Scenario, Setting, TimelineCall, TimelineLine, When};
+use crate::scenario::{Load, Scenario};
+use crate::timeline::{Deed, TimelineCall, TimelineLine, When};
 use crate::world::clock::SimTime;
 use crate::world::cluster::{FORCE_NEW_CLUSTER, machine_number};
+use crate::world::settings::Setting;
 
 /// The number of seeds with which a candidate is tried: its own and those after it.
 const SEEDS_TRIED: u64 = 2;
@@ -42,11 +44,9 @@ pub struct ShrunkRun {
 pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
     // No scenario can describe an exam, or the faults that last while a quorum is judged. Each run that stands still takes minutes, and leaves a busy thread behind.
-    if failed
-        .violations
-        .first()
-        .is_some_and(|first| [super::EXAM, super::PROGRESS, crate::checkers::QUORUM_SERVES].contains(&first.checker))
-        || !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST)
+    if failed.violations.first().is_some_and(|first| {
+        [crate::checkers::EXAM, crate::checkers::PROGRESS, crate::checkers::QUORUM_SERVES].contains(&first.checker)
+    }) || !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST)
     {
         return None;
     }
@@ -284,7 +284,3 @@ impl<F: Fn(usize)> Shrinker<'_, F> {
         }
     }
 }
-
-/// The old name of `ShrunkRun`.
-#[deprecated(note = "renamed to `ShrunkRun`")]
-pub type Shrunk = ShrunkRun;

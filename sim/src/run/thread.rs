@@ -4,8 +4,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::{LogCollector, NO_PANIC, Options, PROGRESS, Report, panics};
-use crate::checkers::Violation;
+use super::{Options, Report, panics};
+use crate::checkers::{NO_PANIC, PROGRESS, Violation};
+use crate::log::LogCollector;
 use crate::timeline::DeedLog;
 use crate::world::clock::SimTime;
 use crate::world::{World, lock};

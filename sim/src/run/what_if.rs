@@ -4,9 +4,10 @@
 //! sides of a comparison play its events without the expectations, and for the same time.
 
 use super::{Observed, Report};
-pub use crate::scenario::budget::Impact;
-pub use crate::scenario::meter::OUTAGE_MIN;
-use crate::scenario::{Condition, Deed, Patience, Scenario, Setting, TimelineCall, TimelineLine, WantedResult, When};
+use crate::scenario::Scenario;
+use crate::scenario::budget::Impact;
+use crate::timeline::{Condition, Deed, Patience, TimelineCall, TimelineLine, WantedResult, When};
+use crate::world::settings::Setting;
 
 /// Returns `scenario` with `changes` to its settings.
 pub fn with_settings(scenario: &Scenario, changes: &[Setting]) -> Scenario {
@@ -81,10 +82,4 @@ fn without_expectations(lines: &[TimelineLine]) -> Vec<TimelineLine> {
     kept
 }
 
-impl Impact {
-    /// The impact of a run of [`events_of`].
-    #[deprecated(note = "use `Report::impact`")]
-    pub fn of(report: &Report, _observed: &Observed) -> Self {
-        report.impact.clone().unwrap_or_default()
-    }
-}
+impl Impact {}

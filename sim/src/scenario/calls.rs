@@ -25,12 +25,12 @@ use quorate_types::Error;
 
 use super::processes::Processes;
 use super::simulated::Simulated;
-use super::{PermissionKind, TimelineCall, UserChange};
 use crate::faults::Stage;
 use crate::history::access::KeyRange;
 use crate::history::auth::AuthRequest;
 use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::log::LogCollector;
+use crate::timeline::{PermissionKind, TimelineCall, UserChange};
 use crate::workloads::SimClient;
 use crate::workloads::connection::Connection;
 use crate::workloads::users::{self, UserLogin};

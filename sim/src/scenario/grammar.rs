@@ -3,11 +3,11 @@
 use super::phrase::{Phrase, phrases, read_part, read_rows, write_part};
 use super::read::{LineWords, ScenarioError};
 use super::values::*;
-use super::{
+use crate::actions::{Action, DiskErrorRates};
+use crate::timeline::{
     Comparison, Condition, Deed, MachineSelector, MemberFiles, Patience, PermissionKind, PutExtra, Quantity,
     TimelineCall, UserChange, WantedResult, WatchedEvents,
 };
-use crate::actions::{Action, DiskErrorRates};
 use crate::world::net::NetKnobs;
 use crate::world::tools::Chore;
 

@@ -32,13 +32,10 @@ mod values;
 use std::time::Duration;
 
 use crate::thresholds::ThresholdOverride;
+use crate::timeline::{Condition, Deed, Quantity, TimelineCall, TimelineLine};
 use crate::world::cluster::Depth;
+use crate::world::settings::Setting;
 
-pub use crate::timeline::{
-    Comparison, Condition, Deed, MachineSelector, MemberFiles, NumberExpression, Patience, PermissionKind, ProgramDeed,
-    PutExtra, Quantity, TimelineCall, TimelineLine, UserChange, WantedResult, WatchedEvents, When,
-};
-pub use crate::world::settings::{self as options, Setting};
 pub use calls::TimelineCaller;
 pub use parse::parse;
 pub use read::ScenarioError;
@@ -195,23 +192,3 @@ impl Scenario {
         self.all_lines().iter().any(|line| matches!(line.deed, Deed::Later(_)))
     }
 }
-
-/// The old name of [`TimelineCall`].
-#[deprecated(note = "renamed to `TimelineCall`")]
-pub type Call = TimelineCall;
-
-/// The old name of [`TimelineLine`].
-#[deprecated(note = "renamed to `TimelineLine`")]
-pub type Line = TimelineLine;
-
-/// The old name of [`WantedResult`].
-#[deprecated(note = "renamed to `WantedResult`")]
-pub type Wanted = WantedResult;
-
-/// The old name of [`MachineSelector`].
-#[deprecated(note = "renamed to `MachineSelector`")]
-pub type Who = MachineSelector;
-
-/// The old name of `TimelineCaller`.
-#[deprecated(note = "renamed to `TimelineCaller`")]
-pub type Caller = TimelineCaller;

@@ -8,10 +8,12 @@ use super::budget::Harm;
 use super::phrase::{Phrase as _, read_part, read_rows};
 use super::read::{LineWords, ScenarioError};
 use super::values::{TIME, TIMES};
-use super::{Deed, Load, NEEDS, NOBODY, Scenario, SeededBug, Setting, TimelineLine, When};
+use super::{Load, NEEDS, NOBODY, Scenario, SeededBug};
 use crate::checkers::{AUDIT, NO_PANIC};
 use crate::thresholds::{self, ThresholdOverride};
+use crate::timeline::{Deed, TimelineLine, When};
 use crate::world::cluster::Depth;
+use crate::world::settings::Setting;
 use crate::{bugs, checkers, workloads};
 
 /// Reads the text of a scenario file.

@@ -17,12 +17,11 @@ use super::etcd_peer::EtcdPeer;
 use super::meter::Meter;
 use super::processes::Processes;
 use super::simulated::Simulated;
-use super::{
-    Condition, Deed, MachineSelector, Patience, Scenario, TimelineCall, TimelineLine, WantedResult, When, swap,
-};
+use super::{Scenario, swap};
 use crate::actions::Action;
 use crate::faults::Stage;
 use crate::log::LogCollector;
+use crate::timeline::{Condition, Deed, MachineSelector, Patience, TimelineCall, TimelineLine, WantedResult, When};
 use crate::world::backup::SnapshotRestore;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};

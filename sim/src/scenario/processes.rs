@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use quorate_runtime::{BoxFuture, Rt};
 
-use super::{ProgramDeed, Quantity, Setting};
 use crate::actions::Action;
+use crate::timeline::{ProgramDeed, Quantity};
 use crate::world::backup::KeptBackup;
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
 use crate::world::net::MachineId;
+use crate::world::settings::Setting;
 
 /// What a running member knows about leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use quorate_runtime::{BoxFuture, Rt};
 use tonic::Status;
 
 use super::meter::needs_login;
-use crate::workloads::users::ROOT;
+use crate::history::access::ROOT;
 use crate::world::lock;
 
 /// A call on one connection.

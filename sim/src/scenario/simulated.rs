@@ -13,17 +13,18 @@ use quorate_runtime::sync::oneshot;
 use quorate_runtime::{BoxFuture, Rt};
 
 use super::processes::{Processes, RaftView};
-use super::{Quantity, Setting};
 use crate::actions::Action;
 use crate::faults::Stage;
 use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::log::LogCollector;
+use crate::timeline::Quantity;
 use crate::world::backup::KeptBackup;
 use crate::world::cluster::{FORCE_NEW_CLUSTER, MemberMachine, client_runtime};
 use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
 use crate::world::net::MachineId;
+use crate::world::settings::Setting;
 
 /// The error of a line that the simulated world cannot play.
 const ONLY_REAL: &str = "only real processes can play this line: use --real";

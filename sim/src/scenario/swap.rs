@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_runtime::disk::{Disk, OpenMode, parent_dir, read_file, remove_all};
 
-use super::MemberFiles;
+use crate::timeline::MemberFiles;
 use crate::world::clock;
 use crate::world::cluster::MemberMachine;
 use crate::world::disk::Death;

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use super::phrase::{Phrase, Value, read_part, read_rows};
 use super::read::{LineWords, ScenarioError};
-use super::{MachineSelector, NumberExpression, ProgramDeed, Setting, options};
 use crate::actions::DiskErrorRates;
+use crate::timeline::{MachineSelector, NumberExpression, ProgramDeed};
 use crate::world::cluster::{machine_name, machine_number};
 use crate::world::mishap::Mishap;
 use crate::world::net::NetKnobs;
+use crate::world::settings;
+use crate::world::settings::Setting;
 use crate::world::tools::{Layout, Vintage};
 use crate::world::units::{Share, Signed, Span};
 
@@ -140,8 +142,8 @@ impl Phrase for Setting {
         let word = words.peek().unwrap_or_default().to_owned();
         let (dashes, flag) = word.split_at(word.len() - word.trim_start_matches('-').len());
         let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
-        if !options::names().any(|known| known == name) {
-            let known = Vec::from_iter(options::names().map(|known| format!("{dashes}{known}")));
+        if !settings::names().any(|known| known == name) {
+            let known = Vec::from_iter(settings::names().map(|known| format!("{dashes}{known}")));
             return Err(words.expected("a setting, by the name of a flag", known.iter().map(String::as_str)));
         }
         let what = format!("a value of {name}");

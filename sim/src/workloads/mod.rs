@@ -80,7 +80,3 @@ pub const ALL: &[(&str, Make)] = &[
     (v2::NAME, |dice| Box::new(v2::V2::draw(dice))),
     (tenants::NAME, |dice| Box::new(tenants::Tenants::draw(dice))),
 ];
-
-/// The old name of `SimClient`.
-#[deprecated(note = "renamed to `SimClient`")]
-pub type Client = SimClient;

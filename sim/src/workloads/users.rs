@@ -15,8 +15,7 @@ use quorate_types::Error;
 use tonic::Status;
 
 use super::connection::Connection;
-pub use crate::history::access::ROOT;
-use crate::history::access::{Caller, KeyRange};
+use crate::history::access::{Caller, KeyRange, ROOT};
 use crate::history::auth::{AuthAnswer, AuthRequest};
 use crate::world::clock::{self, SimTime};
 
@@ -220,7 +219,3 @@ fn changed<T>(_: T) -> AuthAnswer {
 fn status(answer: &pb::AuthStatusResponse) -> AuthAnswer {
     AuthAnswer::Status { is_enabled: answer.enabled, revision: answer.auth_revision }
 }
-
-/// The old name of `UserLogin`.
-#[deprecated(note = "renamed to `UserLogin`")]
-pub type Login = UserLogin;

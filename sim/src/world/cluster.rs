@@ -586,11 +586,3 @@ impl Cluster {
         lock(&self.crashes).clone()
     }
 }
-
-/// The old name of `StopOutcome`.
-#[deprecated(note = "renamed to `StopOutcome`")]
-pub type End = StopOutcome;
-
-/// The old name of `MemberServices`.
-#[deprecated(note = "renamed to `MemberServices`")]
-pub type Server = MemberServices;

@@ -5,7 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_archive::{ArchiveSettings, Location};
-use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, TokenKind};
+use quorate_jwt::TokenKind;
+use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret};
 
 use crate::world::release;
 use crate::world::units::Span;

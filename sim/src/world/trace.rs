@@ -103,10 +103,6 @@ fn mix(hash: u64, word: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The old name of `TraceEvent`.
-#[deprecated(note = "renamed to `TraceEvent`")]
-pub type Event = TraceEvent;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@
 //! | `/leases`, `/leases/internal` | `leases` |
 //! | `/queues/leave` | `concurrency::queued_key` |
 //! | `/members/hashkv`, `/downgrade/enabled` | this file |
-//! | `/version`, `/health` | the pages of the client port; `quorate_member::READS_V2` may be added |
+//! | `/version`, `/health` | the pages of the client port; `quorate_raft::transport::READS_V2` may be added |
 //!
 //! `quorate-server` serves it with `serve_peers`.
 
@@ -25,10 +25,8 @@ use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
-use quorate_member::{
-    HAND_OVER_PATH, JOIN_PATH, LAG_HEADER, Member, READS_V2, REPAIR_PATH, ROOM_HEADER, STANDING_PATH,
-};
-use quorate_raft::transport::ResponseBody;
+use quorate_member::{HAND_OVER_PATH, JOIN_PATH, LAG_HEADER, Member, REPAIR_PATH, ROOM_HEADER, STANDING_PATH};
+use quorate_raft::transport::{READS_V2, ResponseBody};
 use quorate_store::ReadError;
 use quorate_types::Revision;
 use serde::{Deserialize, Serialize};

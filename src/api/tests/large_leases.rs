@@ -17,7 +17,7 @@ async fn fill(served: &ServedMember, leases: i64, keys: i64) {
     let grant =
         |id| InternalRaftRequest { lease_grant: Some(LeaseGrantRequest { id, ttl: 600 }), ..Default::default() };
     for ids in Vec::from_iter(1..=leases).chunks(250) {
-        let grants = join_all(ids.iter().map(|id| served.member.propose(grant(*id)))).await;
+        let grants = join_all(ids.iter().map(|id| served.member.propose(Box::new(grant(*id))))).await;
         assert_eq!(grants.into_iter().find_map(Result::err), None);
     }
     let put = |number: &i64| {
@@ -26,7 +26,7 @@ async fn fill(served: &ServedMember, leases: i64, keys: i64) {
     };
     for numbers in Vec::from_iter(0..keys).chunks(500) {
         let txn = TxnRequest { success: numbers.iter().map(put).collect(), ..Default::default() };
-        served.member.propose(InternalRaftRequest { txn: Some(txn), ..Default::default() }).await.unwrap();
+        served.member.propose(Box::new(InternalRaftRequest { txn: Some(txn), ..Default::default() })).await.unwrap();
     }
 }
 

@@ -213,7 +213,7 @@ fn keys_from_before_authentication_need_a_login_too() {
             served.write_unchecked("/1/a").await;
             // The desired state, and a member that runs etcd, make this entry and no other.
             let switch_on = InternalRaftRequest { auth_enable: Some(pb::AuthEnableRequest {}), ..Default::default() };
-            served.member.propose(switch_on).await.unwrap();
+            served.member.propose(Box::new(switch_on)).await.unwrap();
             let (status, text) = served.v2(Method::GET, "/v2/keys/a", "").await;
             assert_eq!(status, if allows_anonymous { 200 } else { 401 });
             assert_eq!(text.contains("--v2-allow-anonymous"), !allows_anonymous, "{text}");

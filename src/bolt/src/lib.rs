@@ -40,7 +40,3 @@ pub use cursor::Entries;
 pub use error::{ReadError, WriteError};
 pub use reader::{Bucket, Reader};
 pub use writer::{CHUNK_BYTES, FilePlan, PAGE_BYTES, Planner, Writer};
-
-/// The former name of [`FilePlan`].
-#[deprecated(note = "renamed to `FilePlan`")]
-pub type Plan = FilePlan;

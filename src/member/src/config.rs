@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_archive::ArchiveSettings;
+use quorate_jwt::TokenKind;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_raft::transport::PeerLimits;
 use quorate_runtime::{bug, tunable};
 use quorate_store::StoreOptions;
 use quorate_store::watch::WatchLimits;
 
-use crate::auth::TokenKind;
 use crate::stopping::Due;
 use crate::versions::version::SERVER_VERSION;
 
@@ -118,7 +118,6 @@ pub struct MemberConfig {
     /// A member that an operator has removed joins again if this differs from when it last served. Empty for never.
     pub auto_join_instance: String,
     /// The source of the members, users and recovery steps that a platform wants. It needs `auto_join`.
-    #[doc(hidden)]
     pub desired: Option<Arc<dyn desired::DesiredSource>>,
     /// As a learner, ask to be promoted. As the leader, grant that to a learner with a peer credential.
     pub auto_promote: bool,

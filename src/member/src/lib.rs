@@ -63,24 +63,22 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Request};
 use quorate_raft::transport::{Carrier, Transport};
 use quorate_runtime::Rt;
+use quorate_store::v2::V2Watcher;
 use quorate_store::{
     Auth, AuthInfo, HashKv, KeyAccess, Member as StoredMember, ReadError, Response, StoreError, Usage, UsageQuery, View,
 };
 use quorate_types::{ClusterId, Error, LeaseId, MemberId, Revision};
 
-pub use auth::{Credentials, TokenClaims, TokenKind, TokenSigner};
+pub use auth::Credentials;
 #[cfg(feature = "testing")]
 pub use auth::{SimpleTokens, TokenChange, simple_token};
 pub use calls::trace;
-#[doc(hidden)]
 pub use config::desired::{DesiredSource, DesiredState};
 pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
-#[doc(hidden)]
 pub use health::survey::LAG_HEADER;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
 pub use maintenance::disk_room::others::{NO_ROOM, ROOM_HEADER};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
-#[doc(hidden)]
 pub use membership::promotion::UNKNOWN_TOKEN;
 pub use membership::promotion::refusal_text;
 pub use mending::lobby::Lobby;
@@ -93,15 +91,13 @@ pub use peers::peer_http;
 pub use peers::peer_statistics::{FollowerStatistics, PeerStatistics};
 pub use prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, PrefixRulesSource};
 pub use queue::{Place, Queue, Ticket};
-pub use quorate_raft::transport::{PEER_LIMIT_MIN, PeerLimits, RoundTrips};
-pub use quorate_store::v2::V2Watcher;
 pub use raft_loop::held::REQUEST_BYTES_MAX;
 pub use readers::ReadLength;
 pub use start::data_dir::DataDirError;
 pub use start::start_error::StartError;
 pub use status::RaftStatus;
 pub use stopping::StopReason;
-pub use v2::{READS_V2, V2Error};
+pub use v2::V2Error;
 pub use versions::version::{CLUSTER_VERSION, SERVER_VERSION};
 pub use watches::WatchStream;
 
@@ -170,13 +166,11 @@ impl Member {
     }
 
     /// With a desired state: why the platform must not count on this member yet, or any more.
-    #[doc(hidden)]
     pub fn unavailable(&self) -> Option<&'static str> {
         desired::presence::unavailable(&self.parts)
     }
 
     /// With a desired state: tells the peers that this member is to stop, and waits until the quorum can spare it.
-    #[doc(hidden)]
     pub async fn until_spared(&self) {
         Box::pin(desired::presence::until_spared(&self.parts)).await;
     }
@@ -240,28 +234,13 @@ impl Member {
     /// The store's error, if the entry was applied and failed. After one of the three timeouts or `Stopped`, the
     /// outcome is unknown. Nothing has changed after `ContextDeadlineExceeded` (there was no leader for as long as a
     /// request may take), `RequestTooLarge` or `TooManyRequests`.
-    pub async fn propose(&self, request: InternalRaftRequest) -> Result<Response, Error> {
-        self.parts.proposer.propose(request).await
-    }
-
-    /// As [`Member::propose`], with a future that is several kilobytes smaller.
-    pub fn propose_boxed(
-        &self,
-        request: Box<InternalRaftRequest>,
-    ) -> impl Future<Output = Result<Response, Error>> + Send {
+    pub fn propose(&self, request: Box<InternalRaftRequest>) -> impl Future<Output = Result<Response, Error>> + Send {
         self.parts.proposer.propose_decided(None, request)
     }
 
-    /// As [`Member::propose_boxed`], but leaves it to the caller to read the rows that the answer lacks.
+    /// As [`Member::propose`], but leaves it to the caller to read the rows that the answer lacks. Under overload the
+    /// write waits as `ticket` says.
     pub fn propose_unread(
-        &self,
-        request: Box<InternalRaftRequest>,
-    ) -> impl Future<Output = Result<(Response, Option<Box<quorate_store::UnreadAnswer>>), Error>> + Send {
-        self.propose_unread_for(Ticket::default(), request)
-    }
-
-    /// Proposes like [`Member::propose_unread`]. Under overload the write waits as `ticket` says.
-    pub fn propose_unread_for(
         &self,
         ticket: Ticket,
         request: Box<InternalRaftRequest>,
@@ -496,7 +475,6 @@ impl Member {
 
     /// Renews the leases that a peer names in `body` like [`Member::renew_lease_here`], and returns the body of the answer.
     /// `None` if the request is invalid.
-    #[doc(hidden)]
     pub async fn renew_for_peer(&self, body: bytes::Bytes, limit: Duration) -> Option<Result<Vec<u8>, Error>> {
         self.parts.leases.renew_for_peer(body, limit).await
     }
@@ -762,7 +740,6 @@ impl Member {
     }
 
     /// Raft's state for clients: no crash takes its term back.
-    #[doc(hidden)]
     pub fn durable_raft_status(&self) -> RaftStatus {
         self.parts.core.status.durable_raft()
     }
@@ -784,13 +761,11 @@ impl Member {
 
     /// True while this member has stepped aside, or has been [out of touch](Member::is_out_of_touch) for longer than the
     /// request timeout. A client that waits for commits must do so at another member.
-    #[doc(hidden)]
     pub fn is_stale(&self) -> bool {
         self.parts.core.status.health.get() >= Health::Stale
     }
 
     /// Completes while this member [is stale](Member::is_stale), or a read for its watchers hangs.
-    #[doc(hidden)]
     pub async fn until_stale(&self) {
         self.parts.core.status.health.until_streams_starve().await;
     }
@@ -813,14 +788,12 @@ impl Member {
     }
 
     /// The answer to the value `question` of that header.
-    #[doc(hidden)]
     pub async fn answer_about_room(&self, question: &http::HeaderValue) -> &'static str {
         let own_answer = self.room_for_peers().await;
         Box::pin(disk_room::answer::to(&self.parts, question, own_answer)).await
     }
 
     /// What this member tells such a peer in the header [`LAG_HEADER`].
-    #[doc(hidden)]
     pub fn lag_for_peers(&self) -> http::HeaderValue {
         health::survey::header_of(self.parts.core.status.health.findings().own)
     }

@@ -5,7 +5,6 @@ pub use crate::auth::redact::{Redacted, without_credentials};
 pub use crate::bootstrap::{
     FORCING_NEW_CLUSTER, FoundingPlan, StoppedMember, check_finished, plan_founding, plan_restored,
 };
-#[doc(hidden)]
 pub use crate::history::file::begin_restored as begin_restored_history;
 pub use crate::maintenance::disk_room::monitor::NOTE as NOSPACE_FOR_DISK;
 pub use crate::maintenance::disk_room::volume::fit;

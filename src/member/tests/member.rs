@@ -60,14 +60,14 @@ fn keys_and_ids_are_the_same_after_a_restart() {
     let path = dir.path().to_path_buf();
     TokioRuntime::run(1, |rt| async move {
         let member = start(&rt, config(&path)).await.unwrap();
-        let response = member.propose(put("a", "1")).await.unwrap();
+        let response = member.propose(Box::new(put("a", "1"))).await.unwrap();
         let Response::Put(response) = response else { panic!("a put is answered by a put response") };
         assert_eq!(response.header.unwrap().revision, 2);
-        member.propose(put("b", "2")).await.unwrap();
+        member.propose(Box::new(put("b", "2"))).await.unwrap();
         let ids = (member.id(), member.cluster_id());
         assert_eq!(count(&member).await, 2);
         stop(&member).await;
-        assert_eq!(member.propose(put("c", "3")).await, Err(Error::Stopped));
+        assert_eq!(member.propose(Box::new(put("c", "3"))).await, Err(Error::Stopped));
         drop(member);
 
         // A restart ignores the flags about founding.
@@ -91,9 +91,9 @@ fn a_member_stops_before_an_unsupported_entry_at_every_start() {
         // The three become one batch, because no other task runs between them.
         // The second is like a request of a later version: parsing drops its unknown field.
         let (before, unknown, after) = quorate_runtime::join!(
-            member.propose(put("before", "1")),
-            member.propose(InternalRaftRequest::default()),
-            member.propose(put("after", "1"))
+            member.propose(Box::new(put("before", "1"))),
+            member.propose(Box::new(InternalRaftRequest::default())),
+            member.propose(Box::new(put("after", "1")))
         );
         assert!(before.is_ok());
         assert_eq!((unknown, after), (Err(Error::Stopped), Err(Error::Stopped)));
@@ -187,7 +187,7 @@ fn a_directory_with_only_the_log_or_only_the_database_is_refused() {
     let path = dir.path().to_path_buf();
     TokioRuntime::run(1, |rt| async move {
         let member = start(&rt, config(&path)).await.unwrap();
-        member.propose(put("a", "1")).await.unwrap();
+        member.propose(Box::new(put("a", "1"))).await.unwrap();
         stop(&member).await;
         drop(member);
         let (database, aside) = (config(&path).database_path(), path.join("aside"));
@@ -234,7 +234,7 @@ fn unfinished_snapshots_are_removed_by_the_next_start() {
     let path = dir.path().to_path_buf();
     TokioRuntime::run(1, |rt| async move {
         let member = start(&rt, config(&path)).await.unwrap();
-        member.propose(put("a", "1")).await.unwrap();
+        member.propose(Box::new(put("a", "1"))).await.unwrap();
         stop(&member).await;
         drop(member);
         let snap = config(&path).snap_dir();
@@ -276,7 +276,7 @@ fn a_request_that_is_too_large_changes_nothing() {
         let before = member.raft_status().committed;
         let mut large = put("a", "1");
         large.put.as_mut().unwrap().value = Bytes::from(vec![0; 100]);
-        assert_eq!(member.propose(large).await, Err(Error::RequestTooLarge));
+        assert_eq!(member.propose(Box::new(large)).await, Err(Error::RequestTooLarge));
         assert_eq!(member.raft_status().committed, before);
         stop(&member).await;
     });
@@ -303,7 +303,7 @@ fn old_log_entries_are_deleted_once_the_database_has_them() {
         while read_log().entries[0].index() == 1 {
             assert!(puts < 20_000, "the first segment should be gone by now");
             for _ in 0..50 {
-                member.propose(put("a", "1")).await.unwrap();
+                member.propose(Box::new(put("a", "1"))).await.unwrap();
             }
             puts += 50;
         }
@@ -327,7 +327,7 @@ fn the_scrub_of_the_log_finds_each_flipped_bit_in_a_record_type() {
     let config = MemberConfig { wal_segment_bytes: 4096, ..config(dir.path()) };
     TokioRuntime::run(1, |rt| async move {
         let member = start(&rt, config.clone()).await.unwrap();
-        member.propose(put("a", "1")).await.unwrap();
+        member.propose(Box::new(put("a", "1"))).await.unwrap();
         member.stop();
         member.stopped().await;
         let path = config.wal_path().join("0000000000000000-0000000000000000.wal");

@@ -59,7 +59,7 @@ async fn put(member: &Member, key: &'static str, bytes: usize) -> Option<String>
     let request = InternalRaftRequest { put: Some(put), ..Default::default() };
     match member.prefix_limits().unwrap().admit(&request).await {
         Ok(admitted) => {
-            member.propose(request).await.unwrap();
+            member.propose(Box::new(request)).await.unwrap();
             admitted.applied();
             None
         }
@@ -101,7 +101,10 @@ fn the_books_follow_puts_deletions_restarts_and_compactions() {
             assert_eq!(put(&member, key, bytes).await.as_deref(), full, "{key}");
         }
         let delete = DeleteRangeRequest { key: "/t/a/1".into(), ..Default::default() };
-        member.propose(InternalRaftRequest { delete_range: Some(delete), ..Default::default() }).await.unwrap();
+        member
+            .propose(Box::new(InternalRaftRequest { delete_range: Some(delete), ..Default::default() }))
+            .await
+            .unwrap();
         until_books_agree(&member).await;
         member.stop();
         member.stopped().await;
@@ -112,7 +115,7 @@ fn the_books_follow_puts_deletions_restarts_and_compactions() {
         until_books_agree(&member).await;
         let revision = member.view().revision();
         let compaction = Some(CompactionRequest { revision: revision.0, physical: false });
-        member.propose(InternalRaftRequest { compaction, ..Default::default() }).await.unwrap();
+        member.propose(Box::new(InternalRaftRequest { compaction, ..Default::default() })).await.unwrap();
         member.compacted(revision).await.unwrap();
         until_books_agree(&member).await;
         assert_eq!(put(&member, "/t/a/1", 25_000).await, None);
@@ -142,7 +145,7 @@ fn a_put_without_permission_is_refused_before_it_enters_the_log() {
             },
             InternalRaftRequest { auth_enable: Some(AuthEnableRequest {}), ..none() },
         ] {
-            member.propose(request).await.unwrap();
+            member.propose(Box::new(request)).await.unwrap();
         }
         let put_as = |username| InternalRaftRequest {
             header: Some(RequestHeader { username, auth_revision: member.auth().revision(), ..Default::default() }),

@@ -78,7 +78,10 @@ fn while_a_member_might_be_an_etcd_v2_writes_are_refused_and_others_go_on() {
         assert!(error.cause.contains(&format!("member {} does not answer", added.id)), "{error}");
         assert_eq!(value(&member.v2_get("/1/a", false, false).unwrap()), Some("1"));
         let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
-        member.propose(InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() }).await.unwrap();
+        member
+            .propose(Box::new(InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() }))
+            .await
+            .unwrap();
         member.remove_member(added.id).await.unwrap();
         member.v2_do(request("PUT", "/1/a", "2")).await.unwrap();
         stop(member).await;

@@ -20,11 +20,9 @@ use std::time::Duration;
 
 use quorate_api::{Access, ApiOptions, ServerOptions, Traffic};
 use quorate_archive::{ArchiveSettings, Location};
-use quorate_jwt::token_kind;
-use quorate_member::{
-    AutoCompaction, AutoRepair, ClusterState, MemberConfig, PEER_LIMIT_MIN, PeerLimits, REQUEST_BYTES_MAX,
-    REVISION_INTERVAL, TokenKind,
-};
+use quorate_jwt::{TokenKind, token_kind};
+use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, REQUEST_BYTES_MAX, REVISION_INTERVAL};
+use quorate_raft::transport::{PEER_LIMIT_MIN, PeerLimits};
 use quorate_runtime::net::ListenOptions;
 use quorate_server::tls::TlsConfig;
 use quorate_server::{STOP_GRACE, ServerConfig};

@@ -71,9 +71,6 @@ mod types;
 pub use failover::Patience;
 pub use types::{Committed, NodeConfig, NodeError, NodeStatus, Payload, PeerProgress, ReadyWork};
 
-#[deprecated(note = "renamed to `ReadyWork`")]
-pub use ReadyWork as Work;
-
 /// The limit on the bytes of committed entries in one `Ready`, which the caller applies as one batch.
 const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 
@@ -412,7 +409,6 @@ impl Node {
 
     /// The index of a request in `message` that this member has with the same term and other data. Raft takes the two for
     /// equal, but a majority that was rolled back can use a term a second time.
-    #[doc(hidden)]
     pub fn differs_at(&self, message: &raftpb::Message) -> Option<LogIndex> {
         let log = &self.raw.raft.raft_log;
         let differs = |entry: &&raftpb::Entry| {

@@ -2,7 +2,6 @@
 //! the project's own crates. The Raft driver (`quorate_raft`) and the raft loop use them.
 
 /// True in builds with the feature `simulation`, which the simulator and the workspace's tests use.
-#[doc(hidden)]
 pub const IS_CHECKED: bool = cfg!(feature = "simulation");
 
 /// Works like `assert!` with the feature `simulation`, also in optimised builds. Does nothing without it.
@@ -26,7 +25,6 @@ macro_rules! invariant {
 
 /// Works like [`invariant!`] with the feature `simulation`, and does nothing without it. For conditions that files of other
 /// programs, or their members, might break without harm.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! invariant_in_tests {
     ($holds:expr, $what:literal $(,)?) => {

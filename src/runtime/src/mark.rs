@@ -34,7 +34,6 @@ mod simulated {
     type Listener = Box<dyn FnMut(&'static str, u64)>;
 
     /// Calls `listener` at each mark on this thread, inside the code that reaches it. It must reach no mark itself.
-    #[doc(hidden)]
     pub fn listen(listener: Option<Listener>) {
         LISTENER.set(listener);
     }

@@ -64,7 +64,6 @@ mod plain {
     pub fn recovers(_member: u64, _term: u64, _vote: u64, _last_index: u64) {}
 
     /// Reports that `member` begins to repair its database. Does nothing outside the simulator.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn repairs(_member: u64) {}
 
@@ -221,7 +220,6 @@ mod simulated {
     }
 
     /// True inside [`note`], whose work must take no simulated time.
-    #[doc(hidden)]
     pub fn is_noting() -> bool {
         IS_NOTING.get()
     }
@@ -344,13 +342,11 @@ mod simulated {
     }
 
     /// Reports that `member` begins to repair its database.
-    #[doc(hidden)]
     pub fn repairs(member: u64) {
         record(|state| _ = state.repairing.insert(member));
     }
 
     /// True if `member` has begun a repair since the last call.
-    #[doc(hidden)]
     pub fn take_repair(member: u64) -> bool {
         STATE.with_borrow_mut(|state| state.repairing.remove(&member))
     }
@@ -404,7 +400,6 @@ mod simulated {
 
     /// Forgets what a forced start may give up: the entries after `index`, and the leaders after `term`. A survivor
     /// that replaces an earlier entry is still contradicted.
-    #[doc(hidden)]
     pub fn forget_after(index: u64, term: u64) {
         STATE.with_borrow_mut(|state| {
             state.leaders.retain(|led, _| *led <= term);
@@ -416,7 +411,6 @@ mod simulated {
     }
 
     /// The index of the newest entry that any member has applied.
-    #[doc(hidden)]
     pub fn newest_entry() -> u64 {
         STATE.with_borrow(|state| state.entries.last_key_value().map_or(0, |(index, _)| *index))
     }
@@ -547,11 +541,6 @@ mod simulated {
         }
     }
 }
-
-/// The old name of [`StateReport`].
-#[cfg(feature = "simulation")]
-#[deprecated(note = "renamed to StateReport")]
-pub type Held = StateReport;
 
 #[cfg(not(feature = "simulation"))]
 pub use plain::{

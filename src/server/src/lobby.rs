@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::{ConnectionLimit, LobbyPort, serve_peers};
-use quorate_member::{Lobby, PeerLimits};
+use quorate_member::Lobby;
+use quorate_raft::transport::PeerLimits;
 use quorate_runtime::net::{Address, Incoming, Listener};
 use quorate_runtime::sync::{Mutex, watch};
 use quorate_runtime::{BoxFuture, Rt, join};

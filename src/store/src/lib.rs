@@ -106,7 +106,6 @@ pub use mvcc::txn::is_read_only;
 pub use mvcc::unread::UnreadAnswer;
 pub use operations::Operations;
 pub use options::StoreOptions;
-#[doc(hidden)]
 pub use packing::unpack_inline;
 pub use replicated::Replicated;
 pub use response::Response;
@@ -121,19 +120,3 @@ pub use store::{Compacted, Defragmented, Finished, Retired, Store};
 pub use usage::{Amount, LimitedPrefix, PrefixUsage, Usage, UsageQuery, UsageTally, escaped_key};
 pub use verify::verify_database;
 pub use view::{Change, StoreReader, View};
-
-/// The former name of [`ApplyOutcome`].
-#[deprecated(note = "renamed to `ApplyOutcome`")]
-pub type Outcome = ApplyOutcome;
-
-/// The former name of [`ApplyProgress`].
-#[deprecated(note = "renamed to `ApplyProgress`")]
-pub type Progress = ApplyProgress;
-
-/// The former name of [`StoreReader`].
-#[deprecated(note = "renamed to `StoreReader`")]
-pub type Reader = StoreReader;
-
-/// The former name of `ImportOutcome`.
-#[deprecated(note = "renamed to `ImportOutcome`")]
-pub type Imported = ImportOutcome;

@@ -248,7 +248,6 @@ fn kind_of(key: &[u8]) -> &[u8] {
 }
 
 /// Restores a packed row from its record with inline bytes, as a read of the database does. For fuzzers.
-#[doc(hidden)]
 pub fn unpack_inline(record: &[u8], dictionary: &[u8]) -> Option<Vec<u8>> {
     let packed = PackedRow::decode(record).filter(|packed| packed.bytes_in_pieces() == 0)?;
     packed.unpack(Cow::Borrowed(packed.inline), dictionary)

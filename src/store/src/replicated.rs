@@ -68,7 +68,6 @@ impl Store {
 impl View {
     /// A hash of what [`View::hash_kv`] leaves out: v2 keys, users and roles, leases, alarms and members. It is equal on
     /// members that have applied the same entries. Reads and verifies all v2 keys.
-    #[doc(hidden)]
     pub fn hash_beside_kv(&self) -> Result<u32, StoreError> {
         let alarms = self.alarms().iter().map(|alarm| [alarm.member_id, alarm.alarm.cast_unsigned().into()]);
         let members = self.members().iter().map(|member| [member.id.0, member.is_learner.into()]);
@@ -76,7 +75,6 @@ impl View {
     }
 
     /// A hash of all that clients have stored, without members and alarms. Reads all rows.
-    #[doc(hidden)]
     pub fn hash_of_data(&self) -> Result<u64, ReadError> {
         Ok(u64::from(self.hash_kv(Revision(0))?.hash) << 32 | u64::from(self.hash_of_other_data()?))
     }

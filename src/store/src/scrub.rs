@@ -98,7 +98,6 @@ impl ScrubPass {
 }
 
 /// The last entry that the database at `path` holds; `None` if that cannot be read. Changes nothing. Blocks on the disk.
-#[doc(hidden)]
 pub fn applied_of_database(disk: &(dyn Disk + '_), path: &Path) -> Option<(LogIndex, Term)> {
     let file = DatabaseFile::new(disk.open(path, OpenMode::ReadOnly).ok()?);
     let read = || crate::verify::state_record(&SecondInstance::open(file, CACHE_BYTES)?.database.begin_read()?);

@@ -26,7 +26,6 @@ pub fn give(disk: &(impl Disk + ?Sized), database: &Path) -> io::Result<()> {
 
 /// True if `db` is a file with other data than `database`. redb's header has a checksum over all data, so the headers
 /// decide. Nobody may write the database during this call.
-#[doc(hidden)]
 pub fn is_foreign(disk: &(impl Disk + ?Sized), database: &Path) -> io::Result<bool> {
     let header = |path: &Path| {
         let mut header = [0; 512];
@@ -40,7 +39,6 @@ pub fn is_foreign(disk: &(impl Disk + ?Sized), database: &Path) -> io::Result<bo
 }
 
 /// Renames `db` to `name`, with a number if that name is taken. Returns the new path.
-#[doc(hidden)]
 pub fn keep_as(disk: &(impl Disk + ?Sized), database: &Path, name: &str) -> io::Result<PathBuf> {
     let (mut kept, mut number) = (database.with_file_name(name), 1);
     while disk.exists(&kept)? {
@@ -51,7 +49,6 @@ pub fn keep_as(disk: &(impl Disk + ?Sized), database: &Path, name: &str) -> io::
 }
 
 /// Durably takes the name `db` from the file `database`, which is about to be replaced. A symbolic link stands in.
-#[doc(hidden)]
 pub fn release(disk: &(impl Disk + ?Sized), database: &Path) -> io::Result<()> {
     let (name, new) = (database.with_file_name("db"), database.with_file_name("db.new"));
     if is_foreign(disk, database)? {

@@ -389,20 +389,17 @@ impl View {
 
     /// The hash that a compaction at the newest revision would leave. It differs from that of [`View::hash_kv`] only if
     /// that revision has deleted the last key.
-    #[doc(hidden)]
     pub fn hash_if_compacted(&self) -> Result<u32, StoreError> {
         let due = DueHash { before: self.compacted, at: self.revision };
         Ok(HashComputation::of_compaction(&self.index, &self.rows, due).all()?.hash)
     }
 
     /// From now on each compaction leaves its hash, also in a large database.
-    #[doc(hidden)]
     pub fn want_compaction_hashes(&self) {
         self.compaction_hashes.want();
     }
 
     /// Fails if the database lacks rows, which no checksum of a row can show. Reads all of them.
-    #[doc(hidden)]
     pub fn check_row_count(&self) -> Result<(), StoreError> {
         let mut scan = self.rows.scan(self.revision)?;
         while scan.next_len()?.is_some() {}

@@ -4,17 +4,14 @@
 
 mod duration;
 mod error;
-#[doc(hidden)]
 pub mod history;
 mod human_bytes;
 mod ids;
 mod io_error;
-#[doc(hidden)]
 pub mod literal;
 mod missing_feature;
 pub mod number;
 mod quoted;
-#[doc(hidden)]
 pub mod secrets;
 mod time_limits;
 mod url;
@@ -24,9 +21,7 @@ pub use error::{Error, GrpcCode};
 pub use human_bytes::HumanBytes;
 pub use ids::{ClusterId, LeaseId, LogIndex, MemberId, Revision, Term};
 pub use io_error::io_error_text;
-#[doc(hidden)]
 pub use missing_feature::missing_feature;
 pub use quoted::Quoted;
-#[doc(hidden)]
 pub use time_limits::TimeLimits;
 pub use url::{Scheme, Url};

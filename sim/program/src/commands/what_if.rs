@@ -8,12 +8,16 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches};
 use indicatif::ProgressBar;
 use quorate_report::{Body, Lane, Page, Section, Span, Timeline, Verdict};
+use quorate_sim::checkers::EXPECT;
 use quorate_sim::run::soak::each;
-use quorate_sim::run::what_if::{Impact, OUTAGE_MIN, events_of};
-use quorate_sim::run::{EXPECT, Options, OtherWorld, page};
-use quorate_sim::scenario::budget::{BUDGET, Harm};
-use quorate_sim::scenario::{Scenario, Setting, options};
+use quorate_sim::run::what_if::events_of;
+use quorate_sim::run::{Options, OtherWorld, page};
+use quorate_sim::scenario::Scenario;
+use quorate_sim::scenario::budget::{BUDGET, Harm, Impact};
+use quorate_sim::scenario::meter::OUTAGE_MIN;
 use quorate_sim::world::clock::SimTime;
+use quorate_sim::world::settings;
+use quorate_sim::world::settings::Setting;
 
 use super::arguments::{chosen_bug, number_of, switch};
 use super::output::{self, path_of};
@@ -86,9 +90,9 @@ pub fn option() -> Arg {
 
 fn setting(text: &str) -> Result<Setting, String> {
     let (name, value) = text.split_once('=').ok_or("write it as in election-timeout=2500")?;
-    Setting::new(name, value).ok_or_else(|| match options::names().any(|known| known == name) {
+    Setting::new(name, value).ok_or_else(|| match settings::names().any(|known| known == name) {
         true => format!("{name} does not take this value"),
-        false => format!("there is no such setting. These exist: {}", options::names().collect::<Vec<_>>().join(", ")),
+        false => format!("there is no such setting. These exist: {}", settings::names().collect::<Vec<_>>().join(", ")),
     })
 }
 

@@ -7,9 +7,10 @@ use quorate_explain::count;
 use quorate_sim::run::soak::soak;
 use quorate_sim::run::what_if::with_settings;
 use quorate_sim::run::{Options, OtherWorld, Report};
+use quorate_sim::scenario::Scenario;
 use quorate_sim::scenario::budget::{BUDGET, Harm, Impact};
-use quorate_sim::scenario::{Scenario, Setting, options};
-use quorate_sim::world::lock;
+use quorate_sim::world::settings::Setting;
+use quorate_sim::world::{lock, settings};
 
 /// The election timeouts that are tried, in milliseconds. A member takes no longer one than the last.
 const TIMEOUTS_MS: [u64; 12] = [500, 1000, 1500, 2000, 3000, 4000, 5000, 7500, 10_000, 15_000, 25_000, TIMEOUT_MS_MAX];
@@ -111,7 +112,7 @@ impl Trials<'_> {
     /// Tries pre-vote and a larger quota, then election timeouts, and then both. `as_written` has broken the budget.
     pub fn search(&self, scenario: &Scenario, as_written: &Trial) -> Search {
         let budget = scenario.budget.as_deref().unwrap_or_default();
-        let mut config = options::defaults();
+        let mut config = settings::defaults();
         scenario.settings.iter().for_each(|setting| setting.apply(&mut config));
         let setting = |name, value: String| Setting::new(name, &value).expect("it takes this value");
         let timeout = |ms: u64| setting("election-timeout", ms.to_string());

@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_explain::{Micros, Night, SECOND, count};
-use quorate_sim::run::{EXPECT, Report};
+use quorate_sim::checkers::EXPECT;
+use quorate_sim::run::Report;
 use quorate_sim::scenario::budget::Harm;
 use quorate_sim::scenario::{Scenario, parse};
 

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use quorate_sim::actions::Action;
-use quorate_sim::scenario::{
-    Condition, Deed, MachineSelector, ProgramDeed, Quantity, Scenario, TimelineCall, TimelineLine, UserChange,
+use quorate_sim::scenario::Scenario;
+use quorate_sim::timeline::{
+    Condition, Deed, MachineSelector, ProgramDeed, Quantity, TimelineCall, TimelineLine, UserChange,
 };
 use quorate_sim::world::cluster::machine_name;
 

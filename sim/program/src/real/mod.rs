@@ -23,7 +23,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use quorate_sim::run::{Options, OtherWorld, Report};
-use quorate_sim::scenario::{Scenario, Setting};
+use quorate_sim::scenario::Scenario;
+use quorate_sim::world::settings::Setting;
 
 use guest::visit::{Invitation, Visit};
 use program::Programs;

@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use quorate_sim::scenario::Setting;
 use quorate_sim::world::cluster::{machine_name, machine_number};
 use quorate_sim::world::net::MachineId;
+use quorate_sim::world::settings::Setting;
 use quorate_sim::world::units::Span;
 
 /// The variable that switches a seeded bug on.

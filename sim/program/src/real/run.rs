@@ -11,18 +11,17 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_util::future::join_all;
 use quorate_runtime::Rt;
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
-use quorate_sim::checkers::{self, Evidence, MemberHash, Violation};
+use quorate_sim::checkers::{self, EXPECT, Evidence, MemberHash, NO_PANIC, Violation};
 use quorate_sim::faults::Stage;
 use quorate_sim::history::{Outcome, Recorder, revision_of};
-use quorate_sim::run::{
-    EXPECT, LogCollector, NO_PANIC, Options, Plan, RECOVERY_LIMIT, Report, audit, by, complained, farewell,
-};
+use quorate_sim::log::LogCollector;
+use quorate_sim::run::{Options, Plan, RECOVERY_LIMIT, Report, audit, complained, farewell};
 use quorate_sim::scenario::budget::BUDGET;
 use quorate_sim::scenario::play::Player;
 use quorate_sim::scenario::{Scenario, TimelineCaller};
 use quorate_sim::timeline::DeedLog;
 use quorate_sim::workloads::{Knowledge, SimClient, auth};
-use quorate_sim::world::clock;
+use quorate_sim::world::clock::{self, by};
 use quorate_sim::world::cluster::{Cluster, Depth, Limits};
 use quorate_sim::world::units::Span;
 use quorate_sim::world::{World, in_world};

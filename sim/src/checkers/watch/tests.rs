@@ -6,8 +6,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use super::*;
 use crate::checkers::doctored::{DoctoredHistory, put_op};
-use crate::history::{KvRequest, Outcome};
-use crate::model::contains;
+use crate::history::{KvRequest, Outcome, contains};
 
 /// Revisions 2 to 8: a=1, b=2, (a=x/0, c=x/1), b deleted, c=3, a=4, a and c deleted.
 fn history() -> DoctoredHistory {

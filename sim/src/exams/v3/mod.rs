@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::Method;
-use quorate_member::TokenKind;
+use quorate_jwt::TokenKind;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 

@@ -7,8 +7,9 @@ use quorate_runtime::witness;
 
 use super::ledger;
 use crate::checkers::{self, Violation, judges};
-use crate::history::{DeclaredLoss, Recorder};
+use crate::history::Recorder;
 use crate::world::clock::SimTime;
+use crate::world::loss::DeclaredLoss;
 
 #[derive(Default)]
 pub struct Histories {

@@ -3,9 +3,9 @@
 use quorate_report::Moment;
 
 use super::times::{healed_at, micros};
-use crate::checkers::Violation;
+use crate::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
 use crate::history::shown::cut;
-use crate::run::{EXPECT, NO_PANIC, Observed, PROGRESS, Report};
+use crate::run::{Observed, Report};
 use crate::world::clock::SimTime;
 use crate::world::net::MachineId;
 

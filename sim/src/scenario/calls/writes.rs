@@ -10,7 +10,7 @@ use super::{TimelineCaller, UNIQUE};
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::lock::{LockAnswer, LockRequest};
 use crate::history::{KvAnswer, KvRequest, Outcome, queue};
-use crate::scenario::PutExtra;
+use crate::timeline::PutExtra;
 use crate::world::net::MachineId;
 
 impl TimelineCaller {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{LineResult, Player};
 use crate::scenario::calls::ToldEvents;
-use crate::scenario::{Comparison, Condition, NumberExpression, Patience, TimelineCall, WatchedEvents};
+use crate::timeline::{Comparison, Condition, NumberExpression, Patience, TimelineCall, WatchedEvents};
 use crate::world::clock;
 use crate::world::cluster::machine_name;
 

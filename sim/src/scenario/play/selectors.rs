@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::Player;
-use crate::scenario::MachineSelector;
 use crate::scenario::processes::RaftView;
+use crate::timeline::MachineSelector;
 use crate::world::cluster::MemberMachine;
 use crate::world::net::MachineId;
 

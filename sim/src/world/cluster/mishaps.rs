@@ -102,16 +102,6 @@ impl Cluster {
             .map(|(machine, struck)| (machine, struck.at))
             .collect()
     }
-
-    /// The peer URLs of the machines whose log has met a mishap, each with its time.
-    pub fn lost_logs(&self) -> Vec<(String, SimTime)> {
-        let of_machine = |machine: &MemberMachine| {
-            let mishaps = lock(&machine.state).mishaps.clone();
-            let first = mishaps.into_iter().find(|struck| struck.mishap.costs_the_log())?;
-            Some((machine.peer_url.clone(), first.at))
-        };
-        self.machines.iter().filter_map(|machine| of_machine(machine)).collect()
-    }
 }
 
 impl MemberMachine {

@@ -146,10 +146,6 @@ fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (usize, usize, Range<
     })
 }
 
-/// The old name of `FileImage`.
-#[deprecated(note = "renamed to `FileImage`")]
-pub type Image = FileImage;
-
 #[cfg(test)]
 mod tests {
     use super::*;

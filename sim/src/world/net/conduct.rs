@@ -20,7 +20,6 @@ pub struct Conduct {
     /// Turns in which a server read more from one connection than it should.
     pub long_turns: Vec<LongTurn>,
     /// For each connection that a listening server has dropped: false if a fault excuses that.
-    #[doc(hidden)]
     pub judged_ends: Vec<bool>,
 }
 

@@ -439,7 +439,3 @@ impl Drop for SimStream {
         }
     }
 }
-
-/// The old name of `TcpConnection`.
-#[deprecated(note = "renamed to `TcpConnection`")]
-pub type Connection = TcpConnection;

@@ -60,7 +60,7 @@ impl Api {
 
     /// Proposes `request` and waits for its result. If the call is traced, both moments are events of a span.
     pub(crate) async fn propose_in_span(&self, request: Box<InternalRaftRequest>) -> Result<Response, Status> {
-        self.in_span(request, |request| self.member.propose_boxed(request)).await
+        self.in_span(request, |request| self.member.propose(request)).await
     }
 
     /// As [`Api::propose_in_span`], with another way to `propose`.

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue};
 use http::{Request, Response, StatusCode};
 use http_body::Body;
-use quorate_member::{JOIN_PATH, Lobby, Member, NO_ROOM, READS_V2, ROOM_HEADER, STANDING_PATH};
+use quorate_member::{JOIN_PATH, Lobby, Member, NO_ROOM, ROOM_HEADER, STANDING_PATH};
+use quorate_raft::transport::READS_V2;
 use quorate_runtime::Rt;
 use tower_service::Service;
 

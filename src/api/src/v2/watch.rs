@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
-use quorate_member::V2Watcher;
 use quorate_runtime::select;
+use quorate_store::v2::V2Watcher;
 
 use super::auth::access::Viewer;
 use super::json;

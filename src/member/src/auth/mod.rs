@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_jwt::{TokenClaims, TokenKind};
 use quorate_proto::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest, RequestHeader};
 use quorate_runtime::Rt;
 use quorate_runtime::sync::{mpsc, oneshot};
@@ -38,7 +39,6 @@ use crate::calls::proposer::Proposer;
 use crate::messages::ApplyCommand;
 use passwords::Passwords;
 
-pub use quorate_jwt::{TokenClaims, TokenKind, TokenSigner};
 #[cfg(feature = "testing")]
 pub use tokens::token as simple_token;
 pub use tokens::{SimpleTokens, TokenChange};

@@ -295,14 +295,12 @@ impl StoppedMember {
     }
 
     /// The history in the member's file; empty if there is none.
-    #[doc(hidden)]
     pub fn saved_history(&self, rt: &Rt, config: &MemberConfig) -> std::io::Result<History> {
         let saved = history_file::read(rt, config)?.filter(|(of, _)| *of == (self.id, self.cluster_id));
         Ok(saved.map(|(_, history)| history).unwrap_or_default())
     }
 
     /// Why the database is not a state of this log, although it may end in the right term.
-    #[doc(hidden)]
     pub fn foreign_database(&self, saved: &History) -> Option<String> {
         let (store, revision) = (&self.store, self.store.revision());
         // A database that was just bootstrapped or restored has no request yet.

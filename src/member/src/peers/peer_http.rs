@@ -72,14 +72,6 @@ pub async fn call(
     })
 }
 
-/// The old name of [`PeerHttpCause`].
-#[deprecated(note = "renamed to `PeerHttpCause`")]
-pub type Cause = PeerHttpCause;
-
-/// The old name of [`PeerConnection`].
-#[deprecated(note = "renamed to `PeerConnection`")]
-pub type Line = PeerConnection;
-
 /// The body of an answer that is read piece by piece.
 pub struct AnswerBody(http_body_util::combinators::UnsyncBoxBody<Bytes, CallError>);
 

@@ -26,7 +26,6 @@ use crate::stopping::StopSignal;
 
 pub use clock::V2Clock;
 pub use expiry::ExpiryProposer;
-pub use quorate_raft::transport::READS_V2;
 pub use readers::V2Readers;
 
 /// Why a request of the v2 API has failed.

@@ -33,13 +33,6 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use fetches::Fetches;
 use terms::TermRuns;
 
-#[deprecated(note = "renamed to `EntryId`")]
-pub use EntryId as Position;
-#[deprecated(note = "renamed to `EntryRange`")]
-pub use EntryRange as Wanted;
-#[deprecated(note = "renamed to `LogStorage`")]
-pub use LogStorage as Log;
-
 /// Index and term of an entry. Two entries with the same index and term are the same entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryId {

@@ -66,13 +66,11 @@ impl Node {
     }
 
     /// The index of the log's last entry, durable or not.
-    #[doc(hidden)]
     pub fn last_index(&self) -> LogIndex {
         LogIndex(self.raw.raft.raft_log.last_index())
     }
 
     /// The data of all entries after `index`. `None` if some are not in memory.
-    #[doc(hidden)]
     pub fn data_after(&self, index: LogIndex) -> Option<Vec<Bytes>> {
         let (log, context) = (&self.raw.raft.raft_log, raft::GetEntriesContext::empty(false));
         let is_in_memory = index.0 >= self.raw.store().base().index && index.0 + 1 >= log.first_index();

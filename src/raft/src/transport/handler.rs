@@ -35,7 +35,7 @@ impl Transport {
     /// Answers a request under `/raft`; any other path gets 404.
     ///
     /// The HTTP/1.1 server of the peer listener calls this. That server should set no read timeout. It should write
-    /// through [`WriteLimit`](super::WriteLimit), close connections that are idle for
+    /// through [`WriteLimit`](quorate_http::WriteLimit), close connections that are idle for
     /// [`PeerLimits::read`](super::PeerLimits::read), and add no header `Date`.
     pub async fn handle<B>(self: &Arc<Self>, request: Request<B>) -> Response<ResponseBody>
     where

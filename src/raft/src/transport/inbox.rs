@@ -66,17 +66,14 @@ pub trait Inbox: Send + Sync + 'static {
     }
 
     /// This member's history, which each request to a peer carries.
-    #[doc(hidden)]
     fn history(&self) -> History {
         History::default()
     }
 
     /// Reports the history of a peer that was accepted.
-    #[doc(hidden)]
     fn peer_history(&self, _history: History) {}
 
     /// Reports that a process with these peer URLs, separated by commas, was refused for its history.
-    #[doc(hidden)]
     fn other_history(&self, _urls: &str) {}
 
     /// Reports that a message to `peer` was lost, or may have been.

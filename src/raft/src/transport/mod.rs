@@ -73,7 +73,6 @@ pub use inbox::{Full, Inbox, ReceivedSnapshot, SavedIn, SnapshotWay};
 pub use old_form::{PeerProgram, unwrap_entries};
 pub use peer::PeerStatus;
 pub use probe_results::RoundTrips;
-pub use quorate_http::WriteLimit;
 pub use request_body::RequestBody;
 pub use response_body::ResponseBody;
 pub(crate) use settings::QUEUED_BYTES_DEFAULT;
@@ -81,13 +80,6 @@ pub use settings::{PEER_LIMIT_MIN, PeerLimits, TransportConfig, TransportLimits}
 pub use snapshot_receive::RECEIVED_SUFFIX;
 pub use upload::SnapshotBody;
 pub use url::{PeerAddress, PeerUrl};
-
-#[deprecated(note = "renamed to `CarriedFrame`")]
-pub use frames::CarriedFrame as Frame;
-#[deprecated(note = "renamed to `EtcdVersion`")]
-pub use headers::EtcdVersion as Version;
-#[deprecated(note = "renamed to `PeerAddress`")]
-pub use url::PeerAddress as Place;
 
 use codec::StreamKind;
 use local::LocalMember;

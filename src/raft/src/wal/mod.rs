@@ -76,13 +76,6 @@ pub use error::WalError;
 pub use recover::{LoggedRecord, exists, newest_snapshot, read_all, verify_records, visit_records};
 pub use writer::Wal;
 
-#[deprecated(note = "renamed to `FilePosition`")]
-pub use FilePosition as Position;
-#[deprecated(note = "renamed to `SnapshotPosition`")]
-pub use SnapshotPosition as SnapshotMark;
-#[deprecated(note = "renamed to `newest_snapshot`")]
-pub use recover::newest_snapshot as newest_mark;
-
 /// Settings of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalOptions {

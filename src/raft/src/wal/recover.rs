@@ -115,7 +115,6 @@ pub fn visit_records(rt: &Rt, dir: &Path, visit: impl FnMut(LoggedRecord)) -> Re
 }
 
 /// Visits the records like [`visit_records`], and checks them with the code that [`Wal::open`] uses.
-#[doc(hidden)]
 pub fn verify_records(rt: &Rt, dir: &Path, visit: impl FnMut(LoggedRecord)) -> Result<Option<TornTail>, WalError> {
     visit_with(rt, dir, Some(Assembler::new(None)), visit)
 }

@@ -252,13 +252,6 @@ impl Wal {
         })
     }
 
-    /// The old name of [`Wal::record_snapshot`].
-    #[deprecated(note = "renamed to `record_snapshot`")]
-    #[doc(hidden)]
-    pub fn mark_snapshot(&mut self, snapshot: walpb::Snapshot) -> Result<(), WalError> {
-        self.record_snapshot(snapshot)
-    }
-
     /// Begins a new segment, if its file is prepared. Otherwise has it prepared for a later call. So no write waits for
     /// the zeros, and a full disk is no error.
     pub fn begin_segment_if_prepared(&mut self) -> Result<(), WalError> {
@@ -275,7 +268,6 @@ impl Wal {
     }
 
     /// As [`Wal::release_below`], but removes at most `count_max` segments. True if further ones could be removed.
-    #[doc(hidden)]
     pub fn release_some_below(&mut self, index: LogIndex, count_max: usize) -> Result<bool, WalError> {
         self.change(|wal| {
             let Some(oldest) = wal.snapshots.iter().filter(|position| position.index <= index).max().copied() else {

@@ -10,11 +10,11 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use quorate_http::{HyperStream, Timer};
+use quorate_http::{HyperStream, Timer, WriteLimit};
 use quorate_proto::raftpb::{self, MessageType};
 use quorate_raft::transport::{
     Full as QueueFull, Inbox, PEER_LIMIT_MIN, ReceivedSnapshot, SnapshotBody, SnapshotWay, Transport, TransportConfig,
-    TransportLimits, WriteLimit,
+    TransportLimits,
 };
 use quorate_runtime::clock::timeout;
 use quorate_runtime::net::{Address, BoxStream, ListenOptions};

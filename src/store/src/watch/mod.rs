@@ -54,7 +54,3 @@ pub use gather::{HistoryRead, HistoryReadOutcome};
 pub use hub::{NewWatch, StreamId, WatchCounts, WatchHub};
 pub use limits::WatchLimits;
 pub use stream::{Refusal, WatchAnswer};
-
-/// The former name of [`WatchAnswer`].
-#[deprecated(note = "renamed to `WatchAnswer`")]
-pub type Answer = WatchAnswer;

@@ -69,7 +69,6 @@ impl WatchHub {
     }
 
     /// The revision that the watchers in step lack until a read ends. Call it after a step.
-    #[doc(hidden)]
     pub fn awaited_revision(&self, reader: &StoreReader) -> Option<i64> {
         (self.reads.is_out() && self.revision < reader.recent().revision).then_some(self.revision + 1)
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use quorate_member::READS_V2;
 use quorate_member::peer_http::{self, PeerConnection};
+use quorate_raft::transport::READS_V2;
 use quorate_runtime::Rt;
 use quorate_store::Member;
 use quorate_types::MemberId;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_sim::actions::Action;
-use quorate_sim::scenario::ProgramDeed;
 use quorate_sim::scenario::processes::Processes as _;
+use quorate_sim::timeline::ProgramDeed;
 use rustix::process::Signal;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

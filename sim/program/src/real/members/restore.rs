@@ -3,10 +3,10 @@
 
 use quorate_member::MemberConfig;
 use quorate_runtime_tokio::TokioRuntime;
-use quorate_sim::scenario::Setting;
 use quorate_sim::world::clock;
 use quorate_sim::world::loss::DeclaredLoss;
 use quorate_sim::world::net::MachineId;
+use quorate_sim::world::settings::Setting;
 use tokio::task::spawn_blocking;
 
 use super::Members;

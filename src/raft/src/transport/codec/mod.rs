@@ -26,9 +26,6 @@ use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_types::MemberId;
 
-#[deprecated(note = "renamed to `ReceivedBytes`")]
-pub use ReceivedBytes as Arrived;
-
 use message::{MessageDecoder, MessageEncoder};
 use msgapp::{MsgAppDecoder, MsgAppEncoder};
 

@@ -197,15 +197,3 @@ impl KeyIndex {
         self.tree.check_invariants();
     }
 }
-
-/// The former name of [`KeyState`].
-#[deprecated(note = "renamed to `KeyState`")]
-pub type Version = KeyState;
-
-/// The former name of [`KeyMetadata`].
-#[deprecated(note = "renamed to `KeyMetadata`")]
-pub type Written = KeyMetadata;
-
-/// The former name of `PutEffect`.
-#[deprecated(note = "renamed to `PutEffect`")]
-pub type Put = PutEffect;
