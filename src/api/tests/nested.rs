@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
 use quorate_types::Error;
-use tonic::{Code, Status};
+use tonic::Status;
 use tower_service::Service as _;
 
 use super::served::{ServedMember, plain, with_member};
@@ -70,16 +70,11 @@ fn a_transaction_has_at_most_256_levels() {
 }
 
 #[test]
-fn a_member_whose_release_is_unknown_gets_no_entry_that_might_stop_it() {
+fn a_member_that_has_never_dialed_does_not_limit_the_levels() {
     with_member(plain, 2, async |served| {
         let (learner, _) = served.member.add_member(vec!["http://127.0.0.1:1".into()], true).await.unwrap();
-        served
-            .until("the transport knows it", async || served.member.transport().maybe_first_release().is_some())
-            .await;
-        assert_eq!(served.put_nested(49).await.unwrap(), 49);
-        let refused = served.put_nested(50).await.unwrap_err();
-        assert!(refused.code() == Code::FailedPrecondition && refused.message().contains(&learner.id.to_string()));
-        served.member.remove_member(learner.id).await.unwrap();
-        served.until("it is accepted", async || served.put_nested(50).await.is_ok()).await;
+        let transport = served.member.transport();
+        served.until("the transport knows it", async || transport.status().contains_key(&learner.id)).await;
+        assert_eq!(served.put_nested(128).await.unwrap(), 128);
     });
 }

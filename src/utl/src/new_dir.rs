@@ -64,10 +64,6 @@ impl<'a> NewDir<'a> {
         let data_dir = &config.data_dir;
         let is_created = !files::exists(rt, data_dir);
         rt.create_dir_all(data_dir).map_err(Failure::io("mkdir", data_dir))?;
-        // A member of 0.2.0 may still run, although its folder `member` was moved away.
-        if offline::is_locked(rt, data_dir) {
-            return Err(runs_on(data_dir));
-        }
         let marker = data_dir.join(UNFINISHED);
         let lock = rt.lock_exclusive(&marker).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => not_empty(data_dir).advise("Another command is writing to it"),

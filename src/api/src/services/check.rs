@@ -204,13 +204,6 @@ impl KeyRanges {
     }
 }
 
-/// True if a transaction has more than `levels` levels, the outermost included.
-pub fn is_deeper_than(request: &TxnRequest, levels: usize) -> bool {
-    let Some(levels) = levels.checked_sub(1) else { return true };
-    let is_deeper = |op: &RequestOp| matches!(&op.request, Some(Op::RequestTxn(txn)) if is_deeper_than(txn, levels));
-    request.success.iter().chain(&request.failure).any(is_deeper)
-}
-
 /// True if every operation is a serializable range, which needs no agreement with the cluster.
 pub fn is_serializable(request: &TxnRequest) -> bool {
     request

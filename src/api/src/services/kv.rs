@@ -51,9 +51,6 @@ const PIECE_BYTES_MAX: usize = 3 << 20;
 /// revision, because the database cannot reuse the pages of a view that still exists.
 const VIEW_HELD_MAX: Duration = Duration::from_secs(1);
 
-/// Quorate 0.1.0 stops at an entry with a transaction of more levels, and again at each start.
-const TXN_DEPTH_OF_FIRST_RELEASE: usize = 49;
-
 impl Api {
     /// KV.Range.
     pub async fn range(self: Arc<Self>, request: RangeRequest) -> Result<RangeResponse, Status> {
@@ -157,16 +154,9 @@ impl Api {
             checked.map_err(status)?;
             return self.read_txn(&asker, request).await;
         }
-        let is_deep = check::is_deeper_than(&request, TXN_DEPTH_OF_FIRST_RELEASE);
         let request = Box::new(InternalRaftRequest { txn: Some(request), ..Default::default() });
         self.member.admit_to_quota(&request).await.map_err(status)?;
         checked.map_err(status)?;
-        if is_deep && let Some(id) = self.member.transport().maybe_first_release() {
-            return Err(Status::failed_precondition(format!(
-                "etcdserver: member {id} may not be able to read a txn of more than {TXN_DEPTH_OF_FIRST_RELEASE} levels: \
-                 start it, upgrade it or remove it"
-            )));
-        }
         self.propose_keys(&asker, request).await
     }
 

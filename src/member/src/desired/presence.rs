@@ -74,10 +74,7 @@ pub async fn until_spared(parts: &MemberParts) {
 
 /// Of the members that wait, the one with the highest id goes first. Nobody is needed if all stop, or have no quorum anyway.
 fn is_needed(own: u64, voters: &[u64], peers: &[Running]) -> bool {
-    // Release 0.3.0 does not tell its id.
-    let peers = peers
-        .iter()
-        .filter(|peer| (peer.id == 0 || voters.contains(&peer.id)) && peer.intent.presence != Presence::Goes);
+    let peers = peers.iter().filter(|peer| voters.contains(&peer.id) && peer.intent.presence != Presence::Goes);
     let stays = |peer: &Running| peer.intent.presence == Presence::Stays;
     let (half, outlasting) = (voters.len() / 2, peers.clone().filter(|peer| stays(peer) || peer.id < own).count());
     voters.contains(&own) && peers.clone().any(stays) && peers.count() >= half && outlasting <= half

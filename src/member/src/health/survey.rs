@@ -26,7 +26,7 @@ pub fn header_of(fitness: Fitness) -> HeaderValue {
     }
 }
 
-/// etcd and earlier releases tell no lag, and are taken to have `unknown_lag`.
+/// etcd tells no lag, and is taken to have `unknown_lag`.
 fn fitness_in(headers: &HeaderMap, unknown_lag: Duration) -> Fitness {
     if headers.get(ROOM_HEADER).is_some_and(|room| room == NO_ROOM) {
         return Fitness::Unfit;

@@ -1,7 +1,7 @@
 //! Passes renewals on to the leader, as many in one request as have gathered. One round trip for each would be too slow
 //! for a distant follower with many leases.
 //!
-//! Request and answer are etcd's, with one more field. etcd and earlier releases skip it, and renew only the first
+//! Request and answer are etcd's, with one more field. etcd skips it, and renews only the first
 //! lease. So a leader gets several at once only after it has answered with that field.
 
 use std::collections::VecDeque;

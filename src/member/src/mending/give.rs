@@ -136,7 +136,7 @@ async fn hashes(parts: &MemberParts, view: &Arc<View>) -> Result<Confirmation, R
 /// A voter with which this member can compare its state.
 struct Witness {
     voter: StoredMember,
-    /// The URL at which it takes part in a barrier. etcd and release 0.3.0 tell only the hash of their v3 keys.
+    /// The URL at which it takes part in a barrier. etcd tells only the hash of its v3 keys.
     barrier_url: Option<String>,
 }
 
@@ -163,7 +163,6 @@ async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<W
             Some((_, Standing::Running(its))) if its.is_damaged && its.id == voter.id.0 => {
                 is_first &= request.id < its.id
             }
-            Some((_, Standing::Running(its))) if its.history.is_empty() => witnesses.push(witness(None)),
             Some((url, _)) => witnesses.push(witness(Some(url.clone()))),
             None => witnesses.push(witness(voter.peer_urls.first().filter(|_| !is_etcd).cloned())),
         }

@@ -1,5 +1,4 @@
-//! The requests about mending that members send to each other's peer ports. Bodies are JSON. etcd, and Quorate up to
-//! 0.2.0, answer 404.
+//! The requests about mending that members send to each other's peer ports. Bodies are JSON. etcd answers 404.
 
 use std::time::Duration;
 
@@ -37,7 +36,7 @@ pub enum Standing {
     Running(Running),
 }
 
-/// What a running member tells of itself. Release 0.3.0 has only the first two fields.
+/// What a running member tells of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Running {
@@ -78,7 +77,7 @@ pub enum Presence {
 }
 
 impl Running {
-    /// `None` for a release that has no history.
+    /// `None` if the text is malformed.
     pub fn history(&self) -> Option<History> {
         History::decode(&self.history)
     }
@@ -181,7 +180,7 @@ impl Refusal {
     /// The meaning of an HTTP status other than OK.
     pub fn of_status(status: StatusCode) -> Self {
         match status {
-            StatusCode::NOT_FOUND => Self::NotHere("it is an etcd, or a Quorate before 0.3.0".to_owned()),
+            StatusCode::NOT_FOUND => Self::NotHere("it is an etcd".to_owned()),
             StatusCode::SERVICE_UNAVAILABLE => Self::NotNow("it has no data itself".to_owned()),
             other => Self::NotNow(format!("it answers {other}")),
         }

@@ -119,8 +119,7 @@ async fn elsewhere(core: &Core, members: &[StoredMember]) -> Option<String> {
     if is_listed && peer_urls::compare(&core.rt, &own.peer_urls, &config.advertise_peer_urls, deadline).await.is_ok() {
         return None;
     }
-    // Release 0.3.0 does not tell its id.
-    let is_original = |(_, running): &(_, wire::Running)| [0, core.own.0].contains(&running.id);
+    let is_original = |(_, running): &(_, wire::Running)| running.id == core.own.0;
     // As in etcd, a member without `--auto-join` may run with outdated flags.
     (config.auto_join || wire::running(&core.rt, &own.peer_urls, limit).await.iter().any(is_original)).then(|| {
         format!(

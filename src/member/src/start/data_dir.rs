@@ -144,25 +144,14 @@ pub fn claim(rt: &Rt, config: &MemberConfig) -> Result<(DirContent, Box<dyn File
     }
 }
 
-/// Takes the lock that a running member holds on its data directory, and that of older releases if its file is there.
+/// Takes the lock that a running member holds on its data directory.
 pub fn lock(rt: &Rt, data_dir: &Path) -> Result<Box<dyn FileLock>, DataDirError> {
-    let take = |path: PathBuf| {
-        rt.lock_exclusive(&path).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => DataDirError::Locked { path },
-            _ => DataDirError::Io { path, source: error },
-        })
-    };
-    let old = data_dir.join(LOCK);
-    let _old = rt.exists(&old).map_err(at(&old))?.then(|| take(old)).transpose()?;
-    Ok(Box::new(BothLocks { _old, _new: take(data_dir.join("member").join(LOCK))? }))
+    let path = data_dir.join("member").join(LOCK);
+    rt.lock_exclusive(&path).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => DataDirError::Locked { path },
+        _ => DataDirError::Io { path, source: error },
+    })
 }
-
-struct BothLocks {
-    _old: Option<Box<dyn FileLock>>,
-    _new: Box<dyn FileLock>,
-}
-
-impl FileLock for BothLocks {}
 
 /// The lock files that a member of this or an older release has left in `data_dir`, or holds.
 pub fn lock_files(rt: &Rt, data_dir: &Path) -> Vec<PathBuf> {
@@ -172,7 +161,7 @@ pub fn lock_files(rt: &Rt, data_dir: &Path) -> Vec<PathBuf> {
 
 /// True if a member or a tool holds the lock of `data_dir`. Changes nothing.
 pub fn is_locked(rt: &Rt, data_dir: &Path) -> bool {
-    lock_files(rt, data_dir).iter().any(|path| matches!(rt.is_locked(path), Ok(true)))
+    matches!(rt.is_locked(&data_dir.join("member").join(LOCK)), Ok(true))
 }
 
 /// Syncs the parents of all directories that this process may have created, so that their names survive a power

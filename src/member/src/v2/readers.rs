@@ -1,7 +1,7 @@
 //! Makes sure that all members can apply entries about v2 keys.
 //!
-//! Members of etcd 3.6 and later skip such an entry (the transport wraps it for them), and older versions of this program
-//! stop at it. So no such entry may enter the log while there is a member that is not known to apply them.
+//! Members of etcd 3.6 and later skip such an entry (the transport wraps it for them). So no such entry may enter the log
+//! while there is a member that is not known to apply them.
 //!
 //! To find out, this member sends `GET /version` with the header `READS_V2` to the other member's peer port. A member
 //! that can read v2 entries has the same header in its answer. Members that have answered are written into the

@@ -77,18 +77,6 @@ fn the_file_db_is_a_plain_file_with_the_data() {
 }
 
 #[test]
-fn a_member_waits_for_the_lock_of_an_older_release() {
-    let dir = tempfile::tempdir().unwrap();
-    write_a_key(dir.path());
-    let lock = File::create(dir.path().join("data/quorate.lock")).unwrap();
-    lock.lock().unwrap();
-    let mut daemon = start(dir.path());
-    daemon.wait_until("locked", |line| line["msg"].as_str().unwrap().contains("locked by another process"));
-    drop(lock);
-    assert_has_the_key(daemon);
-}
-
-#[test]
 fn a_database_of_etcd_without_a_log_founds_a_cluster() {
     let dir = tempfile::tempdir().unwrap();
     write_a_database_of_etcd(dir.path());

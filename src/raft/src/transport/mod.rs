@@ -321,16 +321,9 @@ impl Transport {
         })
     }
 
-    /// A member that may run Quorate 0.1.0: it did not name its program when it last dialed a stream of this member, or
-    /// it has not dialed one yet.
-    pub fn maybe_first_release(&self) -> Option<MemberId> {
-        let peers = self.peers();
-        peers.by_id.iter().find(|(_, handle)| handle.is_member && !handle.peer.names_program()).map(|(id, _)| *id)
-    }
-
-    /// True if `peer` has said with its last stream that it reads [packed](SnapshotBody::is_packed) snapshots.
+    /// True if Quorate has dialed the last stream of `peer`. etcd reads no [packed](SnapshotBody::is_packed) snapshots.
     pub fn reads_packed_snapshots(&self, peer: MemberId) -> bool {
-        self.peer(peer).is_some_and(|peer| peer.reads_packed())
+        self.peer(peer).is_some_and(|peer| peer.program() == Some(PeerProgram::Quorate))
     }
 
     /// Whether `peer` applies the entry that raises the revision. `None` while its program is unknown.

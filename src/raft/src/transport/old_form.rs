@@ -14,7 +14,6 @@
 
 use bytes::Bytes;
 use http::HeaderMap;
-use http::header::USER_AGENT;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{RangeRequest, RequestHeader};
 use quorate_proto::raftpb;
@@ -63,14 +62,9 @@ impl PeerProgram {
     /// An etcd that reads no entry in the old form.
     pub const STRICTEST: Self = Self::Etcd(EtcdVersion::new(3, 7));
 
-    /// True if the sender of a request names its program. Go does so in each request. Quorate 0.1.0 sends neither header.
-    pub(super) fn is_named_in(headers: &HeaderMap) -> bool {
-        headers.contains_key(headers::QUORATE) || headers.contains_key(USER_AGENT)
-    }
-
     /// The program that has sent a request with these headers.
     pub(super) fn of_request(headers: &HeaderMap) -> Self {
-        if headers.contains_key(headers::QUORATE) || !Self::is_named_in(headers) {
+        if headers.contains_key(headers::QUORATE) {
             return Self::Quorate;
         }
         let version = headers::text(headers, &headers::SERVER_VERSION).and_then(EtcdVersion::parse);

@@ -80,12 +80,6 @@ struct Reachability {
     disconnects: u64,
     /// The program that has dialed a stream last.
     program: Option<PeerProgram>,
-    /// True if that program has named itself.
-    names_program: bool,
-    /// True if that program reads packed snapshots.
-    reads_packed: bool,
-    /// True if that program applies the entry that raises the revision.
-    reads_raises: bool,
 }
 
 impl Peer {
@@ -179,29 +173,9 @@ impl Peer {
         self.activity().program
     }
 
-    pub(super) fn names_program(&self) -> bool {
-        self.activity().names_program
-    }
-
-    pub(super) fn set_names_program(&self, is_named: bool) {
-        self.activity().names_program = is_named;
-    }
-
-    pub(super) fn reads_packed(&self) -> bool {
-        self.activity().reads_packed
-    }
-
-    pub(super) fn set_reads_packed(&self, reads: bool) {
-        self.activity().reads_packed = reads;
-    }
-
     /// `None` while the peer reads no stream: another program may have taken its place.
     pub(super) fn reads_raises(&self) -> Option<bool> {
-        self.message.is_attached().then(|| self.activity().reads_raises)
-    }
-
-    pub(super) fn set_reads_raises(&self, reads: bool) {
-        self.activity().reads_raises = reads;
+        self.message.is_attached().then(|| self.program() == Some(PeerProgram::Quorate))
     }
 
     pub(super) fn set_program(&self, program: PeerProgram) {

@@ -198,18 +198,3 @@ fn members_of_two_clusters_do_not_talk() {
         assert!(other.told(|told| told.messages.is_empty()));
     });
 }
-
-#[test]
-fn a_member_that_does_not_name_its_program_may_be_of_the_first_release() {
-    TokioRuntime::run(1, |rt| async move {
-        let (one, two) = (TestMember::start(&rt, 1).await, TestMember::start(&rt, 2).await);
-        one.knows(&two);
-        assert_eq!(one.transport.maybe_first_release(), Some(two.id), "it has not dialed yet");
-        for (header, expected) in [("x-quorate", None), ("x-other", Some(two.id)), ("user-agent", None)] {
-            let mut request = request(Method::GET, "/raft/stream/message/2", &two, &one, "");
-            request.headers_mut().insert(header, "any".parse().unwrap());
-            assert_eq!(ask(&rt, &one, request).await.status(), StatusCode::OK);
-            assert_eq!(one.transport.maybe_first_release(), expected, "{header}");
-        }
-    });
-}

@@ -169,7 +169,6 @@ fn each_level_of_a_transaction_counts_as_an_operation() {
     assert_eq!(txn(&deep(TXN_DEPTH_MAX + 1), 1000), Err(Error::TooManyOps));
     assert_eq!(txn(&deep(128), 128), Ok(()));
     assert_eq!(txn(&deep(129), 128), Err(Error::TooManyOps));
-    assert!(is_deeper_than(&deep(50), 49) && !is_deeper_than(&deep(49), 49));
 }
 
 #[test]

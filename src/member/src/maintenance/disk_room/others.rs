@@ -1,6 +1,6 @@
 //! Finds out whether the other voters can go on without this member. `monitor` asks them while this member lacks room.
 //!
-//! The question is a header of `GET /version` at the peer port. A member of etcd, or of an earlier release, answers
+//! The question is a header of `GET /version` at the peer port. A member of etcd answers
 //! without that header. It counts as one with room: it stops, or raises the alarm, if it has none.
 
 use std::slice;
