@@ -61,9 +61,9 @@ pub fn decides(setting: &str) -> bool {
     FLAGS.iter().any(|flag| setting_name(flag) == setting)
 }
 
-/// The settings in `text`.
-pub fn settings(text: &str) -> Result<Vec<Setting>, String> {
-    let mut given = read(text.trim_start_matches('\u{feff}'))?;
+/// The settings in `file`.
+pub fn settings(file: impl AsRef<[u8]>) -> Result<Vec<Setting>, String> {
+    let mut given = read(&encoding_rs::UTF_8.decode(file.as_ref()).0)?;
     given.adopt_old_names();
     let file = given.text("config-file");
     if !file.is_empty() {

@@ -80,8 +80,8 @@ fn configure(scenario: &mut Scenario, config: &Path) -> Result<(), String> {
     if let Some(own) = scenario.settings.iter().find(|own| configuration::decides(own.name) && !is_scaled(own.name)) {
         return Err(format!("remove the line `option: {own}`, which would hide a change of this file"));
     }
-    let text = std::fs::read_to_string(config).map_err(|error| error.to_string())?;
-    let mut settings = configuration::settings(&text)?;
+    let file = std::fs::read(config).map_err(|error| error.to_string())?;
+    let mut settings = configuration::settings(file)?;
     settings.retain(|setting| !is_scaled(setting.name));
     let taken = Vec::from_iter(settings.iter().map(ToString::to_string)).join(", ");
     let taken = if taken.is_empty() { "only defaults" } else { &taken };

@@ -109,7 +109,7 @@ impl Options {
         let program = super::report::program();
         if let Some(scenario) = &self.scenario {
             let bug = self.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
-            return format!("{program} scenario {} --seed {}{bug}", super::report::quoted(&scenario.path), self.seed);
+            return format!("{program} scenario {} --seed {}{bug}", shell_words::quote(&scenario.path), self.seed);
         }
         let defaults = Self::new(self.seed);
         let mut command = format!("{program} run --seed {}", self.seed);

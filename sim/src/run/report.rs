@@ -76,16 +76,8 @@ const CUT_TAIL: &str = "wal_torn_tail_cut";
 pub(super) fn program() -> String {
     let started_as = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
     match started_as.ends_with("quorate-sim") {
-        true => quoted(&started_as.to_string_lossy()),
+        true => shell_words::quote(&started_as.to_string_lossy()).into_owned(),
         false => "cargo run --release -p quorate-sim --features sim --".to_owned(),
-    }
-}
-
-/// `word` as one word of a shell.
-pub(super) fn quoted(word: &str) -> String {
-    match word.chars().all(|letter| letter.is_alphanumeric() || "/._-+".contains(letter)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
 

@@ -41,7 +41,7 @@ impl Rules {
     }
 
     fn after(first_line: &str) -> Result<PrefixRules, String> {
-        PrefixRules::parse(&format!(
+        PrefixRules::parse(format!(
             "{first_line}\ntenants/* bytes={LIMIT_BYTES}\n{PACED} puts-per-second={PUTS_PER_SECOND}"
         ))
     }

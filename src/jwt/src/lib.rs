@@ -4,6 +4,9 @@
 //! This crate opens no file: the caller passes a function that reads the key files. It needs no runtime either, because
 //! `aws-lc-rs` draws the random numbers for signatures itself.
 //!
+//! The format is written here, and `aws-lc-rs` does the cryptography. The crate `jsonwebtoken` lacks ES512, which etcd
+//! accepts, and checks the expiry against the system's clock instead of the runtime's.
+//!
 //! A token names its user, the auth revision at the login, and the time at which it expires. Every member that has the
 //! key can verify it. Names of options, texts of errors and the form of tokens are etcd's
 //! (`server/auth/{jwt,options}.go`). Only the claim `quorate_login` is not etcd's, and etcd ignores it.
@@ -285,8 +288,8 @@ fn public_key(pem: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 fn sections(pem: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, String> {
-    // The reader knows neither byte order marks nor this label. Go goes by the content, whatever the label is.
-    let pem = String::from_utf8_lossy(pem).replace('\u{feff}', "").replace(" RSA PUBLIC KEY-", " PUBLIC KEY-");
+    // The reader does not know this label. Go goes by the content, whatever the label is.
+    let pem = encoding_rs::UTF_8.decode(pem).0.replace(" RSA PUBLIC KEY-", " PUBLIC KEY-");
     let sections = <(SectionKind, Vec<u8>)>::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>();
     sections.map_err(|error| format!("invalid key: damaged PEM data ({error})"))
 }

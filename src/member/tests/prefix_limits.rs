@@ -41,15 +41,18 @@ fn a_bad_rule_is_refused_with_its_line() {
         ("/b/ bytes=1 bytes=2", "once"),
         ("/a/ puts-per-second=1", "a rule already"),
     ] {
-        let error = PrefixRules::parse(&format!("# comment\n/a/ bytes=1MB\r\n{line}")).unwrap_err();
+        let error = PrefixRules::parse(format!("# comment\n/a/ bytes=1MB\r\n{line}")).unwrap_err();
         assert!(error.starts_with("line 3: ") && error.contains(mistake) && error.ends_with(line), "{error}");
     }
 }
 
 #[test]
 fn all_line_ends_give_the_same_rules() {
+    let wide = Vec::from_iter("\u{feff}/ä/ bytes=1".encode_utf16().flat_map(u16::to_le_bytes));
+    assert_eq!(PrefixRules::parse(wide), PrefixRules::parse("/ä/ bytes=1"));
+    assert_eq!(PrefixRules::parse(b"/\xe4/ bytes=1"), Err("it is not UTF-8".to_owned()));
     for end in ["\r\n", "\r"] {
-        assert_eq!(PrefixRules::parse(&format!("# comment{end}/a/ bytes=1{end}")), PrefixRules::parse("/a/ bytes=1"));
+        assert_eq!(PrefixRules::parse(format!("# comment{end}/a/ bytes=1{end}")), PrefixRules::parse("/a/ bytes=1"));
     }
 }
 

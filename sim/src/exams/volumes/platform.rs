@@ -28,7 +28,7 @@ impl DesiredSource for Projection {
     fn read(&self) -> Result<DesiredState, String> {
         let states = lock(&self.states);
         let (_, json) = states.iter().rfind(|(at, _)| *at <= clock::now()).expect("a pod begins with a state");
-        let mut state = DesiredState::parse(&json.to_string())?;
+        let mut state = DesiredState::parse(json.to_string())?;
         state.passwords.extend([USER, ROOT].map(|user| (user.to_owned(), PASSWORD.to_owned())));
         Ok(state)
     }

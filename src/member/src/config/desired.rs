@@ -70,9 +70,9 @@ impl DesiredState {
     ///
     /// # Errors
     /// The text says what is wrong.
-    pub fn parse(json: &str) -> Result<Self, String> {
-        let state: Self =
-            serde_json::from_str(json.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())?;
+    pub fn parse(file: impl AsRef<[u8]>) -> Result<Self, String> {
+        let (json, _, false) = encoding_rs::UTF_8.decode(file.as_ref()) else { return Err("it is not UTF-8".into()) };
+        let state: Self = serde_json::from_str(&json).map_err(|error| error.to_string())?;
         let demand = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(rule.to_owned()) };
         demand(state.password_dir.is_none() || state.users.is_some(), "passwordDir has no effect without users")?;
         let is_complete = |from: &ContinueFrom| state.members.contains(&from.member) && !from.token.is_empty();

@@ -55,9 +55,10 @@ impl PrefixRules {
     ///
     /// # Errors
     /// The first bad line, with its number and its mistake.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(file: impl AsRef<[u8]>) -> Result<Self, String> {
+        let (text, _, false) = encoding_rs::UTF_8.decode(file.as_ref()) else { return Err("it is not UTF-8".into()) };
         let mut rules = Self::default();
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let text = text.replace("\r\n", "\n");
         for (line, number) in text.split(['\n', '\r']).zip(1..) {
             rules.add(line).map_err(|mistake| format!("line {number}: {mistake}: {}", line.trim()))?;
         }

@@ -53,7 +53,7 @@ pub fn flags(settings: &Settings) -> Vec<String> {
 }
 
 fn read(path: &str) -> Result<DesiredState, String> {
-    let mut state = DesiredState::parse(&fs::read_to_string(path).map_err(|error| error.to_string())?)?;
+    let mut state = DesiredState::parse(fs::read(path).map_err(|error| error.to_string())?)?;
     if let Some(restore) = &mut state.restore {
         restore.identity.take_if(|file| !Path::new(file).exists());
     }

@@ -19,8 +19,8 @@ pub fn source(path: &str) -> Result<Option<Arc<dyn PrefixRulesSource>>, String> 
 }
 
 fn read(path: &str) -> Result<PrefixRules, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
-    text.and_then(|text| PrefixRules::parse(&text)).map_err(|why| format!("--prefix-limits-file {path}: {why}"))
+    let text = std::fs::read(path).map_err(|error| error.to_string());
+    text.and_then(PrefixRules::parse).map_err(|why| format!("--prefix-limits-file {path}: {why}"))
 }
 
 impl PrefixRulesSource for RulesFile {
