@@ -26,9 +26,9 @@ impl Display for Scenario {
         header("title", &self.title)?;
         header("source", &self.source)?;
         header("then", &self.then)?;
-        let mut cluster = count(self.founders, "member");
+        let mut cluster = count(self.founders as usize, "member");
         if self.spares > 0 {
-            cluster += &format!(" and {}", count(self.spares, "spare machine"));
+            cluster += &format!(" and {}", count(self.spares as usize, "spare machine"));
         }
         if self.reactors != Scenario::default().reactors {
             cluster += &format!(", {}", count(self.reactors, "reactor"));
