@@ -23,6 +23,7 @@ use tonic::Status;
 
 use super::{Fault, Stage, draw_mean_secs, interval};
 use crate::actions::Action;
+use crate::history::access::ROOT;
 use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
 use crate::history::{Outcome, Service};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
@@ -136,7 +137,7 @@ impl Operator {
     /// Makes an operator who works on client machine number `machine`, which no other operator or client may use.
     pub fn new(stage: &Arc<Stage>, machine: u64, dice: Dice) -> Self {
         let (stage, rt) = (Arc::clone(stage), client_runtime(&stage.world, machine));
-        let (login, last_refusal) = (UserLogin::shared(users::ROOT), String::new());
+        let (login, last_refusal) = (UserLogin::shared(ROOT), String::new());
         Self {
             stage,
             dice,

@@ -263,8 +263,10 @@ async fn play(
         auditor.await_last_revision().await;
     }
     // A scenario may leave its cluster in any state, so it must ask for the audit.
-    let wants_audit =
-        options.scenario.as_ref().is_none_or(|scenario| scenario.bugs.iter().any(|bug| bug.caught_by == audit::AUDIT));
+    let wants_audit = options
+        .scenario
+        .as_ref()
+        .is_none_or(|scenario| scenario.bugs.iter().any(|bug| bug.caught_by == checkers::AUDIT));
     let is_audited = wants_audit && told.is_some() && cluster.complaints().is_empty();
     let broken_promise = if is_audited { Box::pin(promises.check(&cluster)).await } else { None };
     let numbered = workloads.iter().zip(0..).filter(|(workload, _)| workload.is_some());

@@ -11,7 +11,7 @@ use quorate_member::{AutoCompaction, AutoRepair, MemberConfig};
 use quorate_store::watch::WatchLimits;
 
 use super::report::Report;
-use crate::faults::{self, Fault, full_disk, lost_data, membership, quorum_lost};
+use crate::faults::{self, Fault, lost_data, membership};
 use crate::preset::Setup;
 use crate::scenario::{self, Scenario};
 use crate::thresholds::{self, ThresholdOverride};
@@ -375,7 +375,7 @@ impl Plan {
     /// Makes the plan of a scenario. The seed decides only the random parameters of its workloads.
     fn of_scenario(scenario: &Scenario, seed: u64) -> Self {
         let load = &scenario.load;
-        let mut settings = scenario::options::defaults();
+        let mut settings = crate::world::settings::defaults();
         scenario.settings.iter().for_each(|setting| setting.apply(&mut settings));
         settings.prefix_rules = workloads::tenants::Rules::of(load.clients.iter().flatten().copied());
         let client_options = ClientOptions {
@@ -485,7 +485,7 @@ fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -
 /// Limits that make a member commit to its database with every write slow a run down most, so few plans have them.
 /// Plans in core depth have neither these nor limits that make a member write to its log when there is nothing to keep.
 fn draw_settings(options: &Options, depth: Depth, dice: &mut Dice) -> MemberConfig {
-    let defaults = scenario::options::defaults();
+    let defaults = crate::world::settings::defaults();
     let often = depth == Depth::Full;
     let heartbeat_ms = *dice.pick(if often { &[10, 50, 100, 100] } else { &[100] });
     MemberConfig {

@@ -3,7 +3,6 @@
 //! The expectations of a scenario without a budget describe it as it is written, and one that fails ends the run. So both
 //! sides of a comparison play its events without the expectations, and for the same time.
 
-use super::{Observed, Report};
 use crate::scenario::Scenario;
 use crate::scenario::budget::Impact;
 use crate::timeline::{Condition, Deed, Patience, TimelineCall, TimelineLine, WantedResult, When};

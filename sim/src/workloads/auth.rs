@@ -24,7 +24,7 @@ use super::requests::draw_bounds;
 use super::users::{self, UserLogin};
 use super::watch::{self, Watch};
 use super::{SimClient, Workload};
-use crate::history::access::KeyRange;
+use crate::history::access::{KeyRange, ROOT};
 use crate::history::auth::AuthRequest;
 use crate::history::lease::LeaseRequest;
 use crate::history::operator::OperatorRequest;
@@ -442,7 +442,7 @@ impl UsersAndRoles {
     /// Draws a question about users and roles.
     fn question(&self, client: &mut SimClient) -> AuthRequest {
         let user = || self.users.first().map_or_else(|| users::EVERYONE.to_owned(), |login| login.user.to_string());
-        let role = || self.roles.last().cloned().unwrap_or_else(|| users::ROOT.to_owned());
+        let role = || self.roles.last().cloned().unwrap_or_else(|| ROOT.to_owned());
         match client.dice.below(6) {
             0 => AuthRequest::UserList,
             1 => AuthRequest::RoleList,

@@ -14,7 +14,7 @@ use tonic::Code;
 
 use crate::checkers::judges;
 use crate::faults::Stage;
-use crate::history::access::{self, Access, Caller, KeyRange, Need, Verdict};
+use crate::history::access::{self, Access, Caller, KeyRange, Need, ROOT, Verdict};
 use crate::history::auth::{AuthAnswer, AuthRequest};
 use crate::history::election::{ElectionAnswer, ElectionRequest, NO_LEADER, NOT_LEADER};
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
@@ -139,7 +139,7 @@ impl SimClient {
             ends_late: manners.percent(ENDS_LATE_PERCENT),
             linked_to: 0,
             also_linked_to: None,
-            login: UserLogin::shared(users::ROOT),
+            login: UserLogin::shared(ROOT),
             token: SharedToken::default(),
             marks: 0,
             last_error: String::new(),
@@ -468,7 +468,7 @@ impl SimClient {
 
     /// The user of the client's token, or else that of its certificate.
     fn caller(&self) -> Option<Caller> {
-        let certified = || Caller { user: users::ROOT.into(), since: clock::now() };
+        let certified = || Caller { user: ROOT.into(), since: clock::now() };
         self.login.caller().or_else(|| self.stage.world.is_certified_root(client_machine(self.number)).then(certified))
     }
 

@@ -5,7 +5,6 @@ use http::{Method, Request};
 use http_body_util::Full;
 use quorate_client::{Connection, WatchStream};
 use quorate_jwt::TokenKind;
-use quorate_member::TokenKind;
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;

@@ -14,7 +14,6 @@ use quorate_runtime::disk::{FileLock, OpenMode};
 use quorate_types::Quoted;
 
 use crate::failure::{Failure, Outcome};
-use crate::stopped::runs_on;
 use crate::{files, overlay};
 
 /// The marker's content if the log has no directory of its own. A conversion's marker is empty.
